@@ -17,7 +17,12 @@ use crate::engine::UserRules;
 /// edit: it must not restore a deleted user or a revoked password. Such lines are removed from `edits`.
 ///
 /// Returns their users, as found in `current`, that must lose the commands which the categories no longer have.
-pub(crate) fn migrate_file_users(text: &[u8], last_read: &UserRules, current: &Users, edits: &mut UserRules) -> UserRules {
+pub(crate) fn migrate_file_users(
+    text: &[u8],
+    last_read: &UserRules,
+    current: &Users,
+    edits: &mut UserRules,
+) -> UserRules {
     // The users that a version before 0.2.0 would have read from this file.
     let (mut earlier, mut migrated) = (Users::default(), UserRules::new());
     if !plain_text(text).is_ok_and(|text| earlier.load(&with_earlier_categories(&text)).is_ok()) {

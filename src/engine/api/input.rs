@@ -218,6 +218,9 @@ pub enum Control {
     Seeds(Vec<SocketAddr>),
     /// The seeds that are missing from [`Control::Seeds`] because their names are not resolved.
     UnresolvedSeeds(UnresolvedSeeds),
+    /// The links have written the bytes that they held when the last send window became full. A driver turns those windows on
+    /// by sending this at its start.
+    LinksWritten,
     /// Another process with this node's ID has answered on this link. The driver reports this in place of the PONG.
     DuplicateId(LinkId),
     /// The driver is about to shut down. The engine sends the other nodes what they need to know in its

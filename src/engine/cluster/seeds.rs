@@ -129,7 +129,10 @@ impl Seeds {
 
     /// Records that another process with this node's ID answered at `address`.
     pub(super) fn note_duplicate_id(&mut self, address: Address) {
-        self.list.iter_mut().filter(|seed| seed.address == address).for_each(|seed| seed.has_duplicate_id = true);
+        self.list
+            .iter_mut()
+            .filter(|seed| seed.address == address)
+            .for_each(|seed| seed.has_duplicate_id = true);
         self.count_unmet();
     }
 
@@ -183,7 +186,12 @@ impl Cluster {
     /// Returns the client address of a seed at which another process with this node's ID runs, while this node is new.
     pub(in crate::engine) fn seed_with_duplicate_id(&self) -> Option<SocketAddr> {
         let is_duplicate = |seed: &&Seed| seed.has_duplicate_id && seed.met.is_none() && !seed.refuses;
-        self.seeds.list.iter().find(is_duplicate).filter(|_| self.seeds.is_new).map(|seed| seed.address.client())
+        self.seeds
+            .list
+            .iter()
+            .find(is_duplicate)
+            .filter(|_| self.seeds.is_new)
+            .map(|seed| seed.address.client())
     }
 
     /// Whether no other seed is running, after they have had `timeout` to start: each address is this node's own, or refuses

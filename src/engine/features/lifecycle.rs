@@ -8,7 +8,7 @@ use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::Lifecycle;
+use crate::engine::runtime::{Bulk, Lifecycle};
 use crate::types::UnixMillis;
 
 impl FeatureSet {
@@ -97,28 +97,33 @@ impl FeatureSet {
 
     /// Returns when any feature next has background work.
     pub(crate) fn next_feature_work(&self, local: &Local) -> Option<UnixMillis> {
-        let scans = (self.purges.has_work() || self.resumption.has_work() || self.transfers.has_work())
+        let windows = &local.rt.windows;
+        let has_transfers = self.transfers.has_work() && windows.is_open(Bulk::Policies);
+        let scans = (self.purges.has_work() || self.resumption.has_work() || has_transfers)
             .then_some(local.store.now);
         // Moves and replays add jobs, which the start barrier holds back.
-        let adding = [self.moves.next_deadline(), self.replays.next_deadline()];
+        let adding = [
+            self.moves.next_deadline().filter(|_| windows.is_open(Bulk::Move)),
+            self.replays.next_deadline(),
+        ];
         let times = [
             scans,
             self.purge_guard.next_deadline(),
             self.retirement.next_deadline(),
             adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
-            self.missed_bindings.next_deadline(),
+            self.missed_bindings.next_deadline().filter(|_| windows.is_open(Bulk::Move)),
             self.end_waits.next_deadline(),
             self.waiting_jobs.next_deadline(),
             self.renewal.next_deadline(&local.store),
             self.schedules.next_deadline(),
-            self.shipments.next_deadline(),
+            self.shipments.next_deadline().filter(|_| windows.is_open(Bulk::Shipment)),
             self.readings.next_deadline(),
             self.global_queries.next_deadline(),
             self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.joining.next_deadline(),
             self.catch_ups.next_deadline(),
-            self.bulk.next_deadline(),
+            self.bulk.next_deadline(windows.is_open(Bulk::ByState)),
             self.subscriptions.next_deadline(),
         ];
         times.into_iter().flatten().min().map(|at| at.max(local.store.now))

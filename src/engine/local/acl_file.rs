@@ -142,7 +142,8 @@ fn rows_after<'a>(
     after: Option<&[u8]>,
 ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
     let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-    map.range::<[u8], _>((from, Bound::Unbounded)).map(move |(name, value)| local_row(name, field, Some(value)))
+    map.range::<[u8], _>((from, Bound::Unbounded))
+        .map(move |(name, value)| local_row(name, field, Some(value)))
 }
 
 fn local_row<'a>(name: &'a [u8], field: &'static [u8], value: Option<&'a [u8]>) -> RowRef<'a> {

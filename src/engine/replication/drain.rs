@@ -23,10 +23,10 @@ use crate::bus::Notice;
 use crate::bus::internal::{Bid, Message};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
 use crate::engine::local::Local;
-use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::{JobScan, Phase, Store};
 use crate::engine::timeouts::TERM_TIMEOUT;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 use rules::{DrainStep, HeldJob, Owner};
 
 /// The most jobs that await confirmation at a time.
@@ -138,7 +138,7 @@ impl Replicator {
     /// Does the next batch of the drain, if it is due.
     pub(super) fn continue_drain(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        if self.drain.continue_at.is_none_or(|at| at > now) {
+        if self.drain.continue_at.is_none_or(|at| at > now) || !local.rt.windows.is_open(Bulk::Drain) {
             return;
         }
         if !local.nodes.is_leaving() {
@@ -182,7 +182,7 @@ impl Replicator {
     /// Scans as many jobs as the window allows.
     fn drain_batch(&mut self, local: &mut Local, out: &mut Effects) {
         let FreeWindow { jobs, bytes } = self.drain.free_window(&local.store);
-        if jobs == 0 || bytes == 0 {
+        if jobs == 0 || bytes == 0 || !local.rt.windows.is_open(Bulk::Drain) {
             return;
         }
         let (mut found, mut found_bytes) = (Vec::new(), 0);
@@ -192,7 +192,7 @@ impl Replicator {
             found_bytes += job.body().len();
             found.len() < jobs && found_bytes < bytes
         });
-
+        local.rt.windows.count(Bulk::Drain, (found_bytes + found.len() * JobImage::MIN_LEN) as u64);
         for index in found {
             self.drain_job(local, index, out);
         }

@@ -14,7 +14,7 @@ use super::{Replicator, handoff};
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::cluster::references::NodeReferences;
 use crate::engine::local::Local;
-use crate::engine::runtime::{Lifecycle, QueueId, WaitsFor};
+use crate::engine::runtime::{Bulk, Lifecycle, QueueId, WaitsFor};
 use crate::engine::store::{Phase, Store, Usage};
 use crate::types::{NodeIndex, UnixMillis};
 
@@ -123,11 +123,11 @@ impl Replicator {
         let has_jobs = local.store.jobs.len() + self.outcomes_to_hand_over(local) > 0;
         let times = [
             self.resync.next_deadline(),
-            self.repairs.next_deadline(),
+            self.repairs.next_deadline().filter(|_| local.rt.windows.is_open(Bulk::Repair)),
             self.shortage_scan.next_deadline(),
             self.bootstrap.next_deadline(),
             local.nodes.references.next_check(),
-            self.drain.next_deadline(has_jobs),
+            self.drain.next_deadline(has_jobs).filter(|_| local.rt.windows.is_open(Bulk::Drain)),
             self.sequencer.next_deadline(),
             self.bids.next_deadline(),
             self.takeovers.next_deadline(),

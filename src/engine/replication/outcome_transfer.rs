@@ -16,7 +16,7 @@ use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Hold};
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
-use crate::engine::runtime::Event;
+use crate::engine::runtime::{Bulk, Event};
 use crate::engine::store::{BodyReads, MemoryLevel, Store};
 use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -110,6 +110,7 @@ impl Replicator {
                 return false;
             };
             offer.asked = Some(Asked { node, at: local.store.now });
+            local.rt.windows.count(Bulk::Drain, offer.bytes as u64);
             send_outcome(local, *id, node, &BodyReads::default(), out);
             true
         });

@@ -118,7 +118,7 @@ fn add_backlog(local: &mut Local, jobs: &[JobIndex], nodes: NodeSet) {
 }
 
 /// Returns about how many bytes a job's replica takes on a link.
-pub(super) fn replica_bytes(store: &Store, index: JobIndex) -> u64 {
+pub(crate) fn replica_bytes(store: &Store, index: JobIndex) -> u64 {
     (JobImage::MIN_LEN + payload_len(store, index)) as u64
 }
 

@@ -16,7 +16,7 @@ use super::responsibility::is_first_of;
 use super::{Replicator, replica_sender};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::engine::timeouts::VERIFY_AFTER;
 use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
@@ -171,7 +171,7 @@ impl Replicator {
     /// Repairs the jobs that are due, within the limits on rate and memory.
     pub(super) fn continue_repairs(&mut self, local: &mut Local, out: &mut Effects) {
         let (now, mut sent) = (local.store.now, 0);
-        if self.repairs.next_deadline().is_none_or(|at| at > now) {
+        if self.repairs.next_deadline().is_none_or(|at| at > now) || !local.rt.windows.is_open(Bulk::Repair) {
             return;
         }
         // Without producers, two batches are in transit, so that this node and the receivers work at the same time.
@@ -191,6 +191,9 @@ impl Replicator {
             }
             if local.spiller.are_reads_behind || self.repairs.is_window_full(local) {
                 self.repairs.paused_until = now + BUSY_PAUSE;
+                break;
+            }
+            if !local.rt.windows.is_open(Bulk::Repair) {
                 break;
             }
             let Reverse(Attempt { index, .. }) = self.repairs.due.pop().expect("it is due");
@@ -236,6 +239,7 @@ impl Replicator {
         local.store.jobs.marks(index).set_repair_attempts(attempts + 1);
         replica_sender::add_replicas(local, index, new_holders, out);
         self.repairs.note_sent(&local.store, index);
+        local.rt.windows.count(Bulk::Repair, replica_bytes(&local.store, index));
         self.repairs.schedule(local, index, RETRY_BACKOFF.delay(attempts));
         true
     }

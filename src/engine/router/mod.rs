@@ -195,6 +195,12 @@ impl Engine {
             || self.local.nodes.has_unsettled_seeds(self.local.store.now)
     }
 
+    /// How many kinds of bulk work wait for `Control::LinksWritten`.
+    #[inline]
+    pub(crate) fn full_send_windows(&self) -> usize {
+        self.local.rt.windows.full()
+    }
+
     /// This node's identity.
     pub fn me(&self) -> NodeId {
         self.local.nodes.me()
@@ -251,7 +257,9 @@ impl Engine {
     fn control(&mut self, control: Control, out: &mut Effects) {
         match control {
             Control::Seeds(seeds) => self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step)),
-            Control::DuplicateId(link) => self.in_cluster(out, |nodes, step| nodes.on_duplicate_id(link, step)),
+            Control::DuplicateId(link) => {
+                self.in_cluster(out, |nodes, step| nodes.on_duplicate_id(link, step))
+            }
             Control::UnresolvedSeeds(unresolved) => {
                 self.local.nodes.set_unresolved_seeds(unresolved);
                 if self.is_alone() {
@@ -281,8 +289,14 @@ impl Engine {
             Control::RestartHold(longest) => self.local.nodes.set_restart_hold(longest),
             Control::Settings(settings) => {
                 self.local.store.memory.set_limit(&settings);
+                self.local.rt.windows.set_maxmemory(settings.maxmemory);
                 self.local.rt.settings = settings;
                 self.local.store.relieve_memory();
+                self.plan_work();
+            }
+            Control::LinksWritten => {
+                self.local.rt.windows.empty_full();
+                self.plan_work();
             }
             Control::ShellMemory(bytes) => self.local.store.memory.set_bus_bytes(bytes),
             Control::Fragmentation(bytes) => self.local.store.memory.set_fragmentation(bytes),

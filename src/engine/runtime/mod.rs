@@ -1,5 +1,5 @@
 //! The services that all higher layers of the engine use: settings, random numbers, blocked clients, events,
-//! the outbox, and scatter-gather.
+//! the outbox, send windows, and scatter-gather.
 
 pub(crate) mod blocked;
 pub(crate) mod effort;
@@ -7,6 +7,7 @@ pub(crate) mod event;
 pub(crate) mod gather;
 pub(crate) mod handles;
 mod outbox;
+mod send_windows;
 mod sent_bodies;
 
 use crate::engine::api::EngineSettings;
@@ -18,6 +19,7 @@ use rand::{Rng as _, SeedableRng as _};
 use crate::types::NodeSet;
 use blocked::Blocked;
 use outbox::Outbox;
+use send_windows::SendWindows;
 use sent_bodies::SentBodies;
 
 // Re-exports of the types that most engine files need.
@@ -25,6 +27,7 @@ pub(crate) use blocked::WaitsFor;
 pub(crate) use event::{Event, Lifecycle};
 pub(crate) use gather::{Gather, Gathered};
 pub(crate) use handles::{JobIndex, QueueId};
+pub(crate) use send_windows::Bulk;
 
 /// The engine's state that concerns neither jobs nor membership.
 pub(crate) struct Runtime {
@@ -37,6 +40,7 @@ pub(crate) struct Runtime {
     pub(crate) blocked: Blocked,
     pub(crate) outbox: Outbox,
     pub(crate) sent_bodies: SentBodies,
+    pub(crate) windows: SendWindows,
     /// This node has just joined or restarted, and may not know all members and policies yet.
     pub(crate) is_joining: bool,
     /// When this node last finished joining, if it has peers.
@@ -56,6 +60,7 @@ impl Runtime {
             (Blocked::new(table_seed), Outbox::default(), SentBodies::default());
         (
             Runtime {
+                windows: SendWindows::new(settings.maxmemory),
                 settings,
                 ids,
                 rng,

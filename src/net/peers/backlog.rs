@@ -5,11 +5,13 @@
 //! and states on the next link.
 //!
 //! Jobs that a client waits for do not count while the member keeps reading. Their clients slow down by themselves, and a
-//! large job needs time on a slow link.
+//! large job needs time on a slow link. Nor do dead letters: many may fall due at once, but each replaces a job that has
+//! crossed the links before. Bulk work stays below the bound by itself (`flow_control.rs`).
 
 use crate::bus::internal::Message;
 use crate::config::Configuration;
 use crate::engine::JobState;
+use crate::types::extras::DEAD_LETTER;
 use crate::types::{Millis, UnixMillis};
 
 /// The least bound, whatever `maxmemory` is.
@@ -36,15 +38,17 @@ pub(super) struct Backlog {
     unawaited: usize,
     /// Since when the link has been at the bound.
     full_since: Option<UnixMillis>,
-    /// Since when it has been at the bound without the member taking a byte.
+    /// Since when it has been at the bound, or has held up bulk work, without the member taking a byte.
     unread_since: Option<UnixMillis>,
+    /// How many more bytes it must write before bulk work continues.
+    pub(super) ahead_of_bulk: usize,
 }
 
 impl Backlog {
     /// Counts a message of `len` bytes. It counts for at most half of the bound, so that any single one can cross the link.
     #[inline]
     pub(super) fn add(&mut self, message: &Message<'_>, len: usize, bound: usize) {
-        if !is_awaited(message) {
+        if !is_exempt(message) {
             self.unawaited += len.min(bound / 2);
         }
     }
@@ -53,7 +57,13 @@ impl Backlog {
     pub(super) fn note_written(&mut self, len: usize) {
         if len > 0 {
             (self.unawaited, self.unread_since) = (self.unawaited.saturating_sub(len), None);
+            self.ahead_of_bulk = self.ahead_of_bulk.saturating_sub(len);
         }
+    }
+
+    /// Returns when the member counts as not reading, unless it takes a byte before. Call this only while bytes wait.
+    pub(super) fn read_deadline(&mut self, now: UnixMillis) -> UnixMillis {
+        *self.unread_since.get_or_insert(now) + READ_TIMEOUT
     }
 
     /// Whether a link with `pending` unsent bytes must be closed. Call this before each message.
@@ -64,17 +74,19 @@ impl Backlog {
             return false;
         }
         let is_lasting = now.since(*self.full_since.get_or_insert(now)) >= BURST_TIME;
-        let is_unread = now.since(*self.unread_since.get_or_insert(now)) >= READ_TIMEOUT;
+        let is_unread = now >= self.read_deadline(now);
         is_unread || is_lasting && self.unawaited >= bound
     }
 }
 
-/// Whether a message carries jobs for which a producer or a worker waits.
+/// Whether a message carries a dead letter, or jobs for which a producer or a worker waits.
 #[inline]
-fn is_awaited(message: &Message<'_>) -> bool {
+fn is_exempt(message: &Message<'_>) -> bool {
     let is_new = |state| state == JobState::WaitReplication as u8;
     match message {
-        Message::ReplJob { job, .. } | Message::SyncJob { job } => is_new(job.state),
+        Message::ReplJob { job, .. } | Message::SyncJob { job } => {
+            is_new(job.state) || job.extras.get(DEAD_LETTER).is_some()
+        }
         Message::ReplJobs { first, .. } => is_new(first.state),
         Message::YourJobs { .. } => true,
         _ => false,

@@ -15,6 +15,7 @@
 mod backlog;
 mod claims;
 mod encryption;
+mod flow_control;
 mod link;
 mod meet_names;
 mod members;
@@ -116,6 +117,7 @@ pub(super) struct Peers {
     /// Distinguishes this process from others with the same node ID.
     instance: InstanceId,
     members: Members,
+    flow: flow_control::FlowControl,
     /// The incoming links that wait for a decision on their sender's node ID.
     claims: Claims,
     /// Which process owns each node ID.
@@ -181,6 +183,7 @@ impl Peers {
             traffic: BusTraffic::default(),
             encryption: None,
             mark: None,
+            flow: flow_control::FlowControl::default(),
             instance: InstanceId(
                 NonZeroU64::MIN | SysRng.try_next_u64().expect("the system gave random bytes before"),
             ),
@@ -202,7 +205,10 @@ impl Peers {
         let connect_by = self.connecting.first().map(|(at, _)| *at);
         let stalled = (self.input_held > 0).then_some(self.next_check);
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
-        [connect_by, stalled, self.lazy_until, self.claims.next_deadline(), seeds].into_iter().flatten().min()
+        [connect_by, stalled, self.lazy_until, self.claims.next_deadline(), seeds, self.flow.deadline]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Returns the memory used by all links, for memory accounting.

@@ -44,7 +44,8 @@ impl Security {
         // A category, such as `+@read`, names a set of commands, and some sets have changed between releases. An
         // unchanged line can therefore look edited. This call drops such edits, or reduces them to removing the
         // commands that the category has lost.
-        let migrated = migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
+        let migrated =
+            migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
         self.check_empty_file(&text, &edits, config)?;
         drop_overruled(&mut edits, engine, &path, now);
         edits.set.extend(migrated);

@@ -177,7 +177,11 @@ impl Server {
 
     /// Applies a change of users to the engine, then reads the users back from it, as for a change made on another
     /// node. `input` says where the change comes from.
-    fn submit_users(&mut self, change: UsersChange, input: fn(Box<UsersChange>) -> Control) -> Result<(), String> {
+    fn submit_users(
+        &mut self,
+        change: UsersChange,
+        input: fn(Box<UsersChange>) -> Control,
+    ) -> Result<(), String> {
         if !self.engine.stored().has_room_for_users(&change.set) {
             return Err("The limit is reached for users, whose rules may take 4 MB in all".to_owned());
         }
@@ -252,6 +256,7 @@ impl Server {
     pub(in crate::net) fn start(&mut self) -> Result<(), String> {
         let count = self.config.cluster_seeds.seeds().len().try_into().unwrap_or(u16::MAX);
         self.step(Input::Control(Control::UnresolvedSeeds(UnresolvedSeeds { count, is_pending: count > 0 })));
+        self.step(Input::Control(Control::LinksWritten));
         self.configure_bus_encryption(&self.config.clone())?;
         self.load_certificates(&self.config.clone())?;
         self.security.open_audit_log(&self.config)?;

@@ -227,6 +227,15 @@ impl Server {
         self.save_nodes(Duration::ZERO);
         self.flush_dirty();
         self.release_held();
+        self.resume_bulk_work();
+    }
+
+    /// Lets the bulk work whose send windows are full continue, once the links have written it.
+    fn resume_bulk_work(&mut self) {
+        let (full, cx) = (self.engine.full_send_windows(), LinkContext::new(&self.reactor, &self.config));
+        if full > 0 && self.peers.has_written_bulk(full, self.storage.oldest_deferred_message(), cx) {
+            self.step(Input::Control(Control::LinksWritten));
+        }
     }
 
     /// Returns the time until the next deadline, or `None` if there is none.

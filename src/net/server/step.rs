@@ -422,7 +422,9 @@ impl Server {
                         if !self.peers.take_pong(slot, &header, frame, cx) {
                             break;
                         }
-                        if header.sender == self.engine.header().sender && self.peers.is_from_other_process(frame) {
+                        if header.sender == self.engine.header().sender
+                            && self.peers.is_from_other_process(frame)
+                        {
                             self.step(Input::Control(Control::DuplicateId(link)));
                             break;
                         }

@@ -7,3 +7,4 @@ pub mod guide;
 pub mod rolling_changes;
 pub mod rollout_readiness;
 pub mod sentinel;
+pub mod slow_links;

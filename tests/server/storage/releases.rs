@@ -168,7 +168,8 @@ fn data_of_0_11_0_opens_whole_with_its_marked_exemptions() {
     open_with_dependencies("0.11.0", 48, |operator, part| {
         shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
         operator.run(&format!("PAUSE {part}.ended.* out bcast"));
-        for (queue, state) in [("renewed.exempt", "none"), ("renewed.other", "all"), ("ended.exempt", "out")] {
+        for (queue, state) in [("renewed.exempt", "none"), ("renewed.other", "all"), ("ended.exempt", "out")]
+        {
             shows(operator, &format!("PAUSE {part}.{queue} state"), state);
         }
     });

@@ -21,12 +21,13 @@ use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::features::after;
 use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
+use crate::engine::replication::placement::replica_bytes;
 use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::{Gather, Gathered, WaitsFor};
+use crate::engine::runtime::{Bulk, Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
 use crate::types::search::{Mode, Search};
-use crate::types::{Ctime, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.
 const MOST_TASKS: usize = 100;
@@ -149,10 +150,12 @@ pub(crate) struct BulkOperations {
 }
 
 impl BulkOperations {
-    pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
+    /// `may_send` says whether the tasks' send window is open.
+    pub(crate) fn next_deadline(&self, may_send: bool) -> Option<UnixMillis> {
         // Time 0 means at once.
         let turn = (self.turns.is_due() || !self.for_prefixes.is_empty()).then_some(UnixMillis(0));
-        self.tasks.iter().map(|task| task.next_at).chain(self.counts.next_deadline()).chain(turn).min()
+        let batches = self.tasks.iter().filter(|_| may_send).map(|task| task.next_at);
+        batches.chain(self.counts.next_deadline()).chain(turn).min()
     }
 
     pub(crate) fn jobs_were_flushed(&mut self) {
@@ -305,6 +308,8 @@ impl BulkOperations {
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
+        // The tasks share one send window, so those that have waited longest go first.
+        self.tasks.sort_by_key(|task| task.next_at);
         for mut task in std::mem::take(&mut self.tasks) {
             if task.next_at <= local.store.now && task.scan.is_running() {
                 run_batch(local, replicator, &mut task, &BodyReads::default(), out);
@@ -460,6 +465,11 @@ fn run_batch(
     reads: &BodyReads,
     out: &mut Effects,
 ) {
+    let mut free = if local.nodes.is_alone() { u64::MAX } else { local.rt.windows.free(Bulk::ByState) };
+    if free == 0 {
+        task.next_at = task.next_at.min(local.store.now);
+        return;
+    }
     task.next_at = local.store.now + PAUSE;
     task.in_transit.retain(|id| handoff::is_in_transit(local, id));
     if task.in_transit.len() >= MOST_IN_TRANSIT || !task.find_error_group(local) {
@@ -476,7 +486,7 @@ fn run_batch(
             && matcher.sort_time_if_match(local, job).is_some()
             && !local.store.is_purged(job)
     };
-    let mut found = Vec::new();
+    let (mut found, is_redrive) = (Vec::new(), task.search.dead && matches!(task.order, Order::Queue));
     if let Some(id) = task.search.criteria.job_id() {
         // One job is looked up directly. The default scan is a finished one.
         scan = JobScan::default();
@@ -492,8 +502,11 @@ fn run_batch(
         found.extend(known.filter(|index| is_wanted(&local.store.jobs[*index])));
     } else {
         scan.visit(&local.store.jobs, slots, |index, job| {
-            found.extend(is_wanted(job).then_some(index));
-            found.len() < MOST_AT_ONCE && !matcher.is_exhausted()
+            if is_wanted(job) {
+                found.push(index);
+                free = free.saturating_sub(if is_redrive { replica_bytes(&local.store, index) } else { 0 });
+            }
+            found.len() < MOST_AT_ONCE && free > 0 && !matcher.is_exhausted()
         });
     }
     // If bodies have to be read first, discard this attempt. `resume_bulk` repeats it from the same position.
@@ -503,6 +516,8 @@ fn run_batch(
     }
     task.scan = scan;
     let ids: Vec<JobId> = found.iter().map(|index| local.store.jobs[*index].id).collect();
+    // Each job costs at least a message about its new state.
+    local.rt.windows.count(Bulk::ByState, (ids.len() * JobImage::MIN_LEN) as u64);
     if reads.has_failed() {
         task.done.omission = Some(Omission::Unreadable);
     }
@@ -545,7 +560,7 @@ fn queue_now(
         Phase::Queued if is_letter => {
             let source_queue = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
             source_queue
-                .map(|source_queue| moving::move_job(local, replicator, index, &source_queue, out))
+                .map(|to| moving::move_in_bulk(local, replicator, (index, &to), Bulk::ByState, out))
                 .transpose()?
                 .is_some()
         }

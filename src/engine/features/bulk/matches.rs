@@ -11,9 +11,10 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
-use crate::engine::runtime::JobIndex;
+use crate::engine::replication::placement::replica_bytes;
+use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::{Job, JobScan, JobTable, Phase, Store};
-use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, Filter, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The time between two batches of a search.
 pub(crate) const SEARCH_PAUSE: Millis = Millis(1);
@@ -146,7 +147,8 @@ impl Shipments {
         // Keep the shipments that are not due, that get no turn in this call, or that have not ended after their turn.
         let mut turns = 0..SHIPMENTS_AT_ONCE;
         shipments.retain_mut(|shipment| {
-            shipment.next_at > local.store.now || turns.next().is_none() || ship_some(local, shipment, out)
+            let is_due = shipment.next_at <= local.store.now && local.rt.windows.is_open(Bulk::Shipment);
+            !is_due || turns.next().is_none() || ship_some(local, shipment, out)
         });
         self.0 = shipments;
     }
@@ -160,9 +162,19 @@ fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> b
     if shipment.matches.is_searching() {
         shipment.matches.search(&mut local.store, &shipment.queue);
     }
-    let matches = std::iter::from_fn(|| shipment.matches.next(&local.store.jobs));
-    let jobs: Vec<JobIndex> =
-        matches.filter(|job| !local.store.is_purged(&local.store.jobs[*job])).take(BATCH).collect();
+    let mut jobs = Vec::new();
+    while jobs.len() < BATCH
+        && local.rt.windows.is_open(Bulk::Shipment)
+        && let Some(job) = shipment.matches.next(&local.store.jobs)
+    {
+        if !local.store.is_purged(&local.store.jobs[job]) {
+            // A node that has a replica is not sent the body again.
+            let has_replica = local.store.jobs[job].replicas().confirmed().contains(to);
+            let bytes = if has_replica { JobImage::MIN_LEN as u64 } else { replica_bytes(&local.store, job) };
+            local.rt.windows.count(Bulk::Shipment, bytes);
+            jobs.push(job);
+        }
+    }
     if jobs.is_empty() {
         shipment.next_at = local.store.now + SEARCH_PAUSE;
         if !shipment.matches.is_searching() {
@@ -177,6 +189,8 @@ fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> b
     let jobs: Vec<JobIndex> =
         jobs.into_iter().filter(|job| local.store.take_specific_for_node(*job)).collect();
     transfer::send_to_queue(local, &jobs, to, out);
-    shipment.next_at = local.store.now + TICK;
+    // After a batch that has filled the send window, the link sets the pace.
+    shipment.next_at =
+        local.store.now + if local.rt.windows.is_open(Bulk::Shipment) { TICK } else { SEARCH_PAUSE };
     true
 }

@@ -26,8 +26,9 @@ use crate::engine::api::request::{MoveJobs, Restriction};
 use crate::engine::api::{AddJob, Effects, Refusal, Reply};
 use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
+use crate::engine::replication::placement::replica_bytes;
 use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::JobIndex;
+use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};
 use crate::engine::store::{Phase, Store, successor_of};
 use crate::types::extras::{
@@ -35,7 +36,8 @@ use crate::types::extras::{
     ORIGINAL_TTL, REDRIVEN,
 };
 use crate::types::{
-    Ctime, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis, after,
+    Ctime, Derivation, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32, UnixMillis,
+    after,
 };
 
 /// The default for RATE, in jobs per second.
@@ -258,7 +260,7 @@ impl Moves {
             self.tasks.iter_mut().filter(|task| task.is_running && task.next_at <= now).collect();
         due.sort_by_key(|task| task.next_at);
         for task in due {
-            if local.store.agenda.effort.is_spent_since(began) {
+            if local.store.agenda.effort.is_spent_since(began) || !local.rt.windows.is_open(Bulk::Move) {
                 return;
             }
             local.store.agenda.effort.add_jobs(TURN_EFFORT);
@@ -276,7 +278,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
     task.in_transit.retain(|id| handoff::is_in_transit(local, id));
     let began = local.store.agenda.effort;
     for _ in 0..LARGEST_BATCH {
-        if local.store.agenda.effort.is_spent_since(began) {
+        if local.store.agenda.effort.is_spent_since(began) || !local.rt.windows.is_open(Bulk::Move) {
             break;
         }
         if is_collecting(local, task, out) {
@@ -301,7 +303,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
             task.collection = Collection::Awaits { nodes: local.nodes.members(), ask_at: local.store.now };
             continue;
         }
-        task.refusal = move_job(local, replicator, job, &to, out).err();
+        task.refusal = move_in_bulk(local, replicator, (job, &to), Bulk::Move, out).err();
         let is_unreadable =
             || matches!(local.store.spill.for_filters.body_of(&local.store.jobs[job]), Some(Err(_)));
         let is_final = |why: &mut Refusal| {
@@ -437,10 +439,28 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     }
 }
 
+/// Like [`move_job`], but counts the replicas of the successor, and of the jobs into which it fans out, as sent by `work`.
+pub(crate) fn move_in_bulk(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    (index, to): (JobIndex, &[u8]),
+    work: Bulk,
+    out: &mut Effects,
+) -> Result<(), Refusal> {
+    let (bytes, began) = (replica_bytes(&local.store, index), local.store.agenda.effort);
+    move_job(local, replicator, index, to, out)?;
+    if !local.nodes.is_alone() {
+        // The effort counts the bound jobs, whose replicas share one body.
+        let bound_bytes = local.store.agenda.effort.since(began) * JobImage::MIN_LEN;
+        local.rt.windows.count(work, bytes + bound_bytes as u64);
+    }
+    Ok(())
+}
+
 /// Hands a job off to a successor in the queue `to`. If that is refused, the job stays as it is.
 ///
 /// A dead letter becomes a live job again, unless `to` holds dead letters too. A redriven job waits for the jobs of its AFTER again.
-pub(crate) fn move_job(
+fn move_job(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,

@@ -9,9 +9,10 @@ use super::publish::ROWS;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
+use crate::engine::runtime::Bulk;
 use crate::engine::store::policy::map::{Cursor, PARTS, part_of};
 use crate::types::policy::RowRef;
-use crate::types::{NodeId, NodeIndex};
+use crate::types::{NodeId, NodeIndex, Stamp};
 
 #[derive(Debug, Default)]
 struct Transfer {
@@ -50,6 +51,9 @@ impl Transfers {
     }
 
     pub(crate) fn continue_transfers(&mut self, local: &mut Local, out: &mut Effects) {
+        if !local.rt.windows.is_open(Bulk::Policies) {
+            return;
+        }
         let Some((id, transfer)) = self.0.pop_first() else { return };
         if let Some(node) = local.nodes.find_member(&id) {
             self.send_batch(local, node, transfer, out);
@@ -67,6 +71,8 @@ impl Transfers {
         let mut take = |row: RowRef<'_>| {
             // A row without a stamp is local to this node.
             if row.stamp.is_some() && transfer.differs[part_of(&row.queue, row.field)] {
+                let bytes = row.queue.len() + row.field.len() + row.value.map_or(0, <[u8]>::len);
+                local.rt.windows.count(Bulk::Policies, (size_of::<Stamp>() + bytes) as u64);
                 rows.push(row.into_row());
             }
         };

@@ -26,8 +26,9 @@ use crate::engine::api::{AddJob, Effects};
 use crate::engine::features::bulk::moving;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::{NOT_A_HOLDER, collect};
+use crate::engine::replication::placement::replica_bytes;
 use crate::engine::replication::{Replicator, ownership};
-use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_derived};
 use crate::types::extras::ORIGINAL_DELAY;
@@ -79,17 +80,26 @@ impl MissedBindings {
         replicator: &mut Replicator,
         out: &mut Effects,
     ) {
-        let mut scan = self.scan;
+        let (mut scan, mut free) = (self.scan, local.rt.windows.free(Bulk::Move));
+        if free == 0 {
+            return;
+        }
         if !scan.is_running() && self.again_at.take_if(|at| *at <= local.store.now).is_none() {
             return;
         } else if !scan.is_running() {
             scan = JobScan::START;
         }
         let slots = local.store.agenda.scan_slots.take();
-        let found =
-            scan.next(&local.store.jobs, slots, MAX_PER_CALL, |job| has_missed_binding(&local.store, job));
+        let mut found = Vec::new();
+        scan.visit(&local.store.jobs, slots, |index, job| {
+            if has_missed_binding(&local.store, job) {
+                found.push(job.id);
+                free = free.saturating_sub(replica_bytes(&local.store, index));
+            }
+            found.len() < MAX_PER_CALL && free > 0
+        });
         self.scan = scan;
-        for id in found.into_iter().map(|index| local.store.jobs[index].id).collect::<Vec<_>>() {
+        for id in found {
             let Some(index) = local.store.jobs.find(&id) else { continue };
             let is_settled = match local.store.jobs[index].phase {
                 Phase::Queued => enter_topic_again(local, replicator, index, out),
@@ -364,5 +374,5 @@ pub(crate) fn enter_topic_again(
     out: &mut Effects,
 ) -> bool {
     let topic = local.store.queues.name(local.store.jobs[index].queue).to_vec();
-    moving::move_job(local, replicator, index, &topic, out).is_ok()
+    moving::move_in_bulk(local, replicator, (index, &topic), Bulk::Move, out).is_ok()
 }

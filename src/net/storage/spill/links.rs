@@ -56,7 +56,11 @@ impl WaitingMessages {
     }
 
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.0.values().filter_map(|queue| Some(queue.front()?.since + READ_TIMEOUT)).min()
+        self.oldest().map(|since| since + READ_TIMEOUT)
+    }
+
+    fn oldest(&self) -> Option<UnixMillis> {
+        self.0.values().filter_map(|queue| Some(queue.front()?.since)).min()
     }
 }
 
@@ -69,6 +73,11 @@ fn is_gossip(outgoing: &Outgoing) -> bool {
 }
 
 impl Storage {
+    /// Returns since when the oldest deferred message has waited.
+    pub(in crate::net) fn oldest_deferred_message(&self) -> Option<UnixMillis> {
+        self.spill.messages.oldest()
+    }
+
     /// Keeps a message that must wait for a body, or behind such a message. Returns whether it did.
     #[inline]
     pub(in crate::net) fn defer_message(
