@@ -3,9 +3,10 @@
 //!
 //! Only a job's owner may queue it; another holder first acquires it. `prepared.rs` describes prepared jobs.
 
+mod forwarding;
+
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{after, prepared};
-use crate::bus::internal::Message;
 use crate::engine::admission::unique::resolve::is_prepared;
 use crate::engine::api::{ClientId, Effects, Hold, Reply};
 use crate::engine::local::Local;
@@ -14,6 +15,8 @@ use crate::engine::replication::responsibility::is_first_of;
 use crate::engine::store::{Cause, Phase, Store};
 use crate::types::extras::{ATTRIBUTES, COMMITTED, Pairs};
 use crate::types::{EndReason, JobId};
+
+pub(crate) use forwarding::ForwardedCommits;
 
 /// The attribute by which a producer declares that it commits the job only with `ENQUEUE … PREPARED`.
 const COMMIT_ATTRIBUTE: (&[u8], &[u8]) = (b"disque-commit", b"prepared");
@@ -75,21 +78,24 @@ pub(super) fn commit(cx: &mut Context<'_>, id: &JobId) -> bool {
     index.is_some_and(|index| prepared::commit_prepared(cx.local, cx.replicator, index, cx.out))
 }
 
-/// Sends COMMIT to the other nodes for the jobs that this node cannot act on. They may be prepared jobs, and a status
-/// check can be answered on any node.
-pub(super) fn commit_elsewhere(local: &mut Local, ids: impl Iterator<Item = JobId>, out: &mut Effects) {
-    let store = &local.store;
-    let is_elsewhere = |id: &JobId| match store.jobs.find(id) {
-        Some(index) => !id.is_at_least_once() && !store.jobs[index].is_owned() && is_prepared(store, id),
-        None => !store.remembers(id),
-    };
-    let jobs: Vec<JobId> = ids.filter(is_elsewhere).collect();
-    if !jobs.is_empty() {
-        local.nodes.send_all(local.nodes.request_recipients(), &Message::Commit { jobs }, out);
-    }
-}
-
 impl JobCommands {
+    /// Sends COMMIT to the other nodes for the jobs that this node cannot act on. They may be prepared jobs, and a status
+    /// check can be answered on any node.
+    pub(super) fn commit_elsewhere(
+        &mut self,
+        local: &mut Local,
+        ids: impl Iterator<Item = JobId>,
+        out: &mut Effects,
+    ) {
+        let store = &local.store;
+        let is_elsewhere = |id: &JobId| match store.jobs.find(id) {
+            Some(index) => !id.is_at_least_once() && !store.jobs[index].is_owned() && is_prepared(store, id),
+            None => !store.remembers(id),
+        };
+        let jobs = ids.filter(is_elsewhere).collect();
+        self.forwarded_commits.send(local, jobs, out);
+    }
+
     /// Continues a commit after the other nodes have reported which job, if any, holds the prepared job's key.
     pub(crate) fn key_claimed(
         &mut self,
@@ -101,7 +107,7 @@ impl JobCommands {
         let caller = client.map_or(Caller::Nobody, Caller::Counting);
         cx.local.store.journal.hold_replies(Hold::Policy);
         // A drain may have taken the job away meanwhile.
-        commit_elsewhere(cx.local, [job].into_iter(), cx.out);
+        self.commit_elsewhere(cx.local, [job].into_iter(), cx.out);
         let is_done =
             match (cx.local.store.jobs.find(&job).filter(|_| is_prepared(&cx.local.store, &job)), holder) {
                 // No job holds the key.

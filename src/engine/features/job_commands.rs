@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use super::commits::Scope;
+use super::commits::{ForwardedCommits, Scope};
 use super::fencing::{self, Options, WorkerCommand};
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedThen;
@@ -61,6 +61,7 @@ pub(crate) struct Context<'a> {
 pub(crate) struct JobCommands {
     parked: BTreeMap<JobId, Vec<(Caller, Act)>>,
     tallies: BTreeMap<ClientId, Tally>,
+    pub(super) forwarded_commits: ForwardedCommits,
 }
 
 /// The progress of a command on several jobs.
@@ -148,7 +149,7 @@ impl JobCommands {
 
     /// Handles ENQUEUE. Replies with the number of jobs that were queued or committed.
     fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>, scope: Scope) {
-        commits::commit_elsewhere(cx.local, job_ids(ids), cx.out);
+        self.commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
         for id in job_ids(ids).filter(|id| scope.includes(&cx.local.store, id)).collect::<Vec<_>>() {
             // The outer `None` means that the job is being acquired, and the inner one that its key is being claimed.

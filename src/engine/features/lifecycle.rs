@@ -15,6 +15,7 @@ impl FeatureSet {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         if event.may_follow_lost_messages() {
             self.waiting_jobs.messages_may_be_lost(&mut local.store);
+            self.commands.forwarded_commits.messages_may_be_lost(&mut local.store);
         }
         match *event {
             Lifecycle::NodeForgotten(node) => {
@@ -121,6 +122,7 @@ impl FeatureSet {
             self.global_queries.next_deadline(),
             self.pages.next_deadline(),
             self.forwards.next_deadline(),
+            self.commands.forwarded_commits.next_deadline(local),
             self.joining.next_deadline(),
             self.catch_ups.next_deadline(),
             self.bulk.next_deadline(windows.is_open(Bulk::ByState)),
@@ -158,6 +160,7 @@ impl FeatureSet {
         self.global_queries.continue_requests(local, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
+        self.commands.forwarded_commits.continue_forwarding(local, out);
         for (client, request) in self.joining.continue_joining(local, out) {
             request.run(|request| self.add(local, replicator, searches, client, request, out));
         }

@@ -22,9 +22,11 @@ pub(crate) enum Bulk {
     /// ENQUEUE IN and CANCEL IN.
     ByState,
     Policies,
+    /// Forwarded commits that are repeated.
+    Commits,
 }
 
-const KINDS: usize = Bulk::Policies as usize + 1;
+const KINDS: usize = Bulk::Commits as usize + 1;
 /// The largest window, which a link of 1 Gbit/s carries in 8 ms.
 const MAX_SIZE: u64 = 1 << 20;
 /// The smallest one. A link may always hold 16 of these.
@@ -77,7 +79,7 @@ impl SendWindows {
     }
 }
 
-/// Returns a size with which all windows together stay below a link's bound, a tenth of `maxmemory`.
+/// Returns a size with which several kinds of work at once stay below a link's bound, a tenth of `maxmemory`.
 fn size_for(maxmemory: u64) -> u64 {
     if maxmemory == 0 { MAX_SIZE } else { (maxmemory / 64).clamp(MIN_SIZE, MAX_SIZE) }
 }

@@ -3,6 +3,7 @@
 use disque::types::Millis;
 
 use crate::net::Net;
+use crate::support::pairs;
 
 const HOUR: u64 = 3_600_000;
 
@@ -136,4 +137,65 @@ fn a_commit_with_prepared_is_safe_to_repeat_at_each_node_and_a_plain_enqueue_the
     assert_eq!(net.take(0, "q"), None);
     assert_eq!(net.call(0, &format!("ENQUEUE {job}")), ":1");
     assert_eq!(net.take(0, "q"), Some(job));
+}
+
+/// Returns a cluster of three with a prepared job of node 0, and the one node that has no replica of it.
+fn with_prepared_job(options: &str) -> (Net, String, usize) {
+    let mut net = Net::cluster(3);
+    let job = net.add_job(0, &format!("ADDJOB q hello 0 PREPARED 1h {options}"));
+    let outsider = (1..3).find(|node| net.show(*node, &job, "state").is_none()).expect("one has no replica");
+    (net, job, outsider)
+}
+
+#[test]
+fn a_forwarded_commit_arrives_although_its_link_breaks() {
+    for options in ["REPLICATE 1", "REPLICATE 2", "REPLICATE 2 DEDUP key", "REPLICATE 1 RETRY 0"] {
+        // The link closes before or after the commit, or silently drops it; briefly, or beyond the node timeout.
+        for (fault, seconds) in pairs(&["closed before", "closed after", "silent"], &[1, 120]) {
+            let (mut net, job, outsider) = with_prepared_job(options);
+            match fault {
+                "closed before" => net.cut_link(outsider, 0),
+                _ => net.cut(outsider, 0),
+            }
+            assert_eq!(net.call(outsider, &format!("ENQUEUE {job} PREPARED")), ":0");
+            if fault == "closed after" {
+                net.cut_link(outsider, 0);
+            }
+            net.run(Millis(seconds * 1000));
+            // TCP delivers what a link has buffered, unless the link is replaced.
+            net.cut_link(outsider, 0);
+            net.heal();
+            net.run(Millis(20_000));
+            let delivered = Vec::from_iter((0..3).filter_map(|node| net.take(node, "q")));
+            assert_eq!(delivered, [job], "{options}, {fault}, {seconds} s");
+        }
+    }
+}
+
+#[test]
+fn a_forwarded_commit_outlasts_the_owner_of_its_job() {
+    let (mut net, job, outsider) = with_prepared_job("REPLICATE 2");
+    net.freeze(0);
+    assert_eq!(net.call(outsider, &format!("ENQUEUE {job}")), ":0");
+    net.run(Millis(30_000));
+    assert_eq!(net.take(3 - outsider, "q"), Some(job));
+}
+
+#[test]
+fn a_repeated_commit_leaves_a_running_job_with_its_worker_and_is_then_forgotten() {
+    let (mut net, job, outsider) = with_prepared_job("REPLICATE 2 RETRY 600");
+    net.call(outsider, &format!("ENQUEUE {job}"));
+    net.run(Millis(100));
+    assert_eq!(net.take(0, "q"), Some(job));
+    let mut commits_after_new_link = |wait| {
+        net.run(Millis(wait));
+        let before = net.delivered["COMMIT"];
+        net.cut_link(outsider, 0);
+        net.heal();
+        net.run(Millis(3000));
+        assert_eq!(net.take(0, "q"), None);
+        net.delivered["COMMIT"] - before
+    };
+    assert_ne!(commits_after_new_link(0), 0);
+    assert_eq!(commits_after_new_link(60_000), 0);
 }
