@@ -88,6 +88,8 @@ pub(crate) struct ClientDetails {
     pub(super) knows_nodes: bool,
     /// Whether it has got an error since this node began to disconnect its clients (`dismissal.rs`).
     pub(super) was_refused: bool,
+    /// Whether the server closes the connection so that the client moves to another node (`lingering.rs`).
+    pub(super) is_dismissed: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
     pub(super) subscriptions: Option<Box<Subscriptions>>,

@@ -70,6 +70,7 @@ impl Connections {
         };
         let unserved = self.iter().filter(|(slot, client)| Some(*slot) != requester && is_unserved(client));
         let slots = Vec::from_iter(unserved.map(|(slot, _)| slot));
+        slots.iter().for_each(|slot| self.client_mut(*slot).details.is_dismissed = true);
         slots.into_iter().flat_map(|slot| self.revoke(slot)).collect()
     }
 
@@ -106,6 +107,7 @@ impl Connections {
             {
                 self.dismissal.remaining.push((slot, serial));
             } else {
+                self.client_mut(slot).details.is_dismissed = true;
                 self.close(slot, Closing::AfterReply);
             }
         }

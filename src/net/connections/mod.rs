@@ -20,6 +20,7 @@ mod dismissal;
 mod fetched_queues;
 mod input;
 mod limits;
+mod lingering;
 mod monitor;
 mod output;
 mod pause;
@@ -104,6 +105,7 @@ pub(crate) struct Connections {
     /// The slots whose output waits for a spilled body. `renew_at` is when their jobs' leases are next renewed.
     awaiting_bodies: BTreeSet<u32>,
     renew_at: UnixMillis,
+    lingering: lingering::Lingering,
     /// Whether clients must log in before they run commands.
     demands_login: bool,
     /// Whether remote clients are refused, regardless of `bind`.
@@ -189,6 +191,7 @@ impl Connections {
             self.checks.next_deadline(),
             self.next_renewal(),
             self.failover.next_deadline(),
+            self.lingering.next_deadline(),
         ]
         .into_iter()
         .flatten()

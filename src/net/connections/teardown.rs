@@ -9,7 +9,7 @@ use mio::Registry;
 
 use super::client::OutputState;
 use super::unconfirmed::Disconnect;
-use super::{Action, Connections};
+use super::{Action, Client, Connections};
 use crate::engine::{ClientId, HandedJob};
 
 /// What the engine must learn about a closed connection.
@@ -43,17 +43,26 @@ impl Connections {
         Action::Wait
     }
 
-    /// Closes a connection immediately, discarding its pending input and output.
+    /// Closes a connection immediately, discarding its pending input and output. That of a dismissed client may linger.
     pub(in crate::net) fn close_now(&mut self, slot: u32, registry: &Registry) -> Option<Closed> {
         let mut client = self.remove(slot)?;
         tracing::debug!(peer = client.details.peer, "Client closed connection");
         if let Err(error) = client.stream.deregister(registry) {
             tracing::debug!(%error, "cannot stop watching a connection");
         }
+        let closed = self.closed(&mut client);
+        if client.details.is_dismissed && client.output.is_empty() {
+            self.lingering.add(client, self.now, &mut self.scratch);
+        }
+        Some(closed)
+    }
+
+    /// Returns the requests and jobs that a closed connection leaves behind.
+    fn closed(&self, client: &mut Client) -> Closed {
         let mut closed =
             Closed { requests: client.pending_requests().collect(), unread: Vec::new(), lost: Vec::new() };
         if client.delivered.is_empty() {
-            return Some(closed);
+            return closed;
         }
         let error = client.stream.take_error();
         // If no read or write has failed, the socket's pending error may still show how the client left.
@@ -61,7 +70,7 @@ impl Connections {
             Disconnect::Normal => Disconnect::of(error.as_ref(), client.is_draining()),
             known => known,
         };
-        closed.lost = client.delivered.lost(disconnect, self.now);
+        closed.lost = std::mem::take(&mut client.delivered).lost(disconnect, self.now);
         for body in client.output.failed_bodies() {
             closed.unread.extend(closed.lost.extract_if(.., |job| job.id == body.job()));
         }
@@ -77,6 +86,6 @@ impl Connections {
                 "Jobs did not reach their worker"
             );
         }
-        Some(closed)
+        closed
     }
 }

@@ -378,6 +378,7 @@ impl Server {
             self.storage.consider_rewrite(&self.engine, &self.config, self.reactor.now());
         }
         self.connections.close_unreachable(&self.config);
+        self.connections.continue_lingering();
         self.connections.timed_out(&self.config).into_iter().for_each(|slot| self.close_now(slot));
     }
 

@@ -3,14 +3,16 @@
 //! An add that loses its reply is repeated by its producer, which doubles its jobs. A script that runs SHUTDOWN starts
 //! the next server as soon as its connection has closed.
 
+use std::time::Duration;
+
 use super::Server;
 use crate::command::internal::CommandError;
 use crate::engine::ClientId;
 use crate::net::reactor::Ending;
 use crate::types::{Args, Millis, UnixMillis};
 
-/// How long a stopping node waits for the replicas of its open adds. It closes all other connections meanwhile.
-const OPEN_ADDS_TIMEOUT: Millis = Millis(2000);
+/// How long a stopping node waits for the replicas of its open adds, and then for its clients to read their replies.
+const STOP_TIMEOUT: Millis = Millis(2000);
 
 /// The state of a stop that has been asked for.
 #[derive(Debug, Default)]
@@ -88,18 +90,22 @@ impl Server {
         let now = self.reactor.now();
         now < *self.stop.deadline.get_or_insert_with(|| {
             tracing::info!("Answering the open adds before stopping");
-            now + OPEN_ADDS_TIMEOUT
+            now + STOP_TIMEOUT
         })
     }
 
-    /// Frees the ports and the locks, and only then closes the connection that has sent SHUTDOWN.
+    /// Frees the ports and the locks, and only then closes the connection that has sent SHUTDOWN. Then lets the other clients
+    /// read their last replies.
     pub(in crate::net) fn close(self) {
-        let Server { mut connections, peers, storage, http, stop, .. } = self;
+        let Server { mut connections, peers, storage, http, stop, mut reactor, .. } = self;
         let mut requester = stop.requester.and_then(|slot| connections.remove(slot));
+        let lingering = connections.close_all();
         // The HTTP thread must still run to answer a SHUTDOWN that it has relayed.
-        drop((connections, peers, requester.take_if(|client| client.is_relayed())));
+        drop((peers, requester.take_if(|client| client.is_relayed())));
         http.into_iter().for_each(|http| http.stop());
         storage.release_locks();
         drop(requester);
+        lingering
+            .finish(stop.deadline.map_or(Duration::from_millis(STOP_TIMEOUT.0), |at| reactor.time_until(at)));
     }
 }

@@ -232,12 +232,66 @@ fn a_stopping_node_answers_the_add_that_it_replicates_and_takes_no_new_one() {
         late.send(&words("ADDJOB q late 0 REPLICATE 1"));
         drop(frozen);
         assert!(matches!(producer.reply(), Value::Array(ids) if ids.len() == 3), "{end}");
+        assert_eq!(late.rest(), b"", "{end}");
+        drop(late);
         assert_eq!(node.wait(), Some(0));
-        let mut unanswered = Vec::new();
-        // The unread request makes the connection end with a reset.
-        _ = late.stream.read_to_end(&mut unanswered);
-        assert_eq!(unanswered, b"", "{end}");
     }
+}
+
+/// Has a producer send adds without reading their replies, until `dismiss` has made its node close the connection. Returns how
+/// many were confirmed.
+fn confirmed_to_late_reader(node: &Server, dismiss: impl FnOnce()) -> u64 {
+    let (mut producer, mut operator) = (node.connect(), node.connect());
+    let mut sender = producer.stream.try_clone().unwrap();
+    let adds = b"ADDJOB q x 0 REPLICATE 1\r\n".repeat(200);
+    std::thread::scope(|scope| {
+        // The count only bounds a failing test.
+        scope.spawn(|| (0..2500).all(|_| sender.write_all(&adds).is_ok()));
+        // The replies to these jobs exceed the producer's receive buffer.
+        wait_until("many jobs are stored", || info_number(&mut operator, "registered_jobs") > 20_000);
+        dismiss();
+        // The node has answered its last command when it closes the idle connection.
+        operator.rest();
+        let mut replies = Vec::new();
+        _ = producer.stream.read_to_end(&mut replies);
+        _ = producer.stream.shutdown(std::net::Shutdown::Both);
+        replies.iter().filter(|byte| **byte == b'\n').count() as u64
+    })
+}
+
+#[test]
+fn a_stopping_node_confirms_every_stored_job_to_a_producer_that_reads_late() {
+    for (end, has_open_add) in [("TERM", false), ("SHUTDOWN", false), ("TERM", true)] {
+        let dir = Scratch::new();
+        let start =
+            || launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes")));
+        let (mut node, peer) = (start(), Server::start(&[]));
+        join([&node, &peer]);
+        let mut other = node.connect();
+        let frozen = has_open_add.then(|| freeze(&peer));
+        other.send(&words("ADDJOB other x 0 REPLICATE 2"));
+        let confirmed = confirmed_to_late_reader(&node, || match end {
+            "TERM" => signal(&node, end),
+            command => node.connect().send(&[command]),
+        });
+        drop(frozen);
+        assert_eq!(node.wait(), Some(0));
+        let node = start();
+        let mut operator = node.connect();
+        wait_until("it has loaded its jobs", || info_number(&mut operator, "loading") == 0);
+        assert_eq!(operator.run("QLEN q"), Value::Int(confirmed as i64), "{end}, {has_open_add}");
+    }
+}
+
+#[test]
+fn a_client_that_never_reads_does_not_keep_the_server_from_stopping() {
+    let mut node = Server::start(&[]);
+    let mut stuck = node.connect();
+    stuck.run(&format!("ADDJOB q {} 0", "x".repeat(1 << 20)));
+    stuck.send_raw(&b"QPEEK q 1\r\n".repeat(16));
+    stuck.stream.peek(&mut [0]).unwrap();
+    signal(&node, "TERM");
+    assert_eq!(node.wait(), Some(0));
 }
 
 /// Sends an HTTP request, and returns what arrives until the connection ends.
