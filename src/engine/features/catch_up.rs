@@ -14,7 +14,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::pace::Batch;
-use crate::engine::runtime::Event;
+use crate::engine::runtime::{Bulk, Event};
 use crate::engine::store::Store;
 use crate::engine::store::{Job, JobScan, Phase};
 use crate::types::JobId;
@@ -92,7 +92,8 @@ impl CatchUps {
             };
             // Send the next batch with `send_ends`, unless the node is behind with its confirmations. Then pause if
             // the node is behind, or if the batch was full.
-            if !pass.may_send_batch(&local.store, node) || send_ends(local, node, pass, out) {
+            let may_send = pass.may_send_batch(&local.store, node) && local.rt.windows.is_open(Bulk::CatchUp);
+            if !may_send || send_ends(local, node, pass, out) {
                 self.next_at = local.store.now + Millis(1);
             }
             let is_done = !pass.scan.is_running() && !policies.is_sending_to(id);
@@ -123,8 +124,9 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
     };
     // `scan_slots` is the budget that all background scans share for visiting the job table.
     let slots = local.store.agenda.scan_slots.take();
-    let Batch { jobs: missed, is_heavy } =
+    let Batch { jobs: missed, is_heavy, bytes } =
         Batch::collect(&local.store, &mut pass.scan, (slots, ENDS_PER_BATCH), is_missed);
+    local.rt.windows.count(Bulk::CatchUp, bytes);
     let is_full = is_heavy || missed.len() == ENDS_PER_BATCH;
     let last = missed.last().filter(|_| is_full).map(|index| local.store.jobs[*index].id);
     pass.unconfirmed.extend(last.map(|id| (id, local.store.now)));

@@ -122,7 +122,7 @@ impl Replicator {
     pub(crate) fn next_replication_work(&self, local: &Local) -> Option<UnixMillis> {
         let has_jobs = local.store.jobs.len() + self.outcomes_to_hand_over(local) > 0;
         let times = [
-            self.resync.next_deadline(),
+            self.resync.next_deadline().filter(|_| local.rt.windows.is_open(Bulk::Resync)),
             self.repairs.next_deadline().filter(|_| local.rt.windows.is_open(Bulk::Repair)),
             self.shortage_scan.next_deadline(),
             self.bootstrap.next_deadline(),

@@ -8,7 +8,7 @@ use super::placement::{max_backlog, replica_bytes};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, Phase, Store, successor_of};
 use crate::engine::timeouts::LAG_TIMEOUT;
-use crate::types::{Derivation, EndReason, Millis, UnixMillis};
+use crate::types::{Derivation, EndReason, JobImage, Millis, UnixMillis};
 
 /// As many jobs as other background work handles in one step, such as the bids of a takeover.
 const JOBS_PER_BATCH: usize = 500;
@@ -43,6 +43,8 @@ pub(crate) struct Batch {
     pub(crate) jobs: Vec<JobIndex>,
     /// Whether the batch has as many bytes as it may.
     pub(crate) is_heavy: bool,
+    /// About how many bytes its messages have.
+    pub(crate) bytes: u64,
 }
 
 impl Batch {
@@ -64,12 +66,12 @@ impl Batch {
             }
             jobs.len() < most && bytes <= max_bytes
         });
-        Batch { jobs, is_heavy: bytes > max_bytes }
+        Batch { is_heavy: bytes > max_bytes, bytes: bytes + (jobs.len() * JobImage::MIN_LEN) as u64, jobs }
     }
 }
 
 /// Returns at most how many bytes travel with a job's state or end: its extras, its outcome and its successor.
-fn attached_bytes(store: &Store, job: &Job) -> u64 {
+pub(super) fn attached_bytes(store: &Store, job: &Job) -> u64 {
     let id = job.id;
     let successor = match (job.phase == Phase::Ended).then(|| job.end_reason()).flatten() {
         Some(EndReason::Dead) => store.jobs.find_live(&successor_of(&id, Derivation::DeadLetter)),

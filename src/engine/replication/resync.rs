@@ -16,7 +16,7 @@ use crate::bus::Counts;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::{Event, JobIndex, Lifecycle};
+use crate::engine::runtime::{Bulk, Event, JobIndex, Lifecycle};
 use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -162,7 +162,9 @@ impl Replicator {
             local.nodes.ask_about_non_members(out);
             self.begin_resync(&mut local.store);
         }
-        if self.resync.continue_at.is_none_or(|at| at > local.store.now) {
+        if self.resync.continue_at.is_none_or(|at| at > local.store.now)
+            || !local.rt.windows.is_open(Bulk::Resync)
+        {
             return;
         }
         let is_received = self
@@ -212,6 +214,7 @@ impl Replicator {
                 || !events.holders_to_verify(job).is_empty()
         });
         self.resync.scan = scan;
+        local.rt.windows.count(Bulk::Resync, batch.bytes);
         local.nodes.references.note(referred);
         for index in &batch.jobs {
             resync_job(local, *index, events, out);

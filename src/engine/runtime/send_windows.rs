@@ -17,10 +17,16 @@ pub(crate) enum Bulk {
     Drain,
     /// Hand-offs of MOVE, and of jobs that have missed a binding.
     Move,
-    /// Jobs that are sent to the node that runs a MOVE.
+    /// Jobs that another node has asked for, as for its MOVE.
     Shipment,
     /// ENQUEUE IN and CANCEL IN.
     ByState,
+    /// ENDs that are repeated, with their results and successors.
+    Ends,
+    /// The ends and states that a member has missed, after its link was down.
+    Resync,
+    /// The ends for a member that waits at its start barrier.
+    CatchUp,
     Policies,
     /// Forwarded commits that are repeated.
     Commits,

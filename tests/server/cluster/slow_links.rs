@@ -22,7 +22,8 @@ const CHUNK: usize = 25_000;
 /// The way to a node's bus port.
 #[derive(Default)]
 struct Relay {
-    is_slow: AtomicBool,
+    /// How many milliseconds a chunk takes.
+    slowness: AtomicUsize,
     connections: AtomicUsize,
 }
 
@@ -44,9 +45,9 @@ impl Relay {
         while let Ok(len @ 1..) = from.read(&mut chunk)
             && to.write_all(&chunk[..len]).is_ok()
         {
-            if self.is_slow.load(Ordering::Relaxed) {
-                let_pass(Duration::from_micros((1000 * len / CHUNK) as u64));
-            }
+            let_pass(Duration::from_micros(
+                (1000 * self.slowness.load(Ordering::Relaxed) * len / CHUNK) as u64,
+            ));
         }
         _ = to.shutdown(Shutdown::Both);
     }
@@ -73,6 +74,8 @@ impl Pair {
         let relay = Arc::new(Relay::default());
         let nodes = [(); 2].map(|()| {
             let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+            // The kernel would otherwise buffer much of what waits for the relay.
+            socket2::SockRef::from(&listener).set_recv_buffer_size(128 << 10).unwrap();
             let (announced, bus_port) = (listener.local_addr().unwrap().port(), free_port());
             let ports = format!("--cluster-port {bus_port} --cluster-announce-bus-port {announced}");
             let args = words(&format!("--maxmemory 64mb --cluster-announce-ip 127.0.0.1 {ports} {options}"));
@@ -117,10 +120,15 @@ impl Pair {
 
     /// Slows the links down, starts the work, and waits until the second node holds all jobs in `queue`.
     fn finishes(&mut self, queue: &str, work: impl FnOnce(&mut Pair)) {
-        self.relay.is_slow.store(true, Ordering::Relaxed);
+        self.relay.slowness.fetch_max(1, Ordering::Relaxed);
         let connections = self.relay.connections.load(Ordering::Relaxed);
         work(self);
-        wait_until("the second node has the jobs", || self.held(1, queue) == self.jobs);
+        // A link's bound is checked only when a message is sent.
+        let mut other_work = self.nodes.each_ref().map(Server::connect);
+        wait_until("the second node has the jobs", || {
+            other_work.iter_mut().for_each(|client| _ = client.run("QCONF SET other retry 1m"));
+            self.held(1, queue) == self.jobs
+        });
         for node in &self.nodes {
             assert_eq!(info_number(&mut node.connect(), "cluster_links_cut_overflow"), 0);
         }
@@ -167,6 +175,19 @@ fn dead_letters_and_their_redrive_keep_their_links() {
 }
 
 #[test]
+fn dead_letters_cross_a_very_slow_link_about_once_although_their_ends_are_repeated() {
+    let mut pair = Pair::start("");
+    let ids = pair.add("").join(" ");
+    // Four times the time per byte makes the last END wait for about three seconds.
+    pair.relay.slowness.store(4, Ordering::Relaxed);
+    let before = info_number(&mut pair.client, "cluster_stats_bytes_sent");
+    pair.finishes("q.dead", |pair| _ = pair.run(&format!("NACK {ids} DEAD")));
+    let total = ["cluster_stats_bytes_sent", "cluster_links_output_bytes"]
+        .map(|field| info_number(&mut pair.client, field));
+    assert!(total[0] + total[1] - before < TOTAL_BYTES as u64 * 5 / 4, "{total:?} after {before}");
+}
+
+#[test]
 fn a_replay_keeps_its_links() {
     let mut pair = Pair::start("--maxmemory 128mb");
     // Larger bodies are not retained.
@@ -188,7 +209,7 @@ fn a_drain_keeps_its_links() {
 fn repair_keeps_its_links() {
     let mut pair = Pair::apart("");
     pair.add("");
-    pair.relay.is_slow.store(true, Ordering::Relaxed);
+    pair.relay.slowness.store(1, Ordering::Relaxed);
     pair.join();
     pair.finishes("q", |_| {});
 }

@@ -12,7 +12,8 @@ use crate::engine::api::request::GetJob;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::claims::intern_if_capacity;
 use crate::engine::local::Local;
-use crate::engine::runtime::QueueId;
+use crate::engine::replication::ownership::transfer;
+use crate::engine::runtime::{Bulk, QueueId};
 use crate::engine::store::queue::discipline::Taker;
 use crate::engine::store::{Queue, Store};
 use crate::types::{NodeIndex, NodeSet};
@@ -120,12 +121,36 @@ impl Delivery {
                 && queue.traffic.as_ref().is_none_or(|traffic| !traffic.pulls.has_workers(now))
         };
         let found = local.store.queues.find_queue(name);
-        if let Some((queue_id, _)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) {
-            self.transfer_jobs(local, queue_id, sender, count.clamp(1, MAX_JOBS) as usize, out);
+        let Some((queue_id, queue)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) else {
+            return;
+        };
+        let (count, bytes) = size_of_answer(local, queue, sender, count.clamp(1, MAX_JOBS) as usize);
+        if count > 0 {
+            local.rt.windows.count(Bulk::Shipment, bytes);
+            self.transfer_jobs(local, queue_id, sender, count, out);
             // Have the queue's supply and demand re-evaluated at the end of the step, since it has fewer jobs now.
             local.store.agenda.ready.push(queue_id);
         }
     }
+}
+
+/// Returns how many of the `wanted` jobs a pull of node `to` gets, and their bytes. A MOVE pulls again every few milliseconds, so
+/// large jobs wait until the links have written the earlier ones.
+fn size_of_answer(local: &Local, queue: &Queue, to: NodeIndex, wanted: usize) -> (usize, u64) {
+    /// How many bytes an answer may have although the send window is full.
+    const SMALL_ANSWER: u64 = 64 << 10;
+    let is_open = local.rt.windows.is_open(Bulk::Shipment);
+    let limit = if is_open { local.store.memory.transfer_window() / 4 } else { 0 }.max(SMALL_ANSWER);
+    let mut bytes = 0;
+    for (count, job) in queue.iter(&local.store.jobs).take(wanted).enumerate() {
+        let size = transfer::bytes_to_send(&local.store, job, to);
+        // An open window takes one job of any size.
+        if bytes + size > limit && !(is_open && count == 0) {
+            return (count, bytes);
+        }
+        bytes += size;
+    }
+    (wanted, bytes)
 }
 
 /// Returns the ID of the named queue if it has no jobs here. Registers an unknown name, or returns `None` if this

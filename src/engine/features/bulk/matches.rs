@@ -11,10 +11,9 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
-use crate::engine::replication::placement::replica_bytes;
 use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::{Job, JobScan, JobTable, Phase, Store};
-use crate::types::{Ctime, Filter, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, Filter, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The time between two batches of a search.
 pub(crate) const SEARCH_PAUSE: Millis = Millis(1);
@@ -168,10 +167,7 @@ fn ship_some(local: &mut Local, shipment: &mut Shipment, out: &mut Effects) -> b
         && let Some(job) = shipment.matches.next(&local.store.jobs)
     {
         if !local.store.is_purged(&local.store.jobs[job]) {
-            // A node that has a replica is not sent the body again.
-            let has_replica = local.store.jobs[job].replicas().confirmed().contains(to);
-            let bytes = if has_replica { JobImage::MIN_LEN as u64 } else { replica_bytes(&local.store, job) };
-            local.rt.windows.count(Bulk::Shipment, bytes);
+            local.rt.windows.count(Bulk::Shipment, transfer::bytes_to_send(&local.store, job, to));
             jobs.push(job);
         }
     }

@@ -15,11 +15,12 @@ use crate::bus::{Notice, holders_digest};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::outcome::known_end;
+use crate::engine::replication::pace::attached_bytes;
 use crate::engine::replication::send;
-use crate::engine::runtime::{Event, JobIndex};
+use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase};
 use crate::engine::timeouts::{END_BACKOFF, END_JITTER_MS};
-use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet};
+use crate::types::{EndReason, JobId, JobImage, Millis, NodeIndex, NodeSet};
 
 /// Removes a job here, and sends DELJOB to its other holders.
 pub(in crate::engine::replication) fn delete_everywhere(
@@ -40,10 +41,13 @@ pub(in crate::engine::replication) fn delete_everywhere(
 
 /// Sets the timer that repeats an ended job's END.
 pub(in crate::engine::replication) fn collect_later(local: &mut Local, index: JobIndex) {
+    collect_after(local, index, END_BACKOFF.delay(local.store.jobs[index].end_repeats()));
+}
+
+fn collect_after(local: &mut Local, index: JobIndex, delay: Millis) {
     debug_assert_eq!(local.store.jobs[index].phase, Phase::Ended);
     let jitter = local.rt.rng.next_u64() % END_JITTER_MS;
-    let delay = END_BACKOFF.delay(local.store.jobs[index].end_repeats()).0;
-    local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay + jitter)));
+    local.store.set_due(index, Due::Attempt(local.store.now + Millis(delay.0 + jitter)));
 }
 
 /// Handles the timer of an ended job: repeats its END.
@@ -59,6 +63,13 @@ pub(crate) fn on_timer(local: &mut Local, index: JobIndex, out: &mut Effects) {
         return collect_later(local, index);
     }
     let repeats = job.end_repeats();
+    if !awaited.intersection(local.nodes.recipients()).is_empty() {
+        // The first END may still wait on a slow link, and repeating all of them would only lengthen that wait.
+        if !local.rt.windows.is_open(Bulk::Ends) {
+            return collect_after(local, index, END_BACKOFF.delay(0_u8));
+        }
+        local.rt.windows.count(Bulk::Ends, JobImage::MIN_LEN as u64 + attached_bytes(&local.store, job));
+    }
     local.store.jobs.marks(index).set_end_repeats(repeats + 1);
     collect(local, index, out);
 }

@@ -21,7 +21,7 @@ use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase, Store};
 use crate::engine::timeouts::{BID_TIMEOUT, RESERVATION_TIMEOUT};
 use crate::types::ownership::Stage;
-use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
+use crate::types::{ExpBackoff, JobImage, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// The delay before a stub repeats its term.
 const STUB_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(200), Millis(1600));
@@ -70,6 +70,12 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     }
     // All records share one message, and so do all images.
     u64::from(records > 0) + u64::from(images > 0)
+}
+
+/// Returns about how many bytes [`send_to_queue`] sends for a job. A node that has a replica is not sent the body again.
+pub(crate) fn bytes_to_send(store: &Store, index: JobIndex, to: NodeIndex) -> u64 {
+    let has_replica = store.jobs[index].replicas().confirmed().contains(to);
+    if has_replica { JobImage::MIN_LEN as u64 } else { placement::replica_bytes(store, index) }
 }
 
 /// Sends the whole job to a new owner that has answered a recent transfer by saying that it has no replica. Returns
