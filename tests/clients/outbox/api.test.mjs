@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { createRequire } from 'node:module';
 import { after, beforeEach, test } from 'node:test';
 import { setTimeout } from 'node:timers/promises';
+import { promiseHooks } from 'node:v8';
 
 const require = createRequire(`${process.env.DISQUE_NODE_PACKAGE}/`);
 const { Outbox, Worker } = require('disque-client');
@@ -77,6 +78,21 @@ function waitingTask() {
   return { task: worker.disque.task('mail', { schema: dated.refine(() => resumed) }), resume };
 }
 
+/** Applications write a new adapter in each call. */
+const anew = (client) => (client.sql ? { ...client } : client);
+
+/** Makes `length` calls at once, in a transaction that a `lock_timeout` aborts. */
+function enqueueWhileLocked(inTransaction, length) {
+  const enqueueAll = async (client) => {
+    await (client.sql ? client.sql`SET LOCAL lock_timeout = 1` : client.query('SET LOCAL lock_timeout = 1'));
+    await Promise.all(Array.from({ length }, () => outbox.enqueue(anew(client), ship, { name: 'a' })));
+  };
+  return transaction(async (blocker) => {
+    await blocker.query('LOCK disque_outbox');
+    await assert.rejects(inTransaction(enqueueAll), (error) => (error.cause ?? error).code === '55P03');
+  });
+}
+
 for (const [library, inTransaction] of Object.entries(libraries)) {
   test(`${library}: a row follows its transaction`, async (t) => {
     const [jobs, data] = [captured(t), { name: "'; ? $1 \\ \0 😀" }];
@@ -92,9 +108,7 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
       const { mock } = t.mock.method(Client.prototype, 'query');
       const calls = [];
       const enqueueAll = (client) => {
-        // Applications write a new adapter in each call.
-        const own = () => (client.sql ? { ...client } : client);
-        calls.push(...items.toSpliced(1, 0, { n: 'invalid' }).map((item) => outbox.enqueue(own(), mail, item)));
+        calls.push(...items.toSpliced(1, 0, { n: 'invalid' }).map((item) => outbox.enqueue(anew(client), mail, item)));
         return Promise.all(calls);
       };
       await assert.rejects(inTransaction(enqueueAll), /does not fit/);
@@ -137,6 +151,13 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
     });
   }
 
+  test(`${library}: calls that fail together wait once for their client`, async (t) => {
+    const { mock } = t.mock.method(Client.prototype, 'query');
+    await enqueueWhileLocked(inTransaction, 10);
+    const waits = mock.calls.filter(({ arguments: [query] }) => (query.text ?? query) === 'SELECT 1');
+    assert.ok(waits.length <= 1, `${waits.length} waits`);
+  });
+
   test(`${library}: a named schema wins over the table on the search path`, async () => {
     const named = new Outbox(worker, pool, { schema: SCHEMA });
     await inTransaction(async (client) => {
@@ -171,6 +192,20 @@ for (const [library, inTransaction] of Object.entries(libraries)) {
     const [moved, direct] = jobs.enqueued;
     assert.deepEqual(moved, { ...direct, id: moved.id });
     assert.equal((await ship.handle(moved.id).status()).state, 'succeeded');
+  });
+}
+
+// Kysely's own cost is quadratic: each statement that ends wakes all that wait.
+for (const library of ['node-postgres', 'Drizzle', 'Knex']) {
+  test(`${library}: the cost of calls that fail together is linear`, async () => {
+    async function promisesFor(length) {
+      let promises = 0;
+      const stop = promiseHooks.onInit(() => promises++);
+      await enqueueWhileLocked(libraries[library], length).finally(stop);
+      return promises;
+    }
+    const [few, many] = [await promisesFor(100), await promisesFor(400)];
+    assert.ok(many < 5 * few, `${few} promises for 100 calls, and ${many} for 400`);
   });
 }
 

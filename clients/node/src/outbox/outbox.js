@@ -12,6 +12,7 @@ const { Task } = require('../tasks/task.js');
 const { atMost, sleep } = require('../timing.js');
 const { tracing } = require('../tracing.js');
 const { Worker } = require('../worker.js');
+const { ConcurrentCalls } = require('./calls.js');
 const { decodeJob, encodeJob } = require('./format.js');
 const { Metrics } = require('./metrics.js');
 const { Sender } = require('./sender.js');
@@ -20,8 +21,6 @@ const { OutboxTable, createTableSql, isMockClient, tableName } = require('./tabl
 const LOG_INTERVAL = 10_000;
 /** How long a stopping worker waits for its sender to release the lock. */
 const STOP_TIME = 3000;
-/** How long a call that has failed waits for those that were made together with it. */
-const CONCURRENT_CALLS_TIME = 30_000;
 
 /** @type {WeakMap<object, Set<string>>} The tokens of the rows that each capture has. A rollback brings such rows back. */
 const capturedTokens = new WeakMap();
@@ -40,7 +39,7 @@ class Outbox {
   #table;
   /** @type {Map<string, number>} */
   #silentUntil = new Map();
-  /** @type {Promise<void>[] | undefined} The calls of `enqueue` since the program last awaited something. */
+  /** @type {ConcurrentCalls | undefined} The calls of `enqueue` since the program last awaited something. */
   #concurrentCalls;
 
   /**
@@ -76,18 +75,8 @@ class Outbox {
    */
   async enqueue(client, task, data, options) {
     if (!this.#concurrentCalls) Promise.resolve().then(() => (this.#concurrentCalls = undefined));
-    const calls = (this.#concurrentCalls ??= []);
-    const call = this.#insert(client, task, data, options);
-    calls.push(call);
-    try {
-      await call;
-    } catch (error) {
-      // `Promise.all` rejects at the first error, and the application's ROLLBACK would overtake the other calls:
-      // those that are made, and those that follow a pending statement of the application.
-      const pending = OutboxTable.awaitPendingStatements(client);
-      await atMost(Promise.allSettled([...calls, pending]), CONCURRENT_CALLS_TIME);
-      throw error;
-    }
+    const calls = (this.#concurrentCalls ??= new ConcurrentCalls());
+    await calls.add(this.#insert(client, task, data, options), client);
   }
 
   /**
