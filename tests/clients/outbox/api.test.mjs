@@ -7,6 +7,7 @@ import { setTimeout } from 'node:timers/promises';
 import { promiseHooks } from 'node:v8';
 
 const require = createRequire(`${process.env.DISQUE_NODE_PACKAGE}/`);
+const { PGlite } = require('@electric-sql/pglite');
 const { Outbox, Worker } = require('disque-client');
 const { capture, startServer } = require('disque-client/testing');
 const { sql } = require('drizzle-orm');
@@ -223,6 +224,74 @@ test('a validation that outlasts its savepoint or its transaction adds no row to
   }
   assert.deepEqual(await numbers(), [1]);
 });
+
+test('a validation that outlasts its savepoint adds no row after the commit', async () => {
+  const { task, resume } = waitingTask();
+  let late;
+  await transaction(async (client) => {
+    await client.query('SAVEPOINT inner_part');
+    late = outbox.enqueue(client, task, { n: 1 });
+    await client.query('ROLLBACK TO inner_part');
+  });
+  resume();
+  await assert.rejects(late, /its transaction ended/);
+  assert.deepEqual(await rows(), []);
+});
+
+/** Its schemas end before and after the first statement of their call. */
+const quickAndSlow = [async () => true, () => setTimeout(5, true)].map((check) =>
+  worker.disque.task('mail', { schema: dated.refine(check) }),
+);
+
+async function enqueueOneByOneAndAtOnce(client) {
+  const tasks = Array(10).fill(quickAndSlow).flat();
+  for (const task of tasks) await outbox.enqueue(client, task, { n: 1 });
+  await Promise.all(tasks.map((task) => outbox.enqueue(client, task, { n: 1 })));
+  return 2 * tasks.length;
+}
+
+test('an asynchronous schema works without a transaction in the extended query protocol', async () => {
+  const sql = (parts, ...values) =>
+    pool.query({ text: parts.reduce((text, part, n) => `${text}$${n}${part}`), values, queryMode: 'extended' });
+  assert.equal(await enqueueOneByOneAndAtOnce({ sql }), (await rows()).length);
+});
+
+test('Drizzle on PGlite: an asynchronous schema works without a transaction, and follows a savepoint', async (t) => {
+  const pglite = new PGlite();
+  t.after(() => pglite.close());
+  await pglite.exec(Outbox.schema);
+  const lite = require('drizzle-orm/pglite').drizzle(pglite);
+  const adapterOf = (tx) => ({ sql: (...query) => tx.execute(sql(...query)) });
+  const count = await enqueueOneByOneAndAtOnce(adapterOf(lite));
+  await lite.transaction(async (tx) => {
+    const { task, resume } = waitingTask();
+    let late;
+    const fail = async (inner) => {
+      late = outbox.enqueue(adapterOf(inner), task, { n: 1 });
+      assert.fail('roll back');
+    };
+    await assert.rejects(tx.transaction(fail), /roll back/);
+    resume();
+    await assert.rejects(late, /its transaction ended/);
+  });
+  assert.equal((await pglite.query('SELECT id FROM disque_outbox')).rows.length, count);
+});
+
+test('a call that is awaited gives a client one statement at a time', (t) =>
+  transaction(async (client) => {
+    const [query, pending] = [client.query.bind(client), []];
+    let running = 0;
+    t.mock.method(client, 'query', (...statement) => {
+      pending.push(running++);
+      return query(...statement).finally(() => running--);
+    });
+    for (const task of [...quickAndSlow, mails['a date']]) {
+      await outbox.enqueue(client, task, { n: 1 });
+      await assert.rejects(outbox.enqueue(client, task, { n: 'invalid' }), /does not fit/);
+    }
+    assert.deepEqual(new Set(pending), new Set([0]));
+    t.mock.reset();
+  }));
 
 test('an asynchronous schema works without a transaction, and with an adapter that returns no rows', async () => {
   const mail = mails['an asynchronous schema'];

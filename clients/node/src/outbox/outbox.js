@@ -167,8 +167,10 @@ class Outbox {
  * @param {OutboxTable} [table]
  */
 function reserveDuring(checked, table) {
-  const reserved = table?.reserve();
-  return Promise.allSettled([checked, reserved]).then(() => Promise.all([checked, reserved]));
+  let isValidating = true;
+  const validated = Promise.allSettled([checked]).then(() => (isValidating = false));
+  const reserved = table?.reserve().then((row) => (row && isValidating ? table.prolong(row) : row));
+  return Promise.allSettled([validated, reserved]).then(() => Promise.all([checked, reserved]));
 }
 
 module.exports = { Outbox };

@@ -6,7 +6,7 @@
 
 /**
  * @typedef {(parts: TemplateStringsArray, ...values: any[]) => PromiseLike<any>} Sql Runs a statement, with its values as parameters.
- * @typedef {{ id: string, mark: string }} Reservation `mark` is empty outside a transaction.
+ * @typedef {{ id: string, mark: string, xid: string }} Reservation `xid` is a transaction whose commit counts as the mark, or empty.
  * @typedef {{ id: string, queue: string, job: string, age: string }} Row `age` is in milliseconds.
  */
 
@@ -146,13 +146,14 @@ class OutboxTable {
    * Reserves the ID of a row that is inserted later, and marks the transaction with it. The mark is a local setting, so
    * PostgreSQL drops it when the transaction ends or its savepoint is rolled back.
    *
-   * The statement has no parameters, because only then are both times equal outside a transaction.
+   * Outside a transaction, this statement commits by itself and loses the mark. So the next statement accepts that commit
+   * instead. It must follow at once: a later commit may be that of a transaction that has rolled back the savepoint.
    *
    * @returns {Promise<Reservation | undefined>} Nothing if the adapter returns no rows, or this role may not choose an ID.
    */
   async reserve() {
     const result = await this.#sql`
-      SELECT id::text, CASE WHEN now() = statement_timestamp() THEN '' ELSE mark END AS mark,
+      SELECT id::text, mark, txid_current()::text AS xid,
         set_config('disque.outbox', concat(current_setting('disque.outbox', true), mark), true) IS NULL
       FROM pg_get_serial_sequence(${TABLE_AS_TEXT}, 'id') AS name,
         LATERAL (SELECT CASE WHEN has_sequence_privilege(name, 'USAGE')
@@ -161,16 +162,23 @@ class OutboxTable {
     return result?.rows?.[0]?.id ? result.rows[0] : undefined;
   }
 
+  /** Resolves to a reservation for an INSERT that does not follow at once. @param {Reservation} reservation */
+  async prolong(reservation) {
+    const { rows } = await this.#sql`SELECT 1 WHERE txid_status(${reservation.xid}::bigint) = 'committed'`;
+    return rows.length > 0 ? reservation : { ...reservation, xid: '' };
+  }
+
   /**
-   * Resolves to false, and inserts nothing, if the mark is gone. It removes the mark, since each statement reads them all.
+   * Resolves to false, and inserts nothing, if the reservation is void. It removes the mark, since each statement reads them all.
    *
    * @type {(reservation: Reservation, queue: string, job: string) => Promise<boolean>}
    */
-  async insertReserved({ id, mark }, queue, job) {
+  async insertReserved({ id, mark, xid }, queue, job) {
     const { rows } = await this.#sql`
       INSERT INTO ${TABLE} (id, queue, job, created) OVERRIDING SYSTEM VALUE
       SELECT ${id}::bigint, ${queue}, ${job}, statement_timestamp()
       WHERE strpos(concat(current_setting('disque.outbox', true)), ${mark}) > 0
+        OR txid_status(nullif(${xid}, '')::bigint) = 'committed'
       RETURNING set_config('disque.outbox', replace(current_setting('disque.outbox', true), ${mark}, ''), true) IS NULL`;
     return rows.length > 0;
   }
