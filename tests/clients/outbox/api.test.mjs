@@ -375,6 +375,26 @@ test("the sender's messages have no list of parameters, with which pg-native tak
   assert.deepEqual(new Set(mock.calls.map(({ arguments: [, values] }) => values)), new Set([undefined]));
 });
 
+test('the sender reads committed rows, however its pool sets the level', async (t) => {
+  const byOption = new Pool({ ...connection, options: '-c default_transaction_isolation=serializable' });
+  const byHook = new Pool({
+    ...connection,
+    onConnect: (client) => client.query('SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE'),
+  });
+  t.after(() => Promise.all([byOption.end(), byHook.end()]));
+  for (const own of [byOption, byHook]) {
+    await fill('strict', 1);
+    await transaction(async (client) => {
+      // PostgreSQL keeps the predicate locks of each serializable transaction that overlaps this one.
+      await client.query('SET TRANSACTION ISOLATION LEVEL SERIALIZABLE; SELECT 1');
+      await new Outbox(worker, own).flush();
+      const locks = await client.query("SELECT FROM pg_locks WHERE relation = 'disque_outbox'::regclass");
+      assert.deepEqual([locks.rows, await rows()], [[], []]);
+    });
+    assert.deepEqual((await own.query('SHOW transaction_isolation')).rows, [{ transaction_isolation: 'serializable' }]);
+  }
+});
+
 test('an adapter gets frozen parts as a tag does, which Slonik requires', async () => {
   const frozen = [];
   const sql = async (parts) => void frozen.push(Object.isFrozen(parts), Object.isFrozen(parts.raw));

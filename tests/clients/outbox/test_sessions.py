@@ -1,7 +1,8 @@
-"""SQLAlchemy's sessions on PostgreSQL: translated schemas, binds and concurrent calls."""
+"""SQLAlchemy's sessions on PostgreSQL: translated schemas, binds, concurrent calls and isolation levels."""
 
 import asyncio
 import contextlib
+from functools import partial
 
 import pytest
 import sqlalchemy as sql
@@ -219,7 +220,7 @@ def test_sent_rows_are_deleted_although_the_transaction_for_that_was_ended(app):
     with app.engine.begin() as connection:
         outbox.enqueue(connection, app.ship, 1)
 
-    @sql.event.listens_for(outbox._engine, "before_cursor_execute")
+    @sql.event.listens_for(app.engine, "before_cursor_execute")
     def end_first_delete(connection, cursor, statement, *_):
         if statement.startswith("DELETE") and not ended:
             with app.engine.connect() as other:
@@ -238,3 +239,64 @@ def test_a_missing_table_costs_no_connections(app):
         with pytest.raises(sql.exc.ProgrammingError):
             outbox.flush()
     assert len(connections) == 1
+
+
+STRICT = {"isolation_level": "SERIALIZABLE"}
+
+
+def listening(engine, event, listener):
+    sql.event.listen(getattr(engine, "sync_engine", engine), event, listener)
+    return engine
+
+
+def updated(engine):
+    engine.update_execution_options(**STRICT)
+    return engine
+
+
+def by_database(create, app):
+    with app.engine.begin() as connection:
+        name = app.engine.url.database
+        connection.execute(sql.text(f"ALTER DATABASE {name} SET default_transaction_isolation = serializable"))
+    return create()
+
+
+WAYS_TO_SET_THE_LEVEL = {
+    "argument": lambda create, _: create(**STRICT),
+    "options argument": lambda create, _: create(execution_options=STRICT),
+    "options method": lambda create, _: create().execution_options(**STRICT),
+    "over autocommit": lambda create, _: create(isolation_level="AUTOCOMMIT").execution_options(**STRICT),
+    "updated options": lambda create, _: updated(create()),
+    "listener": lambda create, _: listening(create(), "engine_connect", lambda each: each.execution_options(**STRICT)),
+    "database": by_database,
+}
+
+
+@pytest.mark.parametrize("way", WAYS_TO_SET_THE_LEVEL)
+@pytest.mark.parametrize("driver", ["psycopg2", "psycopg", "psycopg_async", "asyncpg"])
+def test_the_sender_reads_committed_rows_and_the_application_keeps_its_level(app, driver, way):
+    is_async, show = "async" in driver, sql.text("SHOW transaction_isolation")
+    create = partial(create_async_engine if is_async else sql.create_engine, app.url.replace(":", f"+{driver}:", 1))
+    outbox = app.new_outbox(engine := WAYS_TO_SET_THE_LEVEL[way](create, app))
+    with app.engine.begin() as connection:
+        outbox.enqueue(connection, app.ship, 1)
+    levels = set()
+
+    def note_level(connection, statement, *_):
+        if statement is not show:
+            levels.add(connection.scalar(show))
+
+    listening(engine, "after_execute", note_level)
+
+    async def main():
+        await outbox.aflush()
+        if not is_async:
+            app._cleanup.callback(engine.dispose)
+            with engine.connect() as connection:
+                return connection.scalar(show)
+        async with contextlib.AsyncExitStack() as stack:
+            stack.push_async_callback(engine.dispose)
+            return await (await stack.enter_async_context(engine.connect())).scalar(show)
+
+    assert (asyncio.run(main()), levels) == ("serializable", {"read committed"})
+    assert app.disque.length("ship") == 1

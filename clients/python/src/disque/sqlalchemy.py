@@ -19,7 +19,7 @@ from ._client import _tracing
 from ._client._options import Duration, seconds
 from ._connection._protocol import Call
 from ._outbox import _format
-from ._outbox._drivers import AsyncDriver, BlockingDriver, Driver
+from ._outbox._drivers import AsyncDriver, BlockingDriver, Database, Driver
 from ._outbox._monitor import Metrics, RateLimitedLog
 from ._outbox._sender import Sender
 from ._outbox._sessions import SessionRouter, is_test_double
@@ -79,8 +79,8 @@ class Outbox:
         self._router = SessionRouter(declared, sync_engine, is_schema_named=schema is not None)
         self._table = self._router.table
         # At a stricter level, the sender's reads would abort the application's transactions.
-        is_sqlite = engine.dialect.name == "sqlite"
-        self._engine = engine if is_sqlite else engine.execution_options(isolation_level="READ COMMITTED")
+        level = {} if engine.dialect.name == "sqlite" else {"isolation_level": "READ COMMITTED"}
+        self._database = Database(engine, level)
         self._worker, self._producer = worker, worker._task_producer
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}
@@ -110,7 +110,7 @@ class Outbox:
             execute = partial(session.execute, **arguments)
         elif self._is_async:
             raise TypeError("with an AsyncEngine, use aflush")
-        driver = BlockingDriver(self._producer, self._engine, execute)
+        driver = BlockingDriver(self._producer, self._database, execute)
         driver.run(self._flush(driver, table))
 
     async def aflush(self, session: _AsyncSession | None = None) -> None:
@@ -122,7 +122,7 @@ class Outbox:
             execute = partial(session.execute, **arguments)
         elif not self._is_async:
             return await asyncio.to_thread(self.flush)
-        driver = AsyncDriver(self._producer, self._engine, execute)
+        driver = AsyncDriver(self._producer, self._database, execute)
         await driver.run(self._flush(driver, table))
 
     @contextmanager
@@ -161,14 +161,14 @@ class Outbox:
 
     @contextmanager
     def _sending(self, report: Report | None) -> Iterator[None]:
-        driver = BlockingDriver(self._producer, self._engine)
+        driver = BlockingDriver(self._producer, self._database)
         with driver.in_background(self._polling(driver, report)):
             yield
 
     @asynccontextmanager
     async def _asending(self, report: Report | None) -> AsyncIterator[None]:
         if self._is_async:
-            driver = AsyncDriver(self._producer, self._engine)
+            driver = AsyncDriver(self._producer, self._database)
             async with driver.in_background(self._polling(driver, report)):
                 yield
         else:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager, contextmanager, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from sqlalchemy import Connection, Executable
 from sqlalchemy.exc import DBAPIError
@@ -21,14 +21,22 @@ THREADS = 16
 STOP_SECONDS = 3.0
 
 
+class Database(NamedTuple):
+    engine: Any
+    #: Execution options for each connection. Those of an engine would yield to its parent's options and listeners.
+    options: Mapping[str, Any]
+
+
 class BlockingDriver:
-    def __init__(self, producer: Producer, engine: Any, execute: Callable[[Executable], Any] | None = None) -> None:
-        """Each `query` takes a connection of its own from `engine`, unless it is given a session's `execute`."""
+    def __init__(
+        self, producer: Producer, database: Database, execute: Callable[[Executable], Any] | None = None
+    ) -> None:
+        """Each `query` takes a connection of its own from `database`, unless it is given a session's `execute`."""
         self.client = producer.blocking()
         self.add_task = producer.add
         self.run = self.client._run
         self.stopping = threading.Event()
-        self._engine, self._in_session = engine, execute
+        self._database, self._in_session = database, execute
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
@@ -37,8 +45,8 @@ class BlockingDriver:
         return _rows(self._in_session(statement)) if self._in_session else self.execute_chain([statement])
 
     def execute_chain(self, statements: Iterable[Executable]) -> Any:
-        with self._engine.connect() as connection:
-            return _execute_chain(connection, statements)
+        with self._database.engine.connect() as connection:
+            return _execute_chain(connection, self._database.options, statements)
 
     def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         with ThreadPoolExecutor(THREADS, "disque-outbox") as threads:
@@ -59,12 +67,14 @@ class BlockingDriver:
 
 
 class AsyncDriver:
-    def __init__(self, producer: Producer, engine: Any, execute: Callable[[Executable], Any] | None = None) -> None:
+    def __init__(
+        self, producer: Producer, database: Database, execute: Callable[[Executable], Any] | None = None
+    ) -> None:
         self.client = producer.asyncio()
         self.add_task = producer.aadd
         self.run = self.client._run
         self.stopping = asyncio.Event()
-        self._engine, self._in_session = engine, execute
+        self._database, self._in_session = database, execute
 
     def query(self, statement: Executable) -> Call[Any]:
         return (yield "call", lambda: self._execute(statement))
@@ -73,8 +83,8 @@ class AsyncDriver:
         return _rows(await self._in_session(statement)) if self._in_session else await self.execute_chain([statement])
 
     async def execute_chain(self, statements: Iterable[Executable]) -> Any:
-        async with self._engine.connect() as connection:
-            return await connection.run_sync(_execute_chain, statements)
+        async with self._database.engine.connect() as connection:
+            return await connection.run_sync(_execute_chain, self._database.options, statements)
 
     async def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         await asyncio.gather(*map(self.run, calls))
@@ -97,12 +107,13 @@ class AsyncDriver:
 Driver = BlockingDriver | AsyncDriver
 
 
-def _execute_chain(connection: Connection, statements: Iterable[Executable]) -> Any:
+def _execute_chain(connection: Connection, options: Mapping[str, Any], statements: Iterable[Executable]) -> Any:
     """Execute and commit each statement, until one returns no rows. Return the last rows.
 
     AUTOCOMMIT would fail behind a pooler in transaction mode, where asyncpg's preparation and execution of a statement
     then reach different connections.
     """
+    connection.execution_options(**options)
     is_postgres_write = False
     try:
         for statement in statements:
