@@ -1,6 +1,7 @@
 """The outbox's API, on SQLite. tests/clients/outbox has the sender's rules, PostgreSQL and faults."""
 
 import asyncio
+import itertools
 import subprocess
 import sys
 import tempfile
@@ -13,12 +14,18 @@ from unittest import mock
 import pydantic
 from disque import Worker, opentelemetry
 from disque import asyncio as aio
-from disque.sqlalchemy import Outbox
+from disque.sqlalchemy import Outbox, outbox_table
 from disque.testing import capture
 from opentelemetry.sdk.trace import TracerProvider
 from servers import PATIENCE, eventually
 from sqlalchemy import Connection, MetaData, NullPool, create_engine, event, exc, text
-from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session, create_async_engine
+from sqlalchemy.ext.asyncio import (
+    AsyncConnection,
+    AsyncSession,
+    async_scoped_session,
+    async_sessionmaker,
+    create_async_engine,
+)
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 from support import ServerTest
 from werkzeug.local import LocalProxy
@@ -61,6 +68,12 @@ class Doubles(OutboxTest):
         else:
             self.outbox.enqueue(session, self.ship, 1)
 
+    def flush(self, session):
+        if isinstance(session, self.ASYNC):
+            asyncio.run(self.outbox.aflush(session))
+        else:
+            self.outbox.flush(session)
+
     def test_a_mock_gets_the_insert(self):
         for kind in self.BLOCKING + self.ASYNC:
             with self.subTest(kind.__name__):
@@ -89,6 +102,22 @@ class Doubles(OutboxTest):
             with self.subTest(type(session).__name__), mock.patch.object(session, "execute") as execute:
                 self.enqueue(session)
                 execute.assert_called_once()
+
+    def test_a_session_whose_class_is_patched_does_not_connect(self):
+        engine = create_async_engine(f"sqlite+aiosqlite:///{self.path}/missing")
+        for each in (engine, engine.execution_options(schema_translate_map={None: "acme"})):
+            blocking, scoped = Session(each.sync_engine), async_scoped_session(async_sessionmaker(each), int)
+            cases = [(AsyncSession, AsyncSession(each)), (AsyncSession, scoped), (Session, AsyncSession(each))]
+            cases += [(Session, blocking), (Session, scoped_session(lambda blocking=blocking: blocking))]
+            cases += [(async_scoped_session, scoped), (scoped_session, scoped_session(sessionmaker(each.sync_engine)))]
+            for (kind, session), autospec in itertools.product(cases, (None, True)):
+                patch = mock.patch.object(kind, "execute", autospec=autospec)
+                with self.subTest(kind=kind, session=session, autospec=autospec), patch as execute:
+                    execute.return_value = mock.Mock(all=list, _is_cursor=False, raw=None)
+                    self.enqueue(session)
+                    with capture():
+                        self.flush(session)
+                    self.assertEqual(execute.call_count, 2)
 
     def test_a_session_whose_execute_is_wrapped_finds_its_bind(self):
         table = self.outbox._router._declared
@@ -149,6 +178,26 @@ class Enqueueing(OutboxTest):
                 getattr(session, end)()
             self.outbox.flush()
         self.assertEqual((self.shipped, self.count()), (["commit", "released before commit"], 0))
+
+    def test_listeners_see_the_table_of_the_metadata(self):
+        table, seen = outbox_table(metadata := MetaData()), []
+        table.info["audited"] = False
+        outbox, session = Outbox(self.worker, self.engine, metadata), self.enter(Session(self.engine))
+
+        def note(listener, statement):
+            if statement.is_dml:
+                seen.append((listener, statement.table.info, statement.table is table))
+
+        event.listen(session, "do_orm_execute", lambda state: note("session", state.statement))
+        event.listen(self.engine, "before_execute", lambda _, statement, *rest: note("engine", statement))
+        outbox.enqueue(session, self.ship, 1)
+        with capture():
+            outbox.flush(session)
+        outbox.enqueue(session, self.ship, 2)
+        session.commit()
+        outbox.flush()
+        listeners = ["session", "engine"] * 3 + ["engine"] * 2
+        self.assertEqual(seen, [(each, {"audited": False}, True) for each in listeners])
 
     def test_a_capture_reads_through_the_session_of_a_test(self):
         task = self.worker.task(lambda session, task: None).using(delay=5, max_len=3)

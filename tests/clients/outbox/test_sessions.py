@@ -106,6 +106,15 @@ def test_the_map_of_the_outboxs_engine_applies(app):
     assert app.sent(outbox) == [1]
 
 
+def test_a_map_that_a_listener_gives_each_connection_moves_no_row(app):
+    outbox = app.new_outbox(engine := app.new_engine())
+    sql.event.listen(engine, "engine_connect", lambda connection: connection.execution_options(**TENANT))
+    with engine.begin() as connection:
+        outbox.enqueue(connection, app.ship, 1)
+        assert connection.scalar(sql.text("SELECT count(*) FROM public.disque_outbox")) == 1
+    assert app.sent(outbox) == [1]
+
+
 def test_a_named_schema_holds_whatever_the_session_says(app):
     outbox = app.new_outbox(schema="jobs")
     with Session(app.engine.execution_options(schema_translate_map={None: "acme", "jobs": "acme"})) as session:

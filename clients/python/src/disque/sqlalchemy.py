@@ -21,8 +21,9 @@ from ._connection._protocol import Call
 from ._outbox import _format
 from ._outbox._drivers import AsyncDriver, BlockingDriver, Database, Driver
 from ._outbox._monitor import Metrics, RateLimitedLog
+from ._outbox._schemas import SchemaChooser
 from ._outbox._sender import Sender
-from ._outbox._sessions import SessionRouter, is_test_double
+from ._outbox._sessions import SessionRouter
 from ._outbox._table import OutboxTable, outbox_table
 from ._outbox._turns import insert_in_turn
 from ._tasks import _capture, _partitions
@@ -76,11 +77,12 @@ class Outbox:
             outbox_table(metadata, schema=schema),
             cast(Engine, getattr(engine, "sync_engine", engine)),
         )
-        self._router = SessionRouter(declared, sync_engine, is_schema_named=schema is not None)
-        self._table = self._router.table
+        chooser = SchemaChooser(declared, sync_engine, is_schema_named=schema is not None)
+        self._table = OutboxTable(declared, engine.dialect.name, chooser)
+        self._router = SessionRouter(declared, sync_engine, self._table.insert)
         # At a stricter level, the sender's reads would abort the application's transactions.
         level = {} if engine.dialect.name == "sqlite" else {"isolation_level": "READ COMMITTED"}
-        self._database = Database(engine, level)
+        self._database = Database(engine, chooser.sender_options | level)
         self._worker, self._producer = worker, worker._task_producer
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}
@@ -91,39 +93,37 @@ class Outbox:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
         _check_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
-            self._router.insert(_unscoped(session), row)
+            self._router.insert(session, row)
 
     async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         _check_async_session(session, "enqueue")
-        await insert_in_turn(_unscoped(session), self._new_row(task, args, kwargs), self._router.ainsert)
+        await insert_in_turn(session, self._new_row(task, args, kwargs), self._router.insert)
 
     def flush(self, session: _Session | None = None) -> None:
         """Send rows until none is sendable, or another sender has the lock. Errors of the database are raised.
 
         Within `capture`, move the rows into the capture. Only there, they can be read through a test's `session`.
         """
-        table, execute = self._table, None
+        execute = None
         if session is not None:
             _check_session(session, "flush")
             _require_capture()
-            table, arguments = self._router.route(_unscoped(session))
-            execute = partial(session.execute, **arguments)
+            execute = partial(session.execute, **self._router.arguments_for(session))
         elif self._is_async:
             raise TypeError("with an AsyncEngine, use aflush")
         driver = BlockingDriver(self._producer, self._database, execute)
-        driver.run(self._flush(driver, table))
+        driver.run(self._flush(driver))
 
     async def aflush(self, session: _AsyncSession | None = None) -> None:
-        table, execute = self._table, None
+        execute = None
         if session is not None:
             _check_async_session(session, "flush")
             _require_capture()
-            table, arguments = await self._router.aroute(_unscoped(session))
-            execute = partial(session.execute, **arguments)
+            execute = partial(session.execute, **self._router.arguments_for(session))
         elif not self._is_async:
             return await asyncio.to_thread(self.flush)
         driver = AsyncDriver(self._producer, self._database, execute)
-        await driver.run(self._flush(driver, table))
+        await driver.run(self._flush(driver))
 
     @contextmanager
     def _new_row(self, task: Task[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Iterator[dict[str, str]]:
@@ -138,20 +138,20 @@ class Outbox:
                 options["attributes"] = sending.attributes
             yield {"queue": task.queue, "job": _format.encode(task.queue, task._wrap(body), options)}
 
-    def _flush(self, driver: Driver, table: OutboxTable) -> Call[None]:
+    def _flush(self, driver: Driver) -> Call[None]:
         if capture := _capture.active:
-            return self._move_to_capture(driver, table, _captured_tokens.setdefault(capture, set()))
-        return Sender(table, driver, self._log, Metrics()).flush()
+            return self._move_to_capture(driver, _captured_tokens.setdefault(capture, set()))
+        return Sender(self._table, driver, self._log, Metrics()).flush()
 
-    def _move_to_capture(self, driver: Driver, table: OutboxTable, tokens: set[str]) -> Call[None]:
+    def _move_to_capture(self, driver: Driver, tokens: set[str]) -> Call[None]:
         """Move one row at a time, because an eager capture runs its task, which may raise, enqueue or flush."""
-        while rows := (yield from driver.query(table.read((), 1))):
+        while rows := (yield from driver.query(self._table.read((), 1))):
             row, job = rows[0], _format.decode(rows[0].job)
             tasks = self._worker._tasks | self._tasks
             partitioned = [queue for queue, task in tasks.items() if task._is_partitioned]
             if not (task := tasks.get(row.queue) or tasks.get(_partitions.task_of(row.queue, partitioned))):
                 raise LookupError(f"disque_outbox has a row for {row.queue}, which is no task of this worker")
-            yield from driver.query(table.delete([row.id]))
+            yield from driver.query(self._table.delete([row.id]))
             if job.token not in tokens:
                 tokens.add(job.token)
                 yield "call", partial(driver.add_task, task, row.queue, job.body, job.add_options())
@@ -182,11 +182,6 @@ def _is_async_instance(value: object, *classes: str) -> bool:
     """Importing SQLAlchemy's asyncio extension would fail in an application without greenlet."""
     module = sys.modules.get("sqlalchemy.ext.asyncio")
     return module is not None and isinstance(value, tuple(getattr(module, name) for name in classes))
-
-
-def _unscoped(session: Any) -> Any:
-    is_scoped = isinstance(session, scoped_session) or _is_async_instance(session, "async_scoped_session")
-    return session.registry() if is_scoped and not is_test_double(session) else session
 
 
 def _require_capture() -> None:

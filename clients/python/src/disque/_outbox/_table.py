@@ -12,6 +12,8 @@ from sqlalchemy.ext.compiler import compiles
 from sqlalchemy.sql.compiler import SQLCompiler
 from sqlalchemy.sql.functions import FunctionElement
 
+from ._schemas import Delete, Insert, SchemaChooser, Select
+
 #: The row that a sender holds as its lock. Its `job` names the owner, and its `due` is when the lock expires.
 LOCK_ID = -1
 LOCK_SECONDS = 10
@@ -72,11 +74,12 @@ def outbox_table(metadata: sql.MetaData, *, schema: str | None = None) -> sql.Ta
 
 
 class OutboxTable:
-    def __init__(self, table: sql.TableClause, dialect: str) -> None:
-        self._table = table
+    def __init__(self, table: sql.Table, dialect: str, chooser: SchemaChooser) -> None:
+        """`chooser` decides the schema for the statements that a session may execute: `insert`, `read` and `delete`."""
+        self._table, self._chooser = table, chooser
         self._upsert = sqlite.insert(self._table) if dialect == "sqlite" else postgresql.insert(self._table)
         #: Takes the parameters `queue` and `job`.
-        self.insert = self._table.insert().values(created=_now()).inline()
+        self.insert = Insert(table).execution_options(disque_schema_chooser=chooser).values(created=_now()).inline()
 
     def probe(self, skipped: Collection[str]) -> sql.Executable:
         """Select one due row, unless a sender has the lock."""
@@ -93,8 +96,9 @@ class OutboxTable:
     def read(self, skipped: Collection[str], limit: int) -> sql.Executable:
         """Select from the lowest ID each time, because transactions do not commit in the order of their IDs."""
         row = self._table.c
-        columns = sql.select(row.id, row.queue, row.job, row.created, _now().label("now"))
-        return columns.where(self._is_due(skipped)).order_by(row.id).limit(limit)
+        columns = Select(row.id, row.queue, row.job, row.created, _now().label("now"))
+        select = columns.where(self._is_due(skipped)).order_by(row.id).limit(limit)
+        return select.execution_options(disque_schema_chooser=self._chooser)
 
     def oldest(self) -> sql.Executable:
         """Select the arguments of `age_of` for the first row, whether or not it is due."""
@@ -111,7 +115,8 @@ class OutboxTable:
     def delete(self, ids: Collection[int], owner: str = "") -> sql.Executable:
         """Delete rows, and release the lock if `owner` still has it."""
         row = self._table.c
-        return self._table.delete().where(row.id.in_(ids) | ((row.id == LOCK_ID) & (row.job == owner)))
+        delete = Delete(self._table).where(row.id.in_(ids) | ((row.id == LOCK_ID) & (row.job == owner)))
+        return delete.execution_options(disque_schema_chooser=self._chooser)
 
     def _is_due(self, skipped: Collection[str]) -> sql.ColumnElement[bool]:
         row = self._table.c

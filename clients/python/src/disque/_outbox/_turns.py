@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 from weakref import WeakKeyDictionary
 
 from ..errors import DisqueError
-from ._sessions import is_test_double
+from ._sessions import blocking_counterpart
 
 T = TypeVar("T")
 
@@ -31,7 +31,7 @@ async def insert_in_turn(
     session: Any, new_row: AbstractContextManager[T], insert: Callable[[Any, T], Awaitable[None]]
 ) -> None:
     """Make the row at once, and insert it after those of earlier calls. `session` may also be a connection."""
-    if not (blocking := _blocking_counterpart(session)):
+    if not (blocking := blocking_counterpart(session)):
         with new_row as row:
             return await insert(session, row)
     turns = _turns_by_session.get(blocking) or _turns_by_session.setdefault(blocking, _Turns())
@@ -58,13 +58,6 @@ async def insert_in_turn(
 async def _pass_through(lock: asyncio.Lock) -> None:
     async with lock:
         pass
-
-
-def _blocking_counterpart(session: Any) -> Any:
-    """Return the `Session` or `Connection` that does the work, if there is one."""
-    if is_test_double(session):
-        return None
-    return getattr(session, "sync_session", None) or getattr(session, "sync_connection", None)
 
 
 def _active_transaction(session: Any) -> Any:
