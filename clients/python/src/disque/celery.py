@@ -18,6 +18,7 @@ from queue import Empty
 from typing import Any
 
 import redis
+from amqp import RecoverableConnectionError
 from kombu.transport import virtual
 from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
@@ -113,6 +114,18 @@ class Channel(virtual.Channel):
         self.unacked_queues: set[str] = set()
         self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
 
+    @property
+    def _transport(self) -> Transport:
+        """Raises on a closed channel, so that Kombu replaces it. A producer keeps one if its retries end in an outage."""
+        transport: Transport | None = self.connection
+        if transport is None:
+            raise RecoverableConnectionError("channel disconnected")
+        return transport
+
+    @property
+    def state(self) -> Any:
+        return self._transport.state
+
     # --- publishing -------------------------------------------------------------------------------------------------
 
     @operational_errors()
@@ -180,24 +193,24 @@ class Channel(virtual.Channel):
     def _new_queue(self, queue: str, auto_delete: bool = False, durable: bool = True, arguments: Any = None, **options: Any) -> None:
         if auto_delete or not durable:
             ttl = (arguments or {}).get("x-disque-ttl")
-            self.connection.transient[queue] = ttl and max(ttl, FORGET_AFTER)
+            self._transport.transient[queue] = ttl and max(ttl, FORGET_AFTER)
 
     def _binding(self, exchange: str, routing_key: str, queue: str) -> Route:
         kind = self.typeof(exchange).type
         key = (kind == "fanout" and self.control.routing_key(queue)) or routing_key or ""
-        return Route(exchange, kind, key, queue, self.connection.transient.get(queue))
+        return Route(exchange, kind, key, queue, self._transport.transient.get(queue))
 
     @operational_errors()
     def _queue_bind(self, exchange: str, routing_key: str, pattern: str | None, queue: str) -> None:
         try:
-            if queue in self.connection.transient and self.typeof(exchange).type == "fanout":
+            if queue in self._transport.transient and self.typeof(exchange).type == "fanout":
                 self.control.note_binding(queue, exchange, self.disque)
             route = self._binding(exchange, routing_key, queue)
-            if queue in self.connection.transient:
-                self.connection.bindings.add_transient(route)
-                self.connection.need_threads()
+            if queue in self._transport.transient:
+                self._transport.bindings.add_transient(route)
+                self._transport.need_threads()
             else:
-                self.connection.bindings.add_durable(route)
+                self._transport.bindings.add_durable(route)
         except BaseException:
             # Otherwise Kombu would skip the next attempt.
             super().queue_unbind(queue, exchange, routing_key)
@@ -206,30 +219,30 @@ class Channel(virtual.Channel):
     def queue_unbind(self, queue: str, exchange: str | None = None, routing_key: str = "", *arguments: Any, **options: Any) -> None:
         exchange = exchange or "amq.direct"
         super().queue_unbind(queue, exchange, routing_key, *arguments, **options)
-        self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
+        self._transport.bindings.remove(self._binding(exchange, routing_key, queue))
 
     def _route(self, exchange: str, routing_key: str, max_age: float) -> dict[str, list[Route]]:
         """The queues that get a message, each with its routes. The publisher need not have declared the exchange."""
         local = [self._binding(exchange, key, queue) for key, _, queue in self.state.exchanges.get(exchange, {}).get("table", [])]
         is_fanout = self.typeof(exchange).type == "fanout"
         queues: dict[str, list[Route]] = {}
-        for route in (*local, *self.connection.bindings.of(exchange, max_age)):
+        for route in (*local, *self._transport.bindings.of(exchange, max_age)):
             if is_fanout or _matches(route, routing_key or ""):
                 queues.setdefault(route.queue, []).append(route)
         return queues
 
     def _delete(self, queue: str, exchange: str, routing_key: str, *_: Any, keep_messages: bool = False, **__: Any) -> None:
-        self.connection.bindings.remove(self._binding(exchange, routing_key, queue))
+        self._transport.bindings.remove(self._binding(exchange, routing_key, queue))
         table = self.state.exchanges.get(exchange, {}).get("table", [])
         table[:] = [row for row in table if (row[0], row[2]) != (routing_key, queue)]
         if keep_messages:
             return
         try:
             # The messages of a transient queue expire, so it is not worth a scan of all nodes.
-            self._discard_waiting(queue) if self.connection.transient.get(queue) else self._purge(queue)
+            self._discard_waiting(queue) if self._transport.transient.get(queue) else self._purge(queue)
         except Refused as error:
             # Kombu deletes transient queues by itself, which must work while a node is down.
-            if error.code != "PARTIAL" or queue not in self.connection.transient:
+            if error.code != "PARTIAL" or queue not in self._transport.transient:
                 raise
             log.warning("messages of the deleted queue %r may remain: %s", queue, error)
 
@@ -237,7 +250,7 @@ class Channel(virtual.Channel):
     def queue_declare(self, queue: str | None = None, passive: bool = False, **options: Any) -> Any:
         reply = super().queue_declare(queue, passive, **options)
         # A passive declaration asks for the count, which `_size` takes from one node for a transient queue.
-        if passive and reply.queue in self.connection.transient:
+        if passive and reply.queue in self._transport.transient:
             names = self.control.server_names(reply.queue)
             return reply._replace(message_count=sum(_celery_queues.length(self.disque, name) for name in names))
         return reply
@@ -248,7 +261,7 @@ class Channel(virtual.Channel):
         # With `if_empty`, a message that has arrived since the check must survive too.
         super().queue_delete(queue, if_unused, keep_messages=if_empty, **options)
         if queue not in self.state.queue_index:
-            self.connection.transient.pop(queue, None)
+            self._transport.transient.pop(queue, None)
 
     # --- consuming --------------------------------------------------------------------------------------------------
 
@@ -257,7 +270,7 @@ class Channel(virtual.Channel):
         reply = super().basic_consume(queue, no_ack, *arguments, **options)
         if queue in self.control:
             self._active_queues.remove(queue)
-            self.control.consume(queue, self.connection.threads, self.connection.wakeup)
+            self.control.consume(queue, self._transport.threads, self._transport.wakeup)
         return reply
 
     def basic_cancel(self, consumer_tag: str) -> None:
@@ -281,7 +294,7 @@ class Channel(virtual.Channel):
             lease.redelivered(job)
             return False
         self.leases.hold(job, self.retry)
-        self.connection.need_threads()
+        self._transport.need_threads()
         return True
 
     def _accept(self, job: Job, no_ack: bool = False) -> Message | None:
@@ -333,7 +346,7 @@ class Channel(virtual.Channel):
             job = self.fetcher.jobs.popleft()
             queue = job.queue.removeprefix(self.prefix)
             if message := self._accept(job, queue in self.unacked_queues):
-                self.connection._deliver(message, queue)
+                self._transport._deliver(message, queue)
                 return True
         return False
 
@@ -377,7 +390,7 @@ class Channel(virtual.Channel):
 
     def _size(self, queue: str) -> int:
         # Remote control and replies declare such queues all the time, and must not wait for a frozen node.
-        if queue in self.connection.transient:
+        if queue in self._transport.transient:
             return sum(map(self.disque.length, self.control.server_names(queue)))
         return _celery_queues.length(self.disque, self.prefix + queue)
 
@@ -417,9 +430,12 @@ class Transport(virtual.Transport):
     )
 
     #: What Celery's retry settings apply to. A task that fails with `ReplyLost` despite its resends may then be sent twice.
-    recoverable_connection_errors = (ConnectionFailed, Unreachable, ReplyLost, Leaving, Loading)
+    #: Kombu's own errors are among them, since it reports a closed channel as one.
+    recoverable_connection_errors = (
+        *virtual.Transport.connection_errors, ConnectionFailed, Unreachable, ReplyLost, Leaving, Loading
+    )
     #: Whatever ends a consumer, which then connects again.
-    connection_errors = (*virtual.Transport.connection_errors, *recoverable_connection_errors, redis.RedisError, OSError)
+    connection_errors = (*recoverable_connection_errors, redis.RedisError, OSError)
     channel_errors = (*virtual.Transport.channel_errors, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused)
     recoverable_channel_errors = ()
 
