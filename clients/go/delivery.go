@@ -17,21 +17,30 @@ type delivery struct {
 	*session
 	queue *queue
 	job   *Job
+	// began is the time of the fetch, or the end of a suspect's wait. The session's lock guards it.
+	began time.Time
 
-	tokenMutex sync.Mutex
-	token      int64
-	hasFailed  bool
+	tokenMutex  sync.Mutex
+	token       int64
+	isReturning bool
 }
 
 // takeOver continues with a second delivery of the job, which then need not run beside the first. It reports false if
-// the first has failed, so that the second is a regular retry.
+// the first has failed or is given back, so that the second is a regular retry.
 func (d *delivery) takeOver(again *Job) bool {
 	d.tokenMutex.Lock()
 	defer d.tokenMutex.Unlock()
-	if !d.hasFailed {
+	if !d.isReturning {
 		d.token = again.Token
 	}
-	return !d.hasFailed
+	return !d.isReturning
+}
+
+// refuseTakeOver must precede a NACK, after which the job may arrive again at once.
+func (d *delivery) refuseTakeOver() {
+	d.tokenMutex.Lock()
+	defer d.tokenMutex.Unlock()
+	d.isReturning = true
 }
 
 func (d *delivery) currentToken() int64 {
@@ -43,13 +52,20 @@ func (d *delivery) currentToken() int64 {
 func (d *delivery) run() {
 	// A job that runs at most once cannot return to its queue, so it gets the grace period.
 	if d.fetching.Err() != nil && !runsAtMostOnce(d.job.ID) {
-		d.nack(d.reporting, "", "NOCOUNT")
+		d.giveBack(0)
 		return
 	}
 	ctx, abort := context.WithCancelCause(context.WithValue(d.jobs, jobKey{}, d.job))
 	defer abort(nil)
 	stopRenewing := d.keepLease(abort)
 	hasAttemptLeft := d.hasAttemptLeft()
+	if hasAttemptLeft {
+		if mayStart, delay := d.isolate(ctx); !mayStart {
+			stopRenewing()
+			d.giveBack(delay)
+			return
+		}
+	}
 	if limit := d.timeLimit(); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, ErrTimeLimit)

@@ -20,8 +20,9 @@ type Job struct {
 	Token      int64
 	Attributes map[string]string
 
-	isGrouped bool
-	progress  atomic.Pointer[string]
+	isGrouped    bool
+	hasLostLease bool
+	progress     atomic.Pointer[string]
 }
 
 type jobKey struct{}
@@ -48,6 +49,7 @@ func jobOf(row []any) *Job {
 	}
 	// Outside groups the token is the number of the delivery. In a group it counts microseconds.
 	job.isGrouped = job.Token > 1+named.number("nacks")+named.number("additional-deliveries")
+	job.hasLostLease = named.number("attempt") > 1+named.number("nacks")
 	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {
 		if job.Attributes == nil {
 			job.Attributes = map[string]string{}

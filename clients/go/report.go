@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
+	"strconv"
 	"strings"
 	"time"
 )
@@ -22,10 +23,18 @@ func (d *delivery) report(result []byte, failed *failure) {
 		d.acknowledge(ctx, result)
 		return
 	}
-	d.tokenMutex.Lock()
-	d.hasFailed = true
-	d.tokenMutex.Unlock()
+	d.refuseTakeOver()
 	d.nack(ctx, failed.reason, d.judge(ctx, failed)...)
+}
+
+// giveBack returns a job that has not started, and uses up no attempt.
+func (d *delivery) giveBack(delay time.Duration) {
+	options := []any{"NOCOUNT"}
+	if delay > 0 {
+		options = append(options, "DELAY", milliseconds(delay))
+	}
+	d.refuseTakeOver()
+	d.nack(d.reporting, "", options...)
 }
 
 func (d *delivery) acknowledge(ctx context.Context, result []byte) {
@@ -105,15 +114,21 @@ func (d *delivery) persist(ctx context.Context, command string, options []any) (
 // limits returns the task's attempts and backoff where the server would not apply them, as for a job from another
 // producer. They are 0 and nil otherwise, or if this user may not inspect the job.
 func (d *delivery) limits(ctx context.Context) (attempts int, backoff *[2]time.Duration) {
-	if !d.queue.isTask || d.hasOwnOptions() {
+	if !d.followsTask() {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
 	defer cancel()
 	reply, _, _ := d.persist(ctx, "SHOW", nil)
-	job := fieldsOf(reply)
+	return d.limitsOf(ctx, fieldsOf(reply))
+}
+
+func (d *delivery) followsTask() bool { return d.queue.isTask && !d.hasOwnOptions() }
+
+// limitsOf returns the limits for this reply of SHOW.
+func (d *delivery) limitsOf(ctx context.Context, job fields) (attempts int, backoff *[2]time.Duration) {
 	// A dead letter is never dead-lettered again.
-	if job == nil || job.has("dead-letter") {
+	if !d.followsTask() || job == nil || job.has("dead-letter") {
 		return 0, nil
 	}
 	if !job.has("backoff") {
@@ -148,6 +163,22 @@ func (d *delivery) hasAttemptLeft() bool {
 	}
 	attempts, _ := d.limits(d.reporting)
 	return attempts == 0 || d.job.Attempt <= attempts
+}
+
+// isLastAttempt reports whether the server or a worker would dead-letter the job after one more failure.
+func (d *delivery) isLastAttempt(ctx context.Context, job fields) bool {
+	isReached := func(limit int) bool { return limit > 0 && d.job.Attempt >= limit }
+	switch ofWorker, _ := d.limitsOf(ctx, job); {
+	case job.has("dead-letter"):
+		return false
+	case isReached(ofWorker):
+		return true
+	case job.has("max-deliveries"):
+		return isReached(int(job.number("max-deliveries")))
+	}
+	policy, _ := d.client.policy(ctx, d.job.Queue)
+	ofQueue, _ := strconv.Atoi(policy.text("max-deliveries"))
+	return isReached(ofQueue)
 }
 
 // hasOwnOptions reports whether the job's producer has chosen its options, even if they look like defaults.

@@ -31,6 +31,7 @@ type session struct {
 	plain, tasks []*source
 	free         int
 	deliveries   map[string]*delivery
+	suspects     []*suspect
 	stuck        int
 	allStuck     *time.Timer
 	// skipsLimited is set after a queue's concurrency has limited a GETJOB that came back full.
@@ -79,7 +80,7 @@ func (s *session) update(change func()) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	change()
-	for s.fetching.Err() == nil && s.free > 0 {
+	for s.fetching.Err() == nil && s.free > 0 && !s.isPaused() {
 		next := s.plan()
 		if next == nil {
 			return
@@ -187,7 +188,7 @@ func (s *session) start(source *source, job *Job) {
 	if at := slices.Index(s.tasks, source); at >= 0 {
 		s.tasks = append(slices.Delete(s.tasks, at, at+1), source)
 	}
-	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token}
+	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token, began: time.Now()}
 	s.deliveries[job.ID] = started
 	s.free--
 	source.running++
@@ -196,6 +197,7 @@ func (s *session) start(source *source, job *Job) {
 			if s.deliveries[job.ID] == started {
 				delete(s.deliveries, job.ID)
 			}
+			s.suspects = slices.DeleteFunc(s.suspects, func(suspect *suspect) bool { return suspect.delivery == started })
 			s.free++
 			source.running--
 		})

@@ -31,7 +31,7 @@ def python(worker_class, *features):
     )
 
 
-ALL_BUT_GO = ("aborts", "suspects", "deploy-window", "one-connection", "discard")
+ALL_BUT_GO = ("aborts", "deploy-window", "one-connection", "discard")
 SUPERVISED = ("supervisor", "schedules", "interpreted", *ALL_BUT_GO)
 SENTINEL_MODE = "go-redis needs two connections to a sentinel beside those for commands"
 KINDS = {
@@ -53,7 +53,7 @@ KINDS = {
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared", "results", "keys", "one-client", "rust", *ALL_BUT_GO},
+        {"schedules", "prepared", "results", "keys", "one-client", "rust", "in-place", *ALL_BUT_GO},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
@@ -63,12 +63,11 @@ KINDS = {
     "go": Kind(
         [GO_PROGRAMS / "scenarios", "produce"],
         [GO_PROGRAMS / "scenarios"],
-        {"results", "sentinel"},
+        {"results", "sentinel", "in-place"},
         {},
         {
             "supervisor": "signals, subprocesses and health are the application's",
             "aborts": "a goroutine cannot be killed, so a job that ignores its context keeps its slot",
-            "suspects": "a crash uses up an attempt of each running job",
             "deploy-window": "unknown fields are ignored",
             "one-connection": SENTINEL_MODE,
             "one-client": SENTINEL_MODE,

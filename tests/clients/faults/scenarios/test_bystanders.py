@@ -22,7 +22,7 @@ def test_idle_limited_task(stage: Stage) -> None:
     print(f"{fetches} fetches")
 
 
-@scenario("suspects")
+@scenario()
 def test_crash_beside_others(stage: Stage) -> None:
     """A job that kills its process is dead-lettered alone. A worker that has ended is restarted, as systemd does."""
     stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=10)
@@ -42,7 +42,7 @@ def test_crash_beside_others(stage: Stage) -> None:
         stage.check_end(job, "succeeded")
 
 
-@scenario("rust")
+@scenario("in-place")
 def test_long_job_beside_suspect(stage: Stage) -> None:
     """A long job does not keep a job that should run alone waiting for ever, and neither of them stops new jobs."""
     stage.start({"video": {"max_attempts": 2, "backoff": 0.1}, "report": {}})

@@ -168,6 +168,9 @@ func perform(ctx context.Context, name, step string) error {
 		}
 	case "release":
 		return os.WriteFile(file(value), nil, 0o644)
+	case "crash":
+		go func() { panic("the step crash") }()
+		select {}
 	case "fail":
 		return errorKind("Transient")
 	case "reject":
