@@ -270,6 +270,27 @@ def by_database(create, app):
     return create()
 
 
+def by_session(engine):
+    def set_level(dbapi_connection, _):
+        dbapi_connection.cursor().execute("SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL SERIALIZABLE")
+        dbapi_connection.commit()
+
+    return listening(engine, "connect", set_level)
+
+
+def in_autocommit(engine):
+    return listening(engine, "connect", lambda dbapi_connection, _: setattr(dbapi_connection, "autocommit", True))
+
+
+def at_each_begin(engine, *statements):
+    return listening(engine, "begin", lambda connection: [connection.exec_driver_sql(each) for each in statements])
+
+
+def at_each_checkout(engine, statement):
+    return listening(engine, "checkout", lambda dbapi_connection, *_: dbapi_connection.cursor().execute(statement))
+
+
+SET_LEVEL = "SET TRANSACTION ISOLATION LEVEL SERIALIZABLE"
 WAYS_TO_SET_THE_LEVEL = {
     "argument": lambda create, _: create(**STRICT),
     "options argument": lambda create, _: create(execution_options=STRICT),
@@ -278,34 +299,68 @@ WAYS_TO_SET_THE_LEVEL = {
     "updated options": lambda create, _: updated(create()),
     "listener": lambda create, _: listening(create(), "engine_connect", lambda each: each.execution_options(**STRICT)),
     "database": by_database,
+    "session": lambda create, _: by_session(create()),
+    "session of an autocommit engine": lambda create, _: by_session(create(isolation_level="AUTOCOMMIT")),
+    "session with the driver's autocommit": lambda create, _: in_autocommit(by_session(create())),
+    "transaction": lambda create, _: at_each_begin(create(), SET_LEVEL),
+    "before a query at each begin": lambda create, _: at_each_begin(create(**STRICT), "SELECT 1"),
+    "before a query at each checkout": lambda create, _: at_each_checkout(create(**STRICT), "SELECT 1"),
 }
+all_drivers = pytest.mark.parametrize("driver", ["psycopg2", "psycopg", "psycopg_async", "asyncpg"])
+
+
+def settings_around_sending(app, driver, configure, setting="transaction_isolation"):
+    """Send two rows. Return the setting's values in the sender's statements, and its value for the application."""
+    is_async, show = "async" in driver, sql.text(f"SHOW {setting}")
+    create = partial(create_async_engine if is_async else sql.create_engine, app.url.replace(":", f"+{driver}:", 1))
+    outbox = app.new_outbox(engine := configure(create, app))
+    values = set()
+
+    def note_value(connection, statement, *_):
+        if "disque_outbox" in str(statement):
+            values.add(connection.scalar(show))
+
+    def state_of(connection):
+        return connection.scalar(show), connection.connection.dbapi_connection.autocommit
+
+    async def applications_state():
+        if not is_async:
+            with engine.connect() as connection:
+                return state_of(connection)
+        async with engine.connect() as connection:
+            return await connection.run_sync(state_of)
+
+    async def main():
+        try:
+            before = await applications_state()
+            for order in (1, 2):
+                with app.engine.begin() as connection:
+                    outbox.enqueue(connection, app.ship, order)
+                await outbox.aflush()
+                assert await applications_state() == before
+            return before[0]
+        finally:
+            await engine.dispose() if is_async else engine.dispose()
+
+    listening(engine, "after_execute", note_value)
+    applications_value = asyncio.run(main())
+    assert app.disque.length("ship") == 2
+    return values, applications_value
 
 
 @pytest.mark.parametrize("way", WAYS_TO_SET_THE_LEVEL)
-@pytest.mark.parametrize("driver", ["psycopg2", "psycopg", "psycopg_async", "asyncpg"])
+@all_drivers
 def test_the_sender_reads_committed_rows_and_the_application_keeps_its_level(app, driver, way):
-    is_async, show = "async" in driver, sql.text("SHOW transaction_isolation")
-    create = partial(create_async_engine if is_async else sql.create_engine, app.url.replace(":", f"+{driver}:", 1))
-    outbox = app.new_outbox(engine := WAYS_TO_SET_THE_LEVEL[way](create, app))
-    with app.engine.begin() as connection:
-        outbox.enqueue(connection, app.ship, 1)
-    levels = set()
+    assert settings_around_sending(app, driver, WAYS_TO_SET_THE_LEVEL[way]) == ({"read committed"}, "serializable")
 
-    def note_level(connection, statement, *_):
-        if statement is not show:
-            levels.add(connection.scalar(show))
 
-    listening(engine, "after_execute", note_level)
+@all_drivers
+def test_the_sender_works_with_a_listener_that_sets_the_level_and_runs_a_query(app, driver):
+    errors = []
 
-    async def main():
-        await outbox.aflush()
-        if not is_async:
-            app._cleanup.callback(engine.dispose)
-            with engine.connect() as connection:
-                return connection.scalar(show)
-        async with contextlib.AsyncExitStack() as stack:
-            stack.push_async_callback(engine.dispose)
-            return await (await stack.enter_async_context(engine.connect())).scalar(show)
+    def configure(create, _):
+        engine = at_each_begin(create(), SET_LEVEL, "SELECT set_config('application_name', 'shop', true)")
+        return listening(engine, "handle_error", errors.append)
 
-    assert (asyncio.run(main()), levels) == ("serializable", {"read committed"})
-    assert app.disque.length("ship") == 1
+    assert settings_around_sending(app, driver, configure, "application_name") == ({"shop"}, "shop")
+    assert len(errors) <= 1

@@ -20,6 +20,7 @@ from ._client._options import Duration, seconds
 from ._connection._protocol import Call
 from ._outbox import _format
 from ._outbox._drivers import AsyncDriver, BlockingDriver, Database, Driver
+from ._outbox._isolation import Isolation
 from ._outbox._monitor import Metrics, RateLimitedLog
 from ._outbox._schemas import SchemaChooser
 from ._outbox._sender import Sender
@@ -80,9 +81,7 @@ class Outbox:
         chooser = SchemaChooser(declared, sync_engine, is_schema_named=schema is not None)
         self._table = OutboxTable(declared, engine.dialect.name, chooser)
         self._router = SessionRouter(declared, sync_engine, self._table.insert)
-        # At a stricter level, the sender's reads would abort the application's transactions.
-        level = {} if engine.dialect.name == "sqlite" else {"isolation_level": "READ COMMITTED"}
-        self._database = Database(engine, chooser.sender_options | level)
+        self._database = Database(engine, chooser.sender_options, Isolation())
         self._worker, self._producer = worker, worker._task_producer
         #: The enqueued tasks by queue, for a capture. They may belong to other workers.
         self._tasks: dict[str, Task[..., Any]] = {}

@@ -14,6 +14,7 @@ from sqlalchemy.exc import DBAPIError
 
 from .._connection._protocol import Call
 from .._tasks._producer import Producer
+from ._isolation import Isolation
 from ._table import LIMIT_IDLE_TIME
 
 THREADS = 16
@@ -25,6 +26,7 @@ class Database(NamedTuple):
     engine: Any
     #: Execution options for each connection. Those of an engine would yield to its parent's options and listeners.
     options: Mapping[str, Any]
+    isolation: Isolation
 
 
 class BlockingDriver:
@@ -46,7 +48,7 @@ class BlockingDriver:
 
     def execute_chain(self, statements: Iterable[Executable]) -> Any:
         with self._database.engine.connect() as connection:
-            return _execute_chain(connection, self._database.options, statements)
+            return _execute_chain(connection, self._database, statements)
 
     def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         with ThreadPoolExecutor(THREADS, "disque-outbox") as threads:
@@ -84,7 +86,7 @@ class AsyncDriver:
 
     async def execute_chain(self, statements: Iterable[Executable]) -> Any:
         async with self._database.engine.connect() as connection:
-            return await connection.run_sync(_execute_chain, self._database.options, statements)
+            return await connection.run_sync(_execute_chain, self._database, statements)
 
     async def run_concurrently(self, calls: Sequence[Call[None]]) -> None:
         await asyncio.gather(*map(self.run, calls))
@@ -107,18 +109,14 @@ class AsyncDriver:
 Driver = BlockingDriver | AsyncDriver
 
 
-def _execute_chain(connection: Connection, options: Mapping[str, Any], statements: Iterable[Executable]) -> Any:
-    """Execute and commit each statement, until one returns no rows. Return the last rows.
-
-    AUTOCOMMIT would fail behind a pooler in transaction mode, where asyncpg's preparation and execution of a statement
-    then reach different connections.
-    """
-    connection.execution_options(**options)
+def _execute_chain(connection: Connection, database: Database, statements: Iterable[Executable]) -> Any:
+    """Execute and commit each statement, until one returns no rows. Return the last rows."""
+    connection.execution_options(**database.options)
     is_postgres_write = False
     try:
         for statement in statements:
             is_postgres_write = statement.is_dml and connection.dialect.name == "postgresql"
-            with connection.begin():
+            with database.isolation.transaction(connection):
                 if is_postgres_write:
                     connection.execute(LIMIT_IDLE_TIME)
                 if not (rows := _rows(connection.execute(statement))):
