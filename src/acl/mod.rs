@@ -13,6 +13,7 @@
 
 mod category;
 mod command_set;
+mod merge;
 pub(crate) mod needs;
 mod redis;
 mod rules;
@@ -30,6 +31,7 @@ pub use crate::compat::acl::{commands_of, needs, shell_needs};
 pub use category::CATEGORIES;
 pub(crate) use category::names_in;
 pub(crate) use command_set::Form;
+pub(crate) use merge::merge_edit;
 pub(crate) use needs::schedule_of;
 pub use needs::{Need, Right};
 pub(crate) use upgrade::migrate_file_users;

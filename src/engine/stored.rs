@@ -3,8 +3,6 @@
 //!
 //! In this file, a row is one stored line of a queue policy or a user.
 
-use std::ops::RangeInclusive;
-
 use super::api::input::UserRules;
 use super::local::Local;
 use super::local::acl_file::AclFileCursor;
@@ -61,15 +59,14 @@ impl<'a> Stored<'a> {
         self.0.policies.users.in_file()
     }
 
-    /// Whether a later change has overruled an edit of the ACL file that gives a user these rules, or removes it. `since_edit`
-    /// lasts from the file's last change until now.
-    pub(crate) fn overrules_edit(
-        self,
-        name: &[u8],
-        rules: Option<&[u8]>,
-        since_edit: &RangeInclusive<UnixMillis>,
-    ) -> bool {
-        self.0.policies.users.overrules_edit(name, rules, since_edit)
+    /// Whether a user has had and lost these rules since its line in the ACL file last changed. `None` stands for no user.
+    pub(crate) fn has_lost_rules(self, name: &[u8], rules: Option<&[u8]>) -> bool {
+        self.0.policies.users.has_lost_rules(name, rules)
+    }
+
+    /// Returns when a user last changed.
+    pub(crate) fn user_changed_at(self, name: &[u8]) -> Option<UnixMillis> {
+        self.0.policies.users.changed_at(name)
     }
 
     /// Whether there is capacity for these users. Removing or disabling a user is always possible.

@@ -9,7 +9,6 @@
 //! A user's row has the user's name in its `queue` field, and a stamp that orders the changes: the later one wins.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
 use crate::engine::api::input::{ChangedUser, UserRules, UsersChange};
 use crate::engine::cluster::Cluster;
@@ -113,17 +112,14 @@ impl UserRows {
         self.file.lines()
     }
 
-    /// Whether a later change has overruled an edit of the ACL file that gives a user these rules, or removes it. That is so if
-    /// the user has had and lost those rules, or has changed during `since_edit`.
-    pub(crate) fn overrules_edit(
-        &self,
-        name: &[u8],
-        rules: Option<&[u8]>,
-        since_edit: &RangeInclusive<UnixMillis>,
-    ) -> bool {
-        let changed_at = self.map.stamp(name, PolicyRow::USER).map(|stamp| stamp.clock.millis());
-        self.map.value(name, PolicyRow::USER) != rules
-            && (self.file.was_replaced(name, rules) || changed_at.is_some_and(|at| since_edit.contains(&at)))
+    /// Whether a user has had and lost these rules since its line in the ACL file last changed. `None` stands for no user.
+    pub(crate) fn has_lost_rules(&self, name: &[u8], rules: Option<&[u8]>) -> bool {
+        self.map.value(name, PolicyRow::USER) != rules && self.file.was_replaced(name, rules)
+    }
+
+    /// Returns when a user last changed.
+    pub(crate) fn changed_at(&self, name: &[u8]) -> Option<UnixMillis> {
+        self.map.stamp(name, PolicyRow::USER).map(|stamp| stamp.clock.millis())
     }
 
     /// Returns the earliest time at which an edit overrides the last known change of its user.

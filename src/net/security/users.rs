@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use super::Security;
 use super::saving::interrupted_save;
-use crate::acl::{Users, migrate_file_users};
+use crate::acl::{Users, merge_edit, migrate_file_users};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::engine::{ClientId, UserRules, UsersChange};
@@ -137,23 +137,38 @@ impl Security {
     }
 }
 
-/// Removes the edits of the file at `path` that later changes of their users have overruled, and warns of each.
+/// Removes from the edits of the file at `path` what later changes of their users have overruled, and warns of each such user.
 fn drop_overruled(edits: &mut UsersChange, engine: &Engine, path: &Path, now: UnixMillis) {
     // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
     let since_edit = last_change(path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
-    let applies = |name: &[u8], rules: Option<&[u8]>| {
-        let is_overruled = engine.stored().overrules_edit(name, rules, &since_edit);
-        if is_overruled {
+    let (stored, users) = (engine.stored(), engine.stored().users());
+    let set = std::mem::take(&mut edits.set).into_iter().map(|(name, rules)| (name, Some(rules)));
+    let removed = std::mem::take(&mut edits.removed).into_iter().map(|name| (name, None));
+    for (name, edited) in set.chain(removed) {
+        let [read, current] =
+            [stored.users_in_file(), &users].map(|users| users.get(&name).map(|rules| &**rules));
+        let rules = if stored.has_lost_rules(&name, edited.as_deref()) {
+            current.map(Box::from)
+        } else if stored.user_changed_at(&name).is_some_and(|at| since_edit.contains(&at)) {
+            merge_edit(read, edited.as_deref(), current)
+        } else {
+            edited.clone()
+        };
+        if rules != edited {
             tracing::warn!(
-                user = %String::from_utf8_lossy(name),
-                "an edit of aclfile is not applied, since the user has changed since; ACL SAVE updates the file, and ACL LOAD \
-                 applies all of it"
+                user = %String::from_utf8_lossy(&name),
+                "an edit of aclfile is not applied in full, since the user has changed since; ACL SAVE updates the file, and \
+                 ACL LOAD applies all of it"
             );
+            if rules.as_deref() == current {
+                continue;
+            }
         }
-        !is_overruled
-    };
-    edits.set.retain(|name, rules| applies(name, Some(rules)));
-    edits.removed.retain(|name| applies(name, None));
+        match rules {
+            Some(rules) => _ = edits.set.insert(name, rules),
+            None => edits.removed.extend([name]),
+        }
+    }
 }
 
 /// Returns when a file, or the symbolic link to it, last changed. Unlike the modification time, a copy cannot preserve that.

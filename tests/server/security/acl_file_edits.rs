@@ -175,6 +175,21 @@ fn a_command_overrules_an_earlier_edit_that_was_never_loaded() {
 }
 
 #[test]
+fn a_command_that_grants_a_queue_does_not_cancel_a_revocation_in_the_file() {
+    for lines in ["user mailer on >fresh ~q +@all", "user mailer off >leaked ~q +@all", ""] {
+        let mut node = Node::new();
+        node.write_users(LEAKED);
+        node.restart();
+        node.write_users(lines);
+        let_pass(FILE_TIME_RESOLUTION);
+        node.run("ACL SETUSER mailer ~more");
+        node.restart();
+        assert_ne!(node.server().connect().run("AUTH mailer leaked"), Value::ok(), "{lines}");
+        assert_eq!(node.mailer().contains("more"), !lines.is_empty(), "{lines}");
+    }
+}
+
+#[test]
 fn a_user_that_was_created_again_outlasts_its_removal_from_the_files() {
     let mut nodes = pair();
     for lines in [LEAKED, ""] {
