@@ -7,9 +7,10 @@ use disque::resp::Value;
 use crate::cli::cluster;
 use crate::cli::stuck_and_failed::disque;
 use crate::clusters::start_cluster;
+use crate::process::shutdown::confirmed_to_late_reader;
 use crate::security::acl::{all_text, is_denied, log_in};
 use crate::support::{Connection, Server, request};
-use crate::tools::{client_line, freeze, text, wait_until};
+use crate::tools::{client_line, freeze, info_number, text, wait_until};
 
 const ADDRESS: &str = "SENTINEL GET-MASTER-ADDR-BY-NAME disque";
 
@@ -184,6 +185,16 @@ fn a_drained_node_disconnects_its_clients_once_and_lets_the_drain_finish() {
     assert!(all_text(&listener.reply()).ends_with(&address(&second)));
     assert_eq!(text(&operator.run("CLUSTER LEAVING")), "yes");
     assert_eq!(text(&package.run("PING")), "PONG");
+}
+
+#[test]
+fn a_drained_node_confirms_every_stored_job_to_a_producer_that_reads_late() {
+    let [master, other] = cluster();
+    let confirmed = confirmed_to_late_reader(&master, || _ = master.connect().run("CLUSTER LEAVING yes"));
+    let mut operator = master.connect();
+    operator.run("CLUSTER NODES");
+    wait_until("the node is drained", || info_number(&mut operator, "registered_jobs") == 0);
+    assert_eq!(other.connect().run("QLEN q"), Value::Int(confirmed as i64));
 }
 
 #[test]

@@ -240,7 +240,7 @@ fn a_stopping_node_answers_the_add_that_it_replicates_and_takes_no_new_one() {
 
 /// Has a producer send adds without reading their replies, until `dismiss` has made its node close the connection. Returns how
 /// many were confirmed.
-fn confirmed_to_late_reader(node: &Server, dismiss: impl FnOnce()) -> u64 {
+pub fn confirmed_to_late_reader(node: &Server, dismiss: impl FnOnce()) -> u64 {
     let (mut producer, mut operator) = (node.connect(), node.connect());
     let mut sender = producer.stream.try_clone().unwrap();
     let adds = b"ADDJOB q x 0 REPLICATE 1\r\n".repeat(200);
