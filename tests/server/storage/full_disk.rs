@@ -214,16 +214,27 @@ fn the_job_that_meets_a_disk_filled_by_another_program_is_answered() {
     // These do not fit into the ballast, so the node cannot help itself.
     add(&mut client, "q", 0..500, "");
     let line = format!("ADDJOB q {} 0", "x".repeat(9000));
-    // The job runs before the server can measure the disk again.
-    let frozen = freeze(&server);
-    disk.fill();
-    client.send(&words(&line));
-    drop(frozen);
-    assert!(text(&client.reply()).starts_with("IOERR"));
+    let free_disk = |client: &mut Connection| {
+        fs::remove_file(disk.path().join("filler")).expect("it exists");
+        wait_until("jobs are accepted", || !ids_of(&client.run(&line)).is_empty());
+    };
+    // A thread of the server may notice the full disk before the job runs. The job is then refused, and the test begins again.
+    wait_until("the job meets the full disk", || {
+        let frozen = freeze(&server);
+        disk.fill();
+        client.send(&words(&line));
+        drop(frozen);
+        let reply = text(&client.reply());
+        let is_refused = reply.starts_with("MISCONF");
+        assert!(is_refused || reply.starts_with("IOERR"), "{reply}");
+        if is_refused {
+            free_disk(&mut client);
+        }
+        !is_refused
+    });
     let mut client = server.connect();
     assert!(text(&client.run(&line)).starts_with("MISCONF"));
-    fs::remove_file(disk.path().join("filler")).expect("it exists");
-    wait_until("jobs are accepted", || !ids_of(&client.run(&line)).is_empty());
+    free_disk(&mut client);
 }
 
 #[test]
