@@ -23,7 +23,12 @@ impl Access {
         let ours =
             entries.filter(|entry| entry.file_name().to_str().is_some_and(|name| names.has_records_in(name)));
         let files = ours.filter_map(|entry| fs::metadata(entry.path()).ok()).filter(|file| file.is_file());
+        let files = Vec::from_iter(files);
+        // A new file is private until it gets its permissions, and empty until then. It must not make later files private too.
+        let has_content = files.iter().any(|file| file.len() > 0);
         files
+            .iter()
+            .filter(|file| file.len() > 0 || !has_content)
             .map(|file| Access { mode: file.mode() & 0o666, owner: file.uid(), group: file.gid() })
             .reduce(|first, next| Access { mode: first.mode & next.mode, ..first })
     }
@@ -49,5 +54,25 @@ impl Access {
         let mode = if has_group { self.mode } else { (self.mode & !0o060) | others_as_group };
         // The owner can always read and write the file.
         let _ = file.set_permissions(Permissions::from_mode(mode | 0o600));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_is_being_created_does_not_make_later_files_private() {
+        let dir = std::env::temp_dir().join(format!("disque-access-{}", std::process::id()));
+        fs::create_dir_all(&dir).expect("it can be made");
+        let mode_after = |name: &str, content: &str, mode: u32| {
+            fs::write(dir.join(name), content).expect("it can be written");
+            fs::set_permissions(dir.join(name), Permissions::from_mode(mode)).expect("it is ours");
+            Access::of_log(&dir, &Names::new("q.aof")).map(|access| access.mode)
+        };
+        assert_eq!(mode_after("q.aof.2.log", "", 0o600), Some(0o600));
+        assert_eq!(mode_after("q.aof.1.log", "records", 0o660), Some(0o660));
+        assert_eq!(mode_after("q.aof.2.log", "records", 0o600), Some(0o600));
+        fs::remove_dir_all(&dir).expect("it is ours");
     }
 }
