@@ -12,12 +12,14 @@ pub fn start_cluster<const N: usize>(args: &[&str]) -> [Server; N] {
     servers
 }
 
-/// Makes one cluster of exactly these servers, through the first.
+/// Makes one cluster of exactly these servers, through the first. Each has stored its peers when this returns, so that
+/// a test can kill it at once: a node saves `nodes.conf` in the background.
 pub fn join<'a>(servers: impl IntoIterator<Item = &'a Server>) {
     let servers = Vec::from_iter(servers);
     let mut first = servers[0].connect();
     servers[1..].iter().for_each(|other| meet(&mut first, other.port));
-    wait_until_joined(servers);
+    wait_until_joined(servers.iter().copied());
+    servers.iter().for_each(|server| _ = server.connect().run("CLUSTER SAVECONFIG"));
 }
 
 /// Sends CLUSTER MEET, and does not wait for the handshake.

@@ -439,9 +439,9 @@ impl Drop for Housed {
     }
 }
 
-/// The node table as the server at an address shows it; empty if it does not answer.
-fn nodes_at(ip: &str, port: u16) -> String {
-    let words = ["-h", ip, "-p", &port.to_string(), "CLUSTER", "NODES"];
+/// The reply to a subcommand of CLUSTER from the server at an address; empty if it does not answer.
+fn cluster_command_at(ip: &str, port: u16, subcommand: &str) -> String {
+    let words = ["-h", ip, "-p", &port.to_string(), "CLUSTER", subcommand];
     let output = Command::new(env!("CARGO_BIN_EXE_disque")).args(words).output().expect("the client runs");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
@@ -458,7 +458,7 @@ fn nodes_that_are_restarted_at_other_addresses_find_each_other() {
             dirs.iter().zip(&ips).map(|(dir, ip)| Housed::start(dir.path(), ip, port, &seeds)).collect();
         wait_until(&format!("the nodes at {ips:?} are one cluster"), || {
             ips.iter().all(|ip| {
-                let table = nodes_at(ip, port);
+                let table = cluster_command_at(ip, port, "NODES");
                 let connected = table.lines().filter(|line| line.ends_with(" connected"));
                 // A handshake is shown as connected too, but is not stored.
                 connected.count() == 3
@@ -466,6 +466,8 @@ fn nodes_that_are_restarted_at_other_addresses_find_each_other() {
                     && ips.iter().all(|ip| table.contains(&format!("{ip}:{port} ")))
             })
         });
+        // A node saves its table in the background, and the nodes are killed next.
+        ips.iter().for_each(|ip| assert_eq!(cluster_command_at(ip, port, "SAVECONFIG").trim(), "OK"));
         nodes
     };
     drop(start([11, 12, 13], Some(11)));
