@@ -7,6 +7,7 @@
 //! disque-sim --rounds N FROM..TO     one seed after the other until N have failed; how many seeds each took
 //! disque-sim --plant DIRECTORY FILE…  plants mutants of `tests/sim/planted` in a copy of the tree
 //! disque-sim --strict ...            bounded faults and a reference model; prints its own usage
+//! disque-sim --turns ...             busy workers in a healthy cluster and on one node; prints its own usage
 //!
 //! --threads N       instead of one per core
 //! --nodes N         at most so many nodes
@@ -19,6 +20,7 @@
 //! fail are shown with their last events, and make the exit status 1.
 
 mod strict;
+mod turns;
 
 use std::ops::Range;
 use std::path::Path;
@@ -32,7 +34,7 @@ use testkit::{planting, simulator};
 
 const USAGE: &str = "usage: disque-sim [--threads N] [--nodes N] [--brief] [--until-failure] FROM..TO\n       \
                      disque-sim [--nodes N] --replay SEED [--from MILLIS]\n       disque-sim [--nodes N] --shrink SEED\n       \
-                     disque-sim --strict ...";
+                     disque-sim --strict ...\n       disque-sim --turns ...";
 /// How many failing seeds are shown in full.
 const SHOW_FAILURES: usize = 3;
 
@@ -66,6 +68,9 @@ fn main() -> ExitCode {
     }
     if args.iter().any(|arg| arg == "--strict") {
         return strict::main(args.into_iter());
+    }
+    if args.iter().any(|arg| arg == "--turns") {
+        return turns::main(&args);
     }
     let Some(options) = parse(args.into_iter()) else {
         eprintln!("{USAGE}");

@@ -26,6 +26,7 @@
 //! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
+//! | `turns/` | a healthy cluster with busy workers, compared with one node |
 
 mod addresses;
 mod aof_scheduler;
@@ -52,6 +53,7 @@ mod spill;
 mod streams;
 pub mod strict;
 mod trace;
+pub mod turns;
 mod unique_keys;
 mod wire;
 pub mod workloads;

@@ -1,0 +1,74 @@
+//! `disque-sim --turns`: compares what busy workers get from a healthy cluster with what they get from one node.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::process::ExitCode;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use crate::simulator::turns::{Workload, compare};
+
+const USAGE: &str = "\
+usage: disque-sim --turns FROM..TO                       run these seeds, and list those that fail
+       disque-sim --turns --replay SEED [--trace MILLIS]   print the workload and its results, and the messages from that time on";
+
+pub fn main(args: &[String]) -> ExitCode {
+    let number = |text: &str| text.parse::<u64>().ok();
+    let has_passed = match Vec::from_iter(args.iter().map(String::as_str))[..] {
+        ["--turns", seeds] => {
+            seeds.split_once("..").and_then(|(from, to)| Some(range(number(from)?..number(to)?)))
+        }
+        ["--turns", "--replay", seed] => number(seed).map(|seed| replay(seed, None)),
+        ["--turns", "--replay", seed, "--trace", from] => {
+            number(seed).zip(number(from)).map(|(seed, from)| replay(seed, Some(from.saturating_mul(1000))))
+        }
+        _ => None,
+    };
+    ExitCode::from(has_passed.map_or_else(
+        || {
+            eprintln!("{USAGE}");
+            2
+        },
+        |has_passed| u8::from(!has_passed),
+    ))
+}
+
+fn replay(seed: u64, trace_from: Option<u64>) -> bool {
+    let comparison = compare(Workload::draw(seed), trace_from);
+    print!("{}{}", comparison.workload, comparison.table());
+    let violations = comparison.violations();
+    violations.iter().for_each(|violation| println!("{}: {}", violation.kind, violation.text));
+    violations.is_empty()
+}
+
+#[derive(Default)]
+struct Totals {
+    /// How many seeds have failed, by the kind of their first violation.
+    failed: BTreeMap<&'static str, u64>,
+    jobs: u64,
+    messages: u64,
+}
+
+fn range(seeds: Range<u64>) -> bool {
+    let (started, next, totals) =
+        (Instant::now(), AtomicU64::new(seeds.start), Mutex::new(Totals::default()));
+    let work = || {
+        while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
+            let comparison = compare(Workload::draw(seed), None);
+            let mut totals = totals.lock().expect("no thread panicked");
+            if let Some(violation) = comparison.violations().first() {
+                println!("seed {seed}: {}: {}", violation.kind, violation.text);
+                *totals.failed.entry(violation.kind).or_default() += 1;
+            }
+            totals.jobs += comparison.cluster.waits.iter().map(|waits| waits.delivered).sum::<u64>();
+            totals.messages += comparison.cluster.messages;
+        }
+    };
+    let threads = std::thread::available_parallelism().map_or(1, usize::from);
+    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+    let Totals { failed, jobs, messages } = totals.into_inner().expect("no thread panicked");
+    println!("failed: {failed:?}; {jobs} jobs, {messages} messages");
+    println!("seeds {seeds:?} at commit {}, {:.0} s", crate::commit(), started.elapsed().as_secs_f64());
+    failed.is_empty()
+}

@@ -1,0 +1,284 @@
+//! A workload: queues with their policies and jobs, and workers that serve all of them. Times are simulated microseconds.
+
+use std::fmt;
+
+use super::super::plan::{MS, SECOND};
+use super::super::rng::Rng;
+
+/// All queues start with this, so that a pattern can match them.
+pub(super) const PREFIX: &str = "w.";
+/// The time for which the nodes run before the workload, so that they know each other and all limits are granted in full.
+pub(super) const START: u64 = 10 * SECOND;
+
+#[derive(Clone, Debug)]
+pub struct Workload {
+    pub seed: u64,
+    pub nodes: usize,
+    /// The longest one-way latency between two nodes.
+    pub latency: u64,
+    pub duration: u64,
+    /// The arguments of each QCONF SET.
+    pub policies: Vec<String>,
+    pub sources: Vec<Source>,
+    pub workers: Vec<Worker>,
+    pub fetch: Fetch,
+    /// The mean time that a worker needs for a job, and by how many percent that varies in both directions.
+    pub job_time: u64,
+    pub jitter_percent: u64,
+}
+
+/// A series of similar jobs in one queue.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub queue: String,
+    pub supply: Supply,
+    /// The nodes at which the jobs are added, drawn at random for each.
+    pub nodes: Vec<usize>,
+    /// Over how many groups the jobs are spread. With 0, they have none.
+    pub groups: u64,
+    pub priority: i64,
+    pub delay: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Supply {
+    /// More jobs than the workers can take are added before they start.
+    Backlog,
+    /// One job is added in each such interval, at a random time in its first half.
+    Trickle(u64),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Worker {
+    pub node: usize,
+    /// When it starts and stops fetching, from the start of the workload.
+    pub from: u64,
+    pub until: u64,
+}
+
+/// How all workers fetch. A worker runs the jobs of a reply one after the other, and acknowledges each.
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    pub count: u64,
+    /// With NOHANG, the pause after a null reply.
+    pub nohang: Option<u64>,
+    pub is_pattern: bool,
+    /// Whether each fetch begins with the next queue.
+    pub rotates: bool,
+}
+
+impl Source {
+    pub fn new(queue: &str, supply: Supply, nodes: &[usize]) -> Source {
+        Source {
+            queue: format!("{PREFIX}{queue}"),
+            supply,
+            nodes: nodes.to_vec(),
+            groups: 0,
+            priority: 0,
+            delay: 0,
+        }
+    }
+}
+
+impl Workload {
+    /// Returns a workload without jobs on three nodes, with one worker at each of `workers`, which blocks for one job.
+    pub fn new(workers: &[usize], job_time: u64) -> Workload {
+        Workload {
+            seed: 0,
+            nodes: 3,
+            latency: 250,
+            // Long enough for the shares to show, and for a node to notice that its workers are busy.
+            duration: (100 * job_time).max(5 * SECOND),
+            policies: Vec::new(),
+            sources: Vec::new(),
+            workers: workers.iter().map(|node| Worker { node: *node, from: 0, until: u64::MAX }).collect(),
+            fetch: Fetch { count: 1, nohang: None, is_pattern: false, rotates: false },
+            job_time,
+            jitter_percent: 0,
+        }
+    }
+
+    pub fn draw(seed: u64) -> Workload {
+        let rng = &mut Rng::new(seed).split(20);
+        let (nodes, job_time) = (rng.pick(&[3, 3, 3, 4, 5, 7]), rng.spread(MS, 10 * SECOND));
+        let most_workers = if job_time < 10 * MS { 3 } else { 8 };
+        let worker_nodes = rng.between(1, nodes as u64);
+        let workers =
+            Vec::from_iter((0..rng.between(1, most_workers)).map(|_| rng.below(worker_nodes) as usize));
+        let mut workload = Workload {
+            seed,
+            nodes,
+            latency: rng.spread(100, 5 * MS),
+            jitter_percent: rng.pick(&[0, 10, 50]),
+            ..Workload::new(&workers, job_time)
+        };
+        workload.draw_fetch(rng);
+        if rng.permille(250) {
+            workload.draw_shifts(rng);
+        }
+        for queue in &["a", "b", "c"][..rng.pick(&[1, 2, 2, 2, 3])] {
+            workload.draw_queue(queue, rng);
+        }
+        workload
+    }
+
+    fn draw_fetch(&mut self, rng: &mut Rng) {
+        let is_pattern = rng.permille(250);
+        self.fetch = Fetch {
+            count: rng.pick(&[1, 1, 1, 2, 4]),
+            nohang: rng.permille(250).then(|| rng.spread(10 * MS, SECOND).min(self.duration / 100)),
+            is_pattern,
+            rotates: !is_pattern && rng.permille(300),
+        };
+        if is_pattern && rng.permille(500) {
+            self.policies.push(format!("{PREFIX}* fair yes"));
+        }
+    }
+
+    /// Lets all workers but the first come late, leave early, or both.
+    fn draw_shifts(&mut self, rng: &mut Rng) {
+        let half = self.duration / 2;
+        for worker in &mut self.workers[1..] {
+            worker.from = rng.below(half) * rng.below(2);
+            worker.until = if rng.permille(600) { half + rng.below(half) } else { u64::MAX };
+        }
+    }
+
+    /// Adds a queue with up to two features.
+    fn draw_queue(&mut self, name: &str, rng: &mut Rng) {
+        let supply = if rng.permille(600) { Supply::Backlog } else { self.draw_trickle(rng) };
+        let mut source = Source::new(name, supply, &self.draw_producers(rng));
+        let mut features = [rng.below(9), rng.below(9)].to_vec();
+        features.dedup();
+        for feature in features {
+            // The jobs of this source come beside the others, and overtake them.
+            let beside = Source::new(name, self.draw_trickle(rng), &self.draw_producers(rng));
+            let queue = &source.queue;
+            match feature {
+                0 => {
+                    let per_minute = 60 * SECOND * rng.between(10, 120) / 100 / self.time_between_jobs();
+                    self.policies.push(format!("{queue} rate {}/m", per_minute.max(1)));
+                }
+                1 => self.policies.push(format!("{queue} in-flight {}", rng.between(1, self.slots() + 1))),
+                2 => source.groups = rng.pick(&[1, 3, 20, 200]),
+                3 => {
+                    self.policies.push(format!("{queue} fair yes"));
+                    source.groups = source.groups.max(3);
+                    self.sources.push(Source { groups: 1, ..beside });
+                }
+                4 => self.sources.push(Source { priority: 5, ..beside }),
+                5 => source.delay = rng.spread(MS, self.duration / 10),
+                _ => {}
+            }
+        }
+        self.sources.push(source);
+    }
+
+    /// Draws a trickle that takes between 3% and 30% of the workers' time.
+    fn draw_trickle(&self, rng: &mut Rng) -> Supply {
+        Supply::Trickle(self.time_between_jobs() * 100 / rng.spread(3, 30))
+    }
+
+    /// Draws a node with workers, any one node, or all nodes.
+    fn draw_producers(&self, rng: &mut Rng) -> Vec<usize> {
+        match rng.below(4) {
+            0 => vec![rng.pick(&self.workers).node],
+            1 => vec![self.nodes - 1],
+            2 => self.workers.iter().map(|worker| worker.node).collect(),
+            _ => (0..self.nodes).collect(),
+        }
+    }
+
+    /// Returns the time between two jobs that all workers together finish.
+    pub(super) fn time_between_jobs(&self) -> u64 {
+        self.job_time / self.workers.len() as u64
+    }
+
+    /// Returns how many jobs the workers can have at once.
+    pub(super) fn slots(&self) -> u64 {
+        self.workers.len() as u64 * self.fetch.count
+    }
+
+    pub(super) fn round_trip(&self) -> u64 {
+        2 * self.latency
+    }
+
+    /// Returns the longest time between two fetches of a worker.
+    pub(super) fn fetch_time(&self) -> u64 {
+        let working = self.fetch.count * self.job_time * (100 + self.jitter_percent) / 100;
+        working.max(self.fetch.nohang.unwrap_or(0))
+    }
+
+    /// Whether a backlog comes before a source's jobs: their own, or the older jobs of another queue under a pattern.
+    pub(super) fn is_behind_backlog(&self, source: usize) -> bool {
+        let goes_by_age = self.fetch.is_pattern
+            && !self.policies.iter().any(|policy| policy.starts_with(&format!("{PREFIX}* ")));
+        self.sources.iter().enumerate().any(|(index, other)| {
+            matches!(other.supply, Supply::Backlog)
+                && (index == source || goes_by_age && other.queue != self.sources[source].queue)
+        })
+    }
+
+    /// Whether a source's jobs overtake others in a queue whose turns go to the nodes one by one: the permits of a limit, or the
+    /// turns that a pattern gives by the age of each node's jobs.
+    pub(super) fn overtakes_per_node(&self, source: usize) -> bool {
+        let queue = &self.sources[source].queue;
+        let is_shared = self.sources.iter().filter(|other| other.queue == *queue).count() > 1;
+        is_shared && (self.fetch.is_pattern || self.is_limited(queue))
+    }
+
+    /// Returns with how many groups of other sources a source's jobs take turns. Ungrouped jobs count as one group.
+    pub(super) fn competing_fair_groups(&self, source: usize) -> u64 {
+        let Source { queue, priority, .. } = &self.sources[source];
+        let competes = |(index, other): &(usize, &Source)| {
+            *index != source
+                && other.queue == *queue
+                && other.priority == *priority
+                && self.has_policy(queue, "fair")
+        };
+        self.sources.iter().enumerate().filter(competes).map(|(_, other)| other.groups.max(1)).sum()
+    }
+
+    /// Returns for how many queues a fetch may need round trips, one after the other. It can be refused by a limited queue, and
+    /// then need the vote of another.
+    pub(super) fn queues_asked_per_job(&self) -> u64 {
+        let is_behind_limit = |source: &Source| {
+            self.queues().iter().any(|queue| *queue != source.queue && self.is_limited(queue))
+        };
+        1 + u64::from(self.sources.iter().any(|source| source.groups > 0 && is_behind_limit(source)))
+    }
+
+    fn is_limited(&self, queue: &str) -> bool {
+        self.has_policy(queue, "rate") || self.has_policy(queue, "in-flight")
+    }
+
+    fn has_policy(&self, queue: &str, field: &str) -> bool {
+        self.policies.iter().any(|policy| policy.starts_with(&format!("{queue} {field} ")))
+    }
+
+    /// Returns the queues in the order in which workers name them.
+    pub fn queues(&self) -> Vec<&str> {
+        let mut queues = Vec::from_iter(self.sources.iter().map(|source| source.queue.as_str()));
+        queues.dedup();
+        queues
+    }
+}
+
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Workload { seed, nodes, latency, duration, job_time, jitter_percent, fetch, .. } = self;
+        write!(
+            f,
+            "seed {seed}: {nodes} nodes, links of up to {latency} µs, {} ms from {} ms on, ",
+            duration / MS,
+            START / MS
+        )?;
+        writeln!(f, "jobs of {job_time} µs ± {jitter_percent}%\n{fetch:?}, policies {:?}", self.policies)?;
+        let shift = |worker: &Worker| match (worker.from, worker.until) {
+            (0, u64::MAX) => worker.node.to_string(),
+            (from, until) => format!("{} ({}..{})", worker.node, from / MS, until.min(*duration) / MS),
+        };
+        writeln!(f, "workers at {}", Vec::from_iter(self.workers.iter().map(shift)).join(", "))?;
+        self.sources.iter().enumerate().try_for_each(|(index, source)| writeln!(f, "{index} {source:?}"))
+    }
+}
