@@ -167,7 +167,7 @@ impl Delivery {
             self.ask_for_permits(local, queue_id, 1, out);
             // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
             // be granted for a client that has left.
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
         local.store.queues.queue(queue_id).is_some_and(Queue::has_next)
     }
@@ -188,6 +188,6 @@ impl Delivery {
             self.pull(local, queue_id, out);
         }
         // Have the queue's supply and demand re-evaluated at the end of the step.
-        local.store.agenda.ready.push(queue_id);
+        local.store.agenda.mark_ready(queue_id);
     }
 }

@@ -96,10 +96,9 @@ impl Delivery {
         if !local.rt.is_joining {
             // A queue may have been removed meanwhile, if its workers have left.
             let held = std::mem::take(&mut self.held_by_start_barrier).into_iter();
-            store
-                .agenda
-                .ready
-                .extend(held.filter(|queue_id| store.queues.slot(queue_id.0 as usize).is_some()));
+            for queue_id in held.filter(|queue_id| store.queues.slot(queue_id.0 as usize).is_some()) {
+                store.agenda.mark_ready(queue_id);
+            }
         }
     }
 

@@ -112,7 +112,7 @@ impl Delivery {
             if has_granted || local.coordinator(queue_id) == Some(local.nodes.me()) {
                 pace::resend(local, queue_id, local.nodes.members(), out);
             }
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
         self.limits_scan = (end < local.store.queues.slots()).then_some(end);
     }

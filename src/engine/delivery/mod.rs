@@ -12,7 +12,7 @@
 //! 5. `patterns.rs`: GETJOB from all queues with a prefix.
 //! 6. `lifecycle.rs`: reactions to changes of the cluster, background work and the audit.
 //!
-//! Most changes to a queue do not serve its clients directly. They add the queue to `store.agenda.ready`, and at the end of
+//! Most changes to a queue do not serve its clients directly. They call `Agenda::mark_ready`, and at the end of
 //! the step the router calls [`Delivery::serve_waiters`], [`Delivery::apply_limits`] and [`Delivery::balance`] for it.
 //!
 //! Invariants between steps, of which [`Delivery::audit_waiters`] checks the first two:

@@ -77,7 +77,7 @@ pub(super) fn settle_offer(store: &mut Store, index: JobIndex) {
         let name = job.queue;
         let now = store.now;
         store.queues.open(name, now).traffic_mut(now).demand.settle_promise();
-        store.agenda.ready.push(name);
+        store.agenda.mark_ready(name);
     }
 }
 

@@ -40,6 +40,12 @@ impl Agenda {
         }
     }
 
+    /// Has a queue served at the end of this step: its waiting clients, its limits, and its reports to other nodes.
+    #[inline]
+    pub(crate) fn mark_ready(&mut self, queue_id: QueueId) {
+        self.ready.push(queue_id);
+    }
+
     /// Schedules background work for `at`, unless it is already due earlier.
     #[inline]
     pub(crate) fn work_by(&mut self, at: UnixMillis) {

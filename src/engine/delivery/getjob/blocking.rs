@@ -2,7 +2,7 @@
 //!
 //! A blocked client is in the line of each of its queues (`waiters.rs`). Each line is served first come, first served.
 //!
-//! A queue that is pushed to `agenda.ready` is served and re-evaluated at the end of the engine's current step.
+//! A queue that is marked as ready is served and re-evaluated at the end of the engine's current step.
 
 use super::batches;
 use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};
@@ -130,7 +130,7 @@ impl Delivery {
         local.store.memory.extend(&mut waiter.reservation, LINE_ENTRY_BYTES);
         if !local.nodes.is_alone() {
             self.keep_asking_legacy_nodes(local, queue_id, out);
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
         true
     }
@@ -146,7 +146,7 @@ impl Delivery {
             local.store.queues.open(queue_id, local.store.now).line.join(key, is_poll);
             if !local.nodes.is_alone() && !is_poll {
                 self.keep_asking_legacy_nodes(local, queue_id, out);
-                local.store.agenda.ready.push(queue_id);
+                local.store.agenda.mark_ready(queue_id);
             }
         }
         if is_poll {
@@ -251,7 +251,7 @@ impl Delivery {
             let needs_review = !queue.is_empty() && (queue.line.is_watched() || queue.limiter().is_some());
             local.store.queues.watch_idle(*queue_id, local.store.now);
             if needs_review || !local.nodes.is_alone() {
-                local.store.agenda.ready.push(*queue_id);
+                local.store.agenda.mark_ready(*queue_id);
             }
         }
         waiter

@@ -156,7 +156,7 @@ pub(crate) fn permit_unused(local: &mut Local, from: NodeId, queue: &[u8], out: 
     {
         pace::record_refund(local, id, pace, out);
     }
-    local.store.agenda.ready.push(queue_id);
+    local.store.agenda.mark_ready(queue_id);
 }
 
 /// Returns when the set of possible coordinators last changed, unless this node is alone.

@@ -71,7 +71,7 @@ impl Delivery {
             limiter.park(Reason::Refused, now);
         }
         if limiter.is_parked() != was_parked {
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
     }
 
@@ -116,7 +116,7 @@ impl Delivery {
                 limiter.confirm_request(local.nodes.id(sender));
             }
             limiter.park(Reason::Refused, local.store.now);
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
         self.stop_waiting_for_permits(local, queue_id, out);
     }
@@ -126,7 +126,7 @@ impl Delivery {
 pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
     if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
         limiter.take(grant);
-        store.agenda.ready.push(queue_id);
+        store.agenda.mark_ready(queue_id);
     }
 }
 

@@ -81,7 +81,7 @@ impl Delivery {
         self.end_wait(local, key.slot, out);
         if self.first_pattern_worker(&local.store, queue_id).is_none_or(|next| next.slot != key.slot) {
             // The worker has left, perhaps for an older queue. The next one may be needed too.
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
     }
 }

@@ -181,7 +181,7 @@ impl Delivery {
             // The sender may be bypassing the coordinator, which has left this node's workers waiting too.
             Matching::Offer { jobs: 1.. } if demand.seeks_at_other_than(local.nodes.me()) => {
                 demand.answer_due = Some(now);
-                local.store.agenda.ready.push(queue_id);
+                local.store.agenda.mark_ready(queue_id);
             }
             _ => {}
         }
@@ -266,7 +266,7 @@ impl Delivery {
         if let Some(jobs) = rules::missing_jobs(call, sent, receiver) {
             self.send_match(local, coordinator, queue_id, Matching::Missing { node, jobs, is_poll }, out);
         }
-        local.store.agenda.ready.push(queue_id);
+        local.store.agenda.mark_ready(queue_id);
     }
 }
 

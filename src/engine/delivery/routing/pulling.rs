@@ -129,7 +129,7 @@ impl Delivery {
             local.rt.windows.count(Bulk::Shipment, bytes);
             self.transfer_jobs(local, queue_id, sender, count, out);
             // Have the queue's supply and demand re-evaluated at the end of the step, since it has fewer jobs now.
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
     }
 }

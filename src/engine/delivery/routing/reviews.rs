@@ -56,7 +56,7 @@ impl Delivery {
             }
             self.balance(local, queue_id, out);
             // The queue's limits may allow another delivery now.
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
             local.store.queues.watch_idle(queue_id, local.store.now);
         }
     }
@@ -83,7 +83,7 @@ impl Delivery {
             if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
                 limiter.reset_coordinator();
             }
-            local.store.agenda.ready.push(queue_id);
+            local.store.agenda.mark_ready(queue_id);
         }
         let queue = local.store.queues.queue(queue_id).expect("the caller has found it");
         let has_reported = queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.is_known());

@@ -220,7 +220,7 @@ impl Store {
         let name = self.jobs[index].queue;
         // `Moved` counts the job as neither new nor retried.
         if self.enter_queue(index, Cause::Moved) {
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
         self.announce(index, Counts::NONE);
     }

@@ -63,7 +63,7 @@ impl Store {
         let (name, counts) = (job.queue, self.count_queueing(index, cause));
         let is_first = !was_queued_before && matches!(cause, Cause::Timer | Cause::Released);
         if self.enter_queue(index, if is_first { Cause::First } else { cause }) {
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
         if was_queued_before || cause == Cause::Nack {
             self.on_requeued(index, cause, counts);
@@ -151,7 +151,7 @@ impl Store {
         queue.remove(&mut self.jobs, index);
         if queue.line.has_listeners() {
             // The queue's workers may have been waiting for this job's vote or permit, and must now try the next job.
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
         if queue.is_empty() {
             self.queues.watch_idle(name, self.now);
@@ -253,7 +253,7 @@ impl Store {
     fn end_flight(&mut self, index: JobIndex, name: QueueId) {
         self.statistics.timing.time_end_of_lease(&mut self.queues, index, name, self.now);
         if self.queues.end_in_flight(name) {
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
     }
 
@@ -290,7 +290,7 @@ impl Store {
         let concerns = |queue: &Queue| queue.line.has_listeners() || queue.has_excess();
         let waited_for = self.queues.queue(name).is_some_and(concerns);
         if waited_for || !self.membership.is_alone {
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
     }
 }

@@ -430,7 +430,7 @@ impl Store {
         let name = self.jobs[index].queue;
         if self.queues.policy(name).in_flight > 0 {
             self.queues.open(name, self.now);
-            self.agenda.ready.push(name);
+            self.agenda.mark_ready(name);
         }
     }
 

@@ -105,7 +105,7 @@ impl Store {
         self.queues.watch_idle(id, self.now);
         if self.queues.queue(id).is_some_and(|queue| queue.limiter().is_some()) {
             // The queue may have a request for permits, even without a worker.
-            self.agenda.ready.push(id);
+            self.agenda.mark_ready(id);
         }
         self.signal(id);
     }
