@@ -28,7 +28,6 @@ use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::AHEAD_MILLIS;
-use crate::engine::store::queue::parking::Reason;
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::longer;
 use crate::types::{Millis, UnixMillis};
@@ -253,7 +252,7 @@ fn park_without_permit(store: &mut Store, queue_id: QueueId) -> bool {
         return false;
     };
     if let Some(limiter) = queue.limiter_mut().filter(|limiter| !limiter.is_parked()) {
-        limiter.park(Reason::Unanswered, store.now);
+        limiter.await_answer(store.now);
     }
     queue.is_parked()
 }

@@ -22,7 +22,7 @@ pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
 pub(crate) mod line;
-pub(crate) mod parking;
+mod parking;
 pub(crate) mod pulls;
 mod purging;
 pub(crate) mod rules;

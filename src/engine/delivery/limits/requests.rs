@@ -11,8 +11,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
-use crate::engine::store::queue::limiter::ASK_AGAIN;
-use crate::engine::store::queue::parking::Reason;
+use crate::engine::store::queue::limiter::{ASK_AGAIN, Load, Review};
 use crate::engine::store::{Phase, Queue, Store};
 use crate::types::ownership::Stage;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, extras};
@@ -44,18 +43,16 @@ impl Delivery {
             job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
                 && !local.store.tombstones.removed.contains(id, now)
         });
-        // After this node has used a permit, it requests no other before the rate can allow one.
-        let rate_allows_at = limiter.review_rest(jobs, now);
-        let usable = if rate_allows_at.is_some() { 0 } else { limiter.wanted(jobs, clients) };
-        let request = limiter.next_ask(coordinator, usable, in_flight + transferred, now);
-        let has_unused = limiter.take_unused();
+        let load = Load { jobs, clients, in_flight: in_flight + transferred };
+        let Review { request, has_unused, wants_permits, rests_until } =
+            limiter.review(coordinator, load, now);
         // A request to this node itself cannot be lost, so it is not repeated.
         let repeat_at = limiter
-            .repeat_at(usable > 0)
+            .repeat_at(wants_permits)
             .filter(|_| coordinator != me)
             .map(|at| if at > now { at } else { now + ASK_AGAIN });
         let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
-        if let Some(at) = [rate_allows_at, repeat_at, lease_check_at].into_iter().flatten().min() {
+        if let Some(at) = [rests_until, repeat_at, lease_check_at].into_iter().flatten().min() {
             self.review_limits_by(&mut local.store, queue_id, at);
         }
         if let Some(request) = request {
@@ -68,7 +65,7 @@ impl Delivery {
             return;
         };
         if coordinator == me && limiter.allocator.has_demand_from(me) {
-            limiter.park(Reason::Refused, now);
+            limiter.note_refusal(now);
         }
         if limiter.is_parked() != was_parked {
             local.store.agenda.mark_ready(queue_id);
@@ -115,7 +112,7 @@ impl Delivery {
             if ranks_first {
                 limiter.confirm_request(local.nodes.id(sender));
             }
-            limiter.park(Reason::Refused, local.store.now);
+            limiter.note_refusal(local.store.now);
             local.store.agenda.mark_ready(queue_id);
         }
         self.stop_waiting_for_permits(local, queue_id, out);

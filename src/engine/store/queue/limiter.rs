@@ -5,7 +5,7 @@
 //! which begins whenever the coordinator changes or may have lost its state.
 
 use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
-use super::parking::{Parking, Reason};
+use super::parking::{Action, Event, Parking};
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::timeouts::{ROUND_TRIP, longer};
@@ -74,26 +74,52 @@ pub(crate) struct Limiter {
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
     parking: Parking,
-    /// Whether a permit that counts against the rate was dropped unused, and the coordinator has not been notified yet.
-    has_unused: bool,
     /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
     transferred: Vec<(JobId, UnixMillis)>,
     pub(crate) allocator: Allocator,
-    /// The rate that the allocator's state is based on.
-    rate: Option<Rate>,
-    in_flight: Option<u32>,
+    /// The limits that the allocator's state is based on.
+    limits: Limits,
+}
+
+/// What a node must do for a limited queue after a review.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Review {
+    pub(crate) request: Option<Ask>,
+    /// Whether a permit that counts against the rate was dropped unused. The coordinator then refunds it.
+    pub(crate) has_unused: bool,
+    pub(crate) wants_permits: bool,
+    /// When the queue's rest ends. It must be reviewed then.
+    pub(crate) rests_until: Option<UnixMillis>,
+}
+
+/// What a limited queue has on one node.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Load {
+    /// The jobs that lack only a permit, and the clients that wait for them.
+    pub(crate) jobs: u32,
+    pub(crate) clients: u32,
+    /// The jobs that count against `in-flight`.
+    pub(crate) in_flight: u32,
 }
 
 impl Limiter {
+    /// Passes an event to the state machine. Nothing else changes whether the queue is parked.
+    fn handle(&mut self, event: Event) -> Action {
+        let action;
+        (self.parking, action) = self.parking.next(event);
+        action
+    }
+
     /// Applies new limits. A new rate takes effect without waiting for the next permit of the old rate.
     pub(crate) fn follow(&mut self, limits: Limits) {
         self.is_confirmed = false;
-        if limits != (Limits { rate: self.rate, in_flight: self.in_flight }) {
+        let before = std::mem::replace(&mut self.limits, limits);
+        if before != limits {
+            self.handle(Event::LimitsChanged);
             // An unmet request is repeated at once, so that the workers that now wait for a permit get an answer.
-            (self.parking, self.last_request_at) = Default::default();
+            self.last_request_at = UnixMillis(0);
         }
-        self.in_flight = limits.in_flight;
-        if std::mem::replace(&mut self.rate, limits.rate) != limits.rate {
+        if before.rate != limits.rate {
             self.allocator.forget_pace();
             self.rests_until = UnixMillis(0);
         }
@@ -117,7 +143,7 @@ impl Limiter {
 
     /// The time between two permits; zero without a rate.
     pub(crate) fn interval(&self) -> Millis {
-        Millis(self.rate.map_or(0, |rate| u64::from(rate.per) * 1000 / u64::from(rate.jobs)))
+        Millis(self.limits.rate.map_or(0, |rate| u64::from(rate.per) * 1000 / u64::from(rate.jobs)))
     }
 
     /// Returns the time before which requesting a permit is pointless, if that is after `now`.
@@ -137,7 +163,7 @@ impl Limiter {
 
     /// Whether a permit has just come for a standing request.
     pub(crate) fn is_woken(&self) -> bool {
-        self.parking.is_woken()
+        self.parking == Parking::Woken
     }
 
     /// Whether the queue's jobs are not offered, because no other node could deliver them now.
@@ -145,35 +171,55 @@ impl Limiter {
         self.parking.keeps_jobs()
     }
 
-    /// Parks the queue with a standing request, unless it has a permit or rests.
-    pub(crate) fn park(&mut self, reason: Reason, now: UnixMillis) {
-        if self.permits == 0 && self.rests_until(now).is_none() {
-            let total = self.last_request.received.saturating_add(self.last_request.wanted.into());
-            self.parking.await_permit(reason, total.saturating_sub(self.received) as u32);
+    /// Records that the coordinator has no permit, and parks the queue.
+    pub(crate) fn note_refusal(&mut self, now: UnixMillis) {
+        if let Some(requested) = self.unmet_request(now) {
+            self.handle(Event::Refused { requested });
         }
+    }
+
+    /// Parks the queue until the coordinator answers.
+    pub(crate) fn await_answer(&mut self, now: UnixMillis) {
+        if let Some(requested) = self.unmet_request(now) {
+            self.handle(Event::Unanswered { requested });
+        }
+    }
+
+    /// Returns how many requested permits have not come, unless the queue has a permit or rests.
+    fn unmet_request(&self, now: UnixMillis) -> Option<u32> {
+        let total = self.last_request.received.saturating_add(self.last_request.wanted.into());
+        (self.permits == 0 && self.rests_until(now).is_none())
+            .then_some(total.saturating_sub(self.received) as u32)
     }
 
     /// Parks a queue with `jobs` jobs if it rests, and wakes it afterwards. Returns when the rest ends. The queue must be
     /// reviewed then.
     pub(crate) fn review_rest(&mut self, jobs: u32, now: UnixMillis) -> Option<UnixMillis> {
         let until = self.rests_until(now).filter(|_| jobs > 0);
-        self.parking.set_resting(until.is_some());
+        self.handle(if until.is_some() { Event::RestBegins } else { Event::RestEnds });
         until
     }
 
-    /// Returns how many permits to request for `jobs` jobs and `clients` clients.
-    pub(crate) fn wanted(&mut self, jobs: u32, clients: u32) -> u32 {
-        self.parking.wanted(jobs, clients)
+    /// Adapts the permits and the request for them to the queue's load.
+    pub(crate) fn review(&mut self, coordinator: NodeId, load: Load, now: UnixMillis) -> Review {
+        let rests_until = self.review_rest(load.jobs, now);
+        let usable = match self.handle(Event::Demand { jobs: load.jobs, clients: load.clients }) {
+            Action::Request(permits) => permits,
+            Action::Nothing | Action::Refund => 0,
+        };
+        // Drop the permits that no worker can use. The coordinator refunds one if the rate is slow, or if the permit has only
+        // woken the queue.
+        let is_refunded = self.handle(Event::Served) == Action::Refund && self.limits.rate.is_some()
+            || self.interval().0 > AHEAD_MILLIS;
+        let has_unused = self.permits > usable && self.coordinator == Some(coordinator) && is_refunded;
+        self.permits = self.permits.min(usable);
+        let request = self.next_ask(coordinator, usable, load.in_flight, now);
+        Review { request, has_unused, wants_permits: usable > 0, rests_until }
     }
 
     /// Records that `node` remembers this node's requests. They are seldom repeated if it is the coordinator.
     pub(crate) fn confirm_request(&mut self, node: NodeId) {
         self.is_confirmed |= self.coordinator == Some(node);
-    }
-
-    /// Takes the flag that the coordinator must be notified of an unused permit.
-    pub(crate) fn take_unused(&mut self) -> bool {
-        std::mem::take(&mut self.has_unused)
     }
 
     /// Records that the lease of `job` has gone to another node.
@@ -189,27 +235,15 @@ impl Limiter {
 
     /// Returns the request to send to the coordinator, if one is needed. Workers could take `usable` jobs now, and
     /// already have `in_flight`.
-    pub(crate) fn next_ask(
-        &mut self,
-        coordinator: NodeId,
-        usable: u32,
-        in_flight: u32,
-        now: UnixMillis,
-    ) -> Option<Ask> {
+    fn next_ask(&mut self, coordinator: NodeId, usable: u32, in_flight: u32, now: UnixMillis) -> Option<Ask> {
         let is_new_coordinator = self.coordinator != Some(coordinator);
-        // Drop the permits that no worker can use. The coordinator is notified so that it refunds one, if the rate is slow
-        // or the permit has only woken the queue.
-        let is_refunded =
-            self.parking.take_woken() && self.rate.is_some() || self.interval().0 > AHEAD_MILLIS;
-        self.has_unused = self.permits > usable && !is_new_coordinator && is_refunded;
-        self.permits = self.permits.min(usable);
         let used = in_flight.saturating_add(self.permits);
         self.used = used;
         if is_new_coordinator {
             let round = now.0.max(self.last_request.round.saturating_add(1));
             (self.coordinator, self.received, self.last_request) =
                 (Some(coordinator), 0, Ask { round, ..Ask::default() });
-            self.reports_left = if in_flight > 0 && self.in_flight.is_some() { REPORTS } else { 0 };
+            self.reports_left = if in_flight > 0 && self.limits.limits_in_flight() { REPORTS } else { 0 };
         }
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
@@ -231,8 +265,8 @@ impl Limiter {
         } else {
             self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
         }
-        if self.in_flight.is_some() && used < self.last_request.used {
-            self.parking.forget_refusal();
+        if self.limits.limits_in_flight() && used < self.last_request.used {
+            self.handle(Event::LeaseEnded);
         }
         (self.last_request, self.last_request_at, self.is_confirmed) = (ask, now, false);
         Some(ask)
@@ -253,7 +287,7 @@ impl Limiter {
     pub(crate) fn reset_backoff(&mut self) {
         (self.repeats, self.is_confirmed) = (0, false);
         self.reports_left =
-            self.reports_left.max((self.in_flight.is_some() && self.last_request.used > 0).into());
+            self.reports_left.max((self.limits.limits_in_flight() && self.last_request.used > 0).into());
     }
 
     /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
@@ -265,7 +299,7 @@ impl Limiter {
             let new_permits = u32::try_from(given.total - self.received).unwrap_or(u32::MAX);
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
-            self.parking.wake();
+            self.handle(Event::Granted);
         }
     }
 
@@ -291,13 +325,13 @@ impl Limiter {
 
     /// Records that the coordinator has left a request unanswered, and parks the queue.
     pub(crate) fn note_silence(&mut self, now: UnixMillis) {
-        self.park(Reason::Unanswered, now);
+        self.await_answer(now);
         self.silent_until = now + ASK_AGAIN;
     }
 
     /// The rate by which permits are given, if there is one.
     pub(crate) fn rate(&self) -> Option<Rate> {
-        self.rate
+        self.limits.rate
     }
 }
 

@@ -1,81 +1,166 @@
-//! Whether a limited queue is *parked*: its jobs wait for a permit that cannot come before a timer or a message.
+//! The state machine of a limited queue on one node, which says whether the queue is *parked*: its jobs wait for a permit that
+//! cannot come before a timer or a message.
 //!
 //! A parked queue costs nothing. Workers skip it, it is in no index of a pattern, and its jobs are not offered. If the
 //! coordinator has refused a permit, the request *stands*: it belongs to the queue, and stays when the workers leave. The
 //! permit then wakes the queue, and is refunded if no worker is free.
 
-/// Why a queue is parked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reason {
-    /// This node has used a permit, and the rate allows no other yet. A timer wakes the queue.
+/// The state of a limited queue. `standing` permits stay requested without a worker. That number does not fall, so that workers
+/// that come and go cause no messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Parking {
+    /// Workers request the permits that they need.
+    #[default]
+    Open,
+    /// Parked: this node has used a permit, and the rate allows no other yet. A timer wakes the queue.
     Resting,
-    /// The coordinator has no permit.
-    Refused,
-    /// The coordinator has not answered in time.
-    Unanswered,
+    /// Parked: the coordinator has no permit.
+    Refused { standing: u32 },
+    /// Parked: the coordinator has not answered in time.
+    Unanswered { standing: u32 },
+    /// The coordinator's refusal may be out of date, so workers wait for its next answer.
+    Reopened { standing: u32 },
+    /// A permit has come for a standing request, and the queue has yet to use or drop it.
+    Woken,
 }
 
-/// The parking state of one queue on one node.
-#[derive(Debug, Default)]
-pub(super) struct Parking {
-    reason: Option<Reason>,
-    /// How many permits stay requested without a worker. It does not fall, so that workers that come and go cause no messages.
-    standing: u32,
-    /// Whether a permit has come for a standing request, and the queue has yet to use or drop it.
-    is_woken: bool,
+/// What happens to a limited queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Event {
+    /// The queue has jobs, and the rate allows no permit yet.
+    RestBegins,
+    RestEnds,
+    /// The queue has this many jobs that could be delivered, and this many clients for them.
+    Demand {
+        jobs: u32,
+        clients: u32,
+    },
+    /// The coordinator has refused the `requested` permits, or has left them unanswered.
+    Refused {
+        requested: u32,
+    },
+    Unanswered {
+        requested: u32,
+    },
+    /// The node reports that a job which counted against `in-flight` has ended.
+    LeaseEnded,
+    Granted,
+    /// The node has used what it can of its permits.
+    Served,
+    LimitsChanged,
+}
+
+/// What the limiter must do after an event.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Nothing,
+    /// Have this many permits, or request them.
+    Request(u32),
+    /// Ask for a refund of the unused permits, since they have only woken the queue.
+    Refund,
 }
 
 impl Parking {
-    pub(super) fn is_parked(&self) -> bool {
-        self.reason.is_some()
+    /// Returns the state that follows an event, and what to do.
+    pub(super) fn next(self, event: Event) -> (Parking, Action) {
+        let state = match (self, event) {
+            (_, Event::LimitsChanged) | (Parking::Resting, Event::RestEnds) => Parking::Open,
+            (_, Event::RestBegins) => Parking::Resting,
+            (Parking::Resting, Event::Demand { jobs: 1.., .. }) => return (self, Action::Request(0)),
+            (_, Event::Demand { jobs, clients }) => {
+                let wanted = jobs.min(clients.max(self.standing()));
+                return (self.with_demand(jobs, wanted), Action::Request(wanted));
+            }
+            (_, Event::Refused { requested }) => Parking::Refused { standing: requested.max(1) },
+            (Parking::Refused { .. } | Parking::Resting, Event::Unanswered { .. }) => self,
+            (_, Event::Unanswered { requested }) => Parking::Unanswered { standing: requested.max(1) },
+            (Parking::Refused { standing }, Event::LeaseEnded) => Parking::Reopened { standing },
+            (Parking::Open | Parking::Resting, Event::Granted) => Parking::Open,
+            (_, Event::Granted) => Parking::Woken,
+            (Parking::Woken, Event::Served) => return (Parking::Open, Action::Refund),
+            (_, Event::RestEnds | Event::LeaseEnded | Event::Served) => self,
+        };
+        (state, Action::Nothing)
     }
 
-    pub(super) fn is_woken(&self) -> bool {
-        self.is_woken
+    /// Lets a standing request follow the demand. The last job ends the parking.
+    fn with_demand(self, jobs: u32, standing: u32) -> Parking {
+        match self {
+            Parking::Woken => self,
+            _ if jobs == 0 => Parking::Open,
+            Parking::Refused { .. } => Parking::Refused { standing },
+            Parking::Unanswered { .. } => Parking::Unanswered { standing },
+            Parking::Reopened { .. } => Parking::Reopened { standing },
+            Parking::Open | Parking::Resting => self,
+        }
+    }
+
+    fn standing(self) -> u32 {
+        match self {
+            Parking::Refused { standing }
+            | Parking::Unanswered { standing }
+            | Parking::Reopened { standing } => standing,
+            Parking::Open | Parking::Resting | Parking::Woken => 0,
+        }
+    }
+
+    pub(super) fn is_parked(self) -> bool {
+        matches!(self, Parking::Resting | Parking::Refused { .. } | Parking::Unanswered { .. })
     }
 
     /// Whether no other node could deliver the jobs now. If the coordinator is merely silent here, another node may.
-    pub(super) fn keeps_jobs(&self) -> bool {
-        self.is_woken || matches!(self.reason, Some(Reason::Resting | Reason::Refused))
+    pub(super) fn keeps_jobs(self) -> bool {
+        matches!(self, Parking::Resting | Parking::Refused { .. } | Parking::Woken)
     }
+}
 
-    /// Parks the queue until a permit comes. `requested` permits are outstanding.
-    pub(super) fn await_permit(&mut self, reason: Reason, requested: u32) {
-        debug_assert_ne!(reason, Reason::Resting, "a resting queue requests nothing");
-        (self.reason, self.standing) = (Some(reason), requested.max(1));
-    }
+#[cfg(test)]
+mod tests {
+    use super::Parking::{Open, Refused, Reopened, Resting, Unanswered, Woken};
+    use super::*;
 
-    /// Begins or ends the rest after a permit.
-    pub(super) fn set_resting(&mut self, is_resting: bool) {
-        if is_resting {
-            (self.reason, self.standing) = (Some(Reason::Resting), 0);
-        } else if self.reason == Some(Reason::Resting) {
-            self.reason = None;
+    const STATES: [Parking; 6] =
+        [Open, Resting, Refused { standing: 2 }, Unanswered { standing: 2 }, Reopened { standing: 2 }, Woken];
+
+    #[test]
+    fn each_event_leads_from_each_state_to_the_next() {
+        let [open, resting, refused, unanswered, reopened, woken] = STATES;
+        let silent = Unanswered { standing: 1 };
+        let table = [
+            (Event::RestBegins, [resting; 6]),
+            (Event::RestEnds, [open, open, refused, unanswered, reopened, woken]),
+            (Event::Demand { jobs: 0, clients: 3 }, [open, open, open, open, open, woken]),
+            (Event::Demand { jobs: 9, clients: 0 }, STATES),
+            (Event::Refused { requested: 2 }, [refused; 6]),
+            (Event::Unanswered { requested: 0 }, [silent, resting, refused, silent, silent, silent]),
+            (Event::LeaseEnded, [open, resting, reopened, unanswered, reopened, woken]),
+            (Event::Granted, [open, open, woken, woken, woken, woken]),
+            (Event::Served, [open, resting, refused, unanswered, reopened, open]),
+            (Event::LimitsChanged, [open; 6]),
+        ];
+        for (event, expected) in table {
+            assert_eq!(STATES.map(|state| state.next(event).0), expected, "{event:?}");
         }
     }
 
-    /// Returns how many permits to request for `jobs` jobs and `clients` clients. The last job ends the parking.
-    pub(super) fn wanted(&mut self, jobs: u32, clients: u32) -> u32 {
-        if jobs == 0 {
-            (self.reason, self.standing) = (None, 0);
-        } else if self.standing > 0 {
-            self.standing = self.standing.max(clients).min(jobs);
+    #[test]
+    fn a_standing_request_rises_with_the_clients_and_falls_only_with_the_jobs() {
+        for (jobs, clients, expected) in [
+            (9, 0, [0, 0, 2, 2, 2, 0]),
+            (9, 5, [5, 0, 5, 5, 5, 5]),
+            (1, 5, [1, 0, 1, 1, 1, 1]),
+            (0, 5, [0; 6]),
+        ] {
+            let results = STATES.map(|state| state.next(Event::Demand { jobs, clients }));
+            assert_eq!(results.map(|(_, action)| action), expected.map(Action::Request));
+            assert_eq!(results[2].0.standing(), expected[2]);
         }
-        jobs.min(clients.max(self.standing))
     }
 
-    /// Lets workers wait for the coordinator's next answer, because its last refusal may be out of date.
-    pub(super) fn forget_refusal(&mut self) {
-        self.reason.take_if(|reason| *reason == Reason::Refused);
-    }
-
-    /// Ends the parking, because a permit has come.
-    pub(super) fn wake(&mut self) {
-        *self = Parking { is_woken: self.is_woken || self.standing > 0, ..Parking::default() };
-    }
-
-    /// Takes the flag that a permit has come for a standing request.
-    pub(super) fn take_woken(&mut self) -> bool {
-        std::mem::take(&mut self.is_woken)
+    #[test]
+    fn only_a_permit_that_has_woken_the_queue_is_refunded() {
+        for state in STATES {
+            assert_eq!(state.next(Event::Served).1 == Action::Refund, state == Woken);
+        }
     }
 }
