@@ -11,6 +11,8 @@ impl Level {
     pub(crate) const CHEAP_WAITS: Level = Level(1);
     /// Sends its offers to all nodes during a partial partition.
     pub(crate) const OFFERS_TO_ALL: Level = Level(1);
+    /// Handles PULL and SUPPLY.
+    pub(crate) const PULLS: Level = Level(2);
     /// The level of this version.
-    pub(crate) const OURS: Level = Level(1);
+    pub(crate) const OURS: Level = Level(2);
 }

@@ -39,6 +39,7 @@ mod ownership;
 mod pages;
 mod policy_changes;
 mod protection;
+pub(crate) mod pulls;
 mod replica_status;
 mod row_checksum;
 mod session;

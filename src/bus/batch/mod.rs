@@ -60,6 +60,8 @@
 //! | 80 REPORTS   |                              | for each queue its name, and the jobs sought and offered: numbers |
 //! | 81 ASKENDS   |                              | job IDs                                               |
 //! | 82 OPENJOBS  |                              | job IDs                                               |
+//! | 83 PULL      |                              | needed, extra, lowest priority: numbers; 2 bytes: 1 if awaited, 1 if first; queue: name |
+//! | 84 SUPPLY    |                              | priority, oldest, following: numbers; 2 bytes: availability, 1 if an answer; queue: name |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!

@@ -51,6 +51,14 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Reports { reports } => to.each(reports, |to, report| {
             to.name(&report.queue).numbers(&[report.sought.into(), report.offered.into()])
         }),
+        Message::Pull { queue, pull } => to
+            .numbers(&[pull.needed.into(), pull.extra.into(), pull.min_priority.cast_unsigned()])
+            .bytes(&[pull.is_awaited.into(), pull.is_first.into()])
+            .name(queue),
+        Message::Supply { queue, supply, is_answer, following } => to
+            .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
+            .bytes(&[supply.availability as u8, (*is_answer).into()])
+            .name(queue),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),

@@ -15,6 +15,7 @@ use super::{Gossip, Notice, Totals};
 use crate::bus::header::Features;
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
+use crate::bus::pulls::{Pull, Supply};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::{
@@ -370,4 +371,22 @@ with_carried_rows! {
         /// The jobs.
         jobs: Vec<JobId>,
     } = OPENJOBS(82), SKIPS, Immediate;
+    /// Requests jobs for busy workers, and subscribes to the receiver's supply. Needs protocol level 2.
+    Pull {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// The request.
+        pull: Pull,
+    } = PULL(83), SKIPS, Immediate;
+    /// Answers PULL, or tells a subscriber that the sender's supply has changed.
+    Supply {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// What the sender has left.
+        supply: Supply,
+        /// Whether this answers an awaited PULL.
+        is_answer: bool,
+        /// How many of the jobs for that PULL arrive later, because at-most-once jobs move in two phases.
+        following: u32,
+    } = SUPPLY(84), SKIPS, Immediate;
 }

@@ -5,7 +5,7 @@
 //! 1. This file: takes the jobs that are available now.
 //! 2. `getjob/waiters.rs`: the table of blocked clients.
 //! 3. `getjob/blocking.rs`: blocks clients, and serves them or times them out.
-//! 4. `getjob/permit_waits.rs`: keeps the priority of a client's queues when one of them has a limit.
+//! 4. `getjob/gathering.rs` and `getjob/shares.rs`: give a busy worker the jobs that it would get from a single node.
 //! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
 //! 6. `getjob/claims.rs`: the memory that a blocked client reserves.
 //!
@@ -16,20 +16,23 @@
 mod batches;
 mod blocking;
 pub(super) mod claims;
-pub(super) mod permit_waits;
+pub(super) mod gathering;
+pub(super) mod shares;
 pub(super) mod waiters;
 
 use super::Delivery;
+use super::limits::awaits_permit;
 use super::routing::legacy::Need;
 use crate::engine::api::request::{GetJob, Wait};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::Queue;
-use crate::types::Millis;
+use crate::engine::store::{Queue, Store};
+use crate::types::{Millis, NodeSet, UnixMillis};
 use blocking::FetchOptions;
 use claims::intern_if_capacity;
-use permit_waits::first_awaiting_permit;
+use gathering::GATHER_TIMEOUT;
+use waiters::Continuation;
 
 impl Delivery {
     /// Handles GETJOB: replies with the available jobs, or blocks the client.
@@ -41,54 +44,74 @@ impl Delivery {
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
+        let options = FetchOptions { with: request.with, lease: request.lease, count: request.count };
+        self.fetch(local, client, || request.queues.iter(), (request.wait, UnixMillis::NEVER), options, out);
+    }
+
+    /// Runs a GETJOB from the queues that `names` returns. It may gather until the given time, which is NEVER at first.
+    #[inline(always)]
+    fn fetch<'a, Names: ExactSizeIterator<Item = &'a [u8]>>(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        names: impl Fn() -> Names,
+        (wait, gathers_until): (Wait, UnixMillis),
+        options @ FetchOptions { with, lease, count }: FetchOptions,
+        out: &mut Effects,
+    ) {
         let mut queues = std::mem::take(&mut self.queue_buffer);
         queues.clear();
-        queues.extend(request.queues.iter().filter_map(|name| local.store.queues.find(name)));
+        queues.extend(names().filter_map(|name| local.store.queues.find(name)));
+        let mut has_choice = names().len() > 1;
         // Every named queue counts as in use for `idle-delete`, even if the client gets its jobs from another one.
         for queue_id in &queues {
             if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
                 queue.note_worker_activity();
+                has_choice |= !queue.suppliers().is_empty();
             }
         }
-        // The order of the queues is a priority, so the client must not skip a queue whose job only lacks a permit.
-        if request.queues.len() > 1
-            && request.wait != Wait::No
-            && let Some(queue_id) = first_awaiting_permit(local, &queues)
-        {
-            self.wait_for_permit(local, client, queue_id, request, out);
+        if has_choice && !local.nodes.is_alone() && wait != Wait::No && local.store.now < gathers_until && {
+            open_missing(&mut local.store, &mut queues, names());
+            self.gather_named(local, &queues, count, out)
+        } {
+            let gathers_until = gathers_until.min(local.store.now + GATHER_TIMEOUT);
+            let continuation =
+                Continuation::Named { queues: names().map(Into::into).collect(), count, wait, gathers_until };
+            self.wait_for_shares(local, client, (with, lease), continuation, out);
         } else {
             // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
-            self.take_round_robin(local, &queues, request.count, request.lease, out);
+            self.take_round_robin(local, &queues, count, lease, out);
             let rows = out.rows_since(mark);
             if !local.coordinators.old_members().is_empty() {
-                self.ask_legacy_nodes_for_empty_queues(local, request, out);
+                self.ask_legacy_nodes_for_empty_queues(local, names(), out);
             }
-            if rows.is_empty() && request.wait == Wait::No && first_awaiting_permit(local, &queues).is_some()
+            if rows.is_empty()
+                && wait == Wait::No
+                && queues.iter().any(|queue_id| awaits_permit(local, *queue_id))
             {
                 // A transaction cannot wait for a permit, and it would be wrong to reply that there is no job.
                 out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
             } else if rows.is_empty() {
-                let options = FetchOptions { with: request.with, lease: request.lease, count: request.count };
-                self.block(local, client, request.queues.iter(), request.wait, options, out);
+                self.block(local, client, names(), wait, options, out);
             } else {
-                if request.queues.len() > 1 && local.coordinators.can_poll(&local.nodes) {
-                    self.pull_for_empty_queues(local, request, out);
+                if names().len() > 1 && local.coordinators.can_poll(&local.nodes) {
+                    self.pull_for_dry_queues(local, names(), out);
                 }
-                out.reply(client, Reply::Jobs { rows, with: request.with });
+                out.reply(client, Reply::Jobs { rows, with });
             }
         }
         self.queue_buffer = queues;
     }
 
     /// Asks the nodes that know no coordinators (`routing/legacy.rs`) for jobs of the requested queues that have none here.
-    fn ask_legacy_nodes_for_empty_queues(
+    fn ask_legacy_nodes_for_empty_queues<'a>(
         &mut self,
         local: &mut Local,
-        request: &GetJob<'_>,
+        names: impl Iterator<Item = &'a [u8]>,
         out: &mut Effects,
     ) {
-        for name in request.queues.iter() {
+        for name in names {
             let found = local.store.queues.find_queue(name);
             if found.is_some_and(|(_, queue)| queue.has_next()) {
                 continue;
@@ -185,9 +208,30 @@ impl Delivery {
             self.ask_legacy_nodes(local, queue_id, Need::ReachedZero, out);
         }
         if is_pull_due {
-            self.pull(local, queue_id, out);
+            self.pull(local, queue_id, NodeSet::EMPTY, out);
         }
         // Have the queue's supply and demand re-evaluated at the end of the step.
         local.store.agenda.mark_ready(queue_id);
+    }
+}
+
+/// Creates the named queues that do not exist here, so that they can be watched, and lists all in `queues`. Does nothing if the
+/// client will block, which creates them only if they all fit.
+fn open_missing<'a>(
+    store: &mut Store,
+    queues: &mut Vec<QueueId>,
+    names: impl ExactSizeIterator<Item = &'a [u8]>,
+) {
+    let has_jobs = |id: &QueueId| store.queues.queue(*id).is_some_and(|queue| !queue.is_empty());
+    if (queues.len() < names.len() || queues.iter().any(|id| store.queues.queue(*id).is_none()))
+        && queues.iter().any(has_jobs)
+    {
+        queues.clear();
+        for name in names {
+            if let Some(queue_id) = intern_if_capacity(store, name) {
+                store.queues.open(queue_id, store.now);
+                queues.push(queue_id);
+            }
+        }
     }
 }

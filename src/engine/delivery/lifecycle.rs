@@ -13,7 +13,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::Lifecycle;
 use crate::engine::store::Store;
-use crate::types::{Millis, UnixMillis};
+use crate::types::{Millis, NodeSet, UnixMillis};
 
 impl Delivery {
     /// Handles a change of the cluster or of this node. Work that visits all queues is only scheduled here.
@@ -44,6 +44,7 @@ impl Delivery {
         if event.may_follow_lost_messages() && !local.nodes.is_alone() {
             // Repeat the messages about permits for all queues, from the first slot of the queue table.
             self.limits_scan = Some(0);
+            self.routing.silent = NodeSet::EMPTY;
             self.grouping.expect_lost_messages(&mut local.store);
         }
         if self.routing.has_work() || self.limits_scan.is_some() {
@@ -109,6 +110,9 @@ impl Delivery {
             let waiting = self.waiters.count_in(queue_id);
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
+            }
+            if queue.claims() != self.waiters.claims_on(queue_id) {
+                return Err(format!("queue {slot} counts {} claims", queue.claims()));
             }
             if queue.has_next() && waiting > 0 && !queue.is_purging() && !local.rt.is_joining {
                 return Err(format!("queue {slot} has jobs and waiting clients at rest"));

@@ -26,6 +26,7 @@ mod pace;
 mod requests;
 
 use super::Delivery;
+use super::routing::watching::repeat_supply_reports;
 use crate::bus::Matching;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
@@ -59,10 +60,6 @@ impl Delivery {
             return;
         }
         self.ask_for_permits(local, queue_id, 0, out);
-        if !local.store.queues.queue(queue_id).is_some_and(|queue| queue.lacks_permit() && !queue.is_parked())
-        {
-            self.stop_waiting_for_permits(local, queue_id, out);
-        }
         local.store.queues.watch_idle(queue_id, local.store.now);
     }
 
@@ -101,6 +98,7 @@ impl Delivery {
         let end = (start + SLOTS_PER_ROUND).min(local.store.queues.slots());
         for slot in start..end {
             let Some((queue_id, _)) = local.store.queues.slot(slot) else { continue };
+            repeat_supply_reports(&mut local.store, queue_id);
             let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
                 continue;
             };
@@ -125,4 +123,11 @@ impl Delivery {
             self.review_queue_by(store, queue_id, at);
         }
     }
+}
+
+/// Whether the next job of a queue lacks only a permit, and the coordinator is another node that may grant one at once.
+pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
+    let queue = local.store.queues.queue(queue_id).filter(|queue| queue.lacks_permit());
+    queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.likely_permits(local.store.now) > 0)
+        && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
 }

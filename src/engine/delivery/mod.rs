@@ -32,6 +32,7 @@ use std::collections::BTreeSet;
 
 use crate::engine::runtime::QueueId;
 use crate::types::UnixMillis;
+use getjob::gathering::Gathering;
 use getjob::waiters::Waiters;
 use groups::Grouping;
 use patterns::prefixes::Patterns;
@@ -43,6 +44,7 @@ pub(crate) struct Delivery {
     waiters: Waiters,
     patterns: Patterns,
     routing: Routing,
+    gathering: Gathering,
     /// The review timers: when to re-evaluate the supply, demand and permits of each queue (`routing/reviews.rs`).
     queue_reviews: BTreeSet<(UnixMillis, QueueId)>,
     grouping: Grouping,

@@ -14,13 +14,16 @@
 //! (`groups/`). One that has got no permit is *parked*, and workers do not see it until it wakes (`store/queue/parking.rs`).
 //! The *sweep* is the background work that applies a changed wildcard policy to the matching queues.
 
+mod gathering;
 mod names;
 pub(super) mod prefixes;
 mod waking;
 
 use super::Delivery;
 use super::getjob::claims::claim_for_pattern;
-use super::getjob::permit_waits::awaits_permit;
+use super::getjob::gathering::GATHER_TIMEOUT;
+use super::getjob::waiters::Continuation;
+use super::limits::awaits_permit;
 use crate::bus::level::Level;
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
@@ -66,18 +69,11 @@ pub(crate) struct PatternWait {
     ticket: u64,
     count: u64,
     deadline: UnixMillis,
+    /// Until when the client waits for jobs that come first, although it could get others (`gathering.rs`).
+    gathers_until: UnixMillis,
     is_in_transaction: bool,
     pub(super) with: With,
     pub(super) lease: Option<Millis>,
-}
-
-/// The result of one pass over the queues that match a prefix.
-enum Pass {
-    /// The deliverable jobs are in the reply. The jobs of the `held` queues wait for a permit or a vote.
-    Done { held: Vec<QueueId> },
-    /// Nothing was delivered, because this queue is next as soon as another node grants a permit. Skipping the queue
-    /// would starve it.
-    NeedsPermit(QueueId),
 }
 
 /// What a pattern worker does after a pass that has found no job.
@@ -118,8 +114,16 @@ impl Delivery {
         }
         let (ticket, count, with, lease) =
             (self.patterns.next_ticket(), request.count, request.with, request.lease);
-        let wait =
-            PatternWait { prefix: prefix.into(), ticket, count, deadline, is_in_transaction, with, lease };
+        let wait = PatternWait {
+            prefix: prefix.into(),
+            ticket,
+            count,
+            deadline,
+            gathers_until: UnixMillis::NEVER,
+            is_in_transaction,
+            with,
+            lease,
+        };
         self.fetch_by_pattern(local, client, wait, out);
     }
 
@@ -128,7 +132,7 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        wait: PatternWait,
+        mut wait: PatternWait,
         out: &mut Effects,
     ) {
         let now = local.store.now;
@@ -141,13 +145,13 @@ impl Delivery {
             self.wait_in_lines(local, client, Vec::new(), now + INDEX_RETRY_DELAY, wait, out);
             return;
         }
+        let may_gather = wait.deadline > now && !local.nodes.is_alone() && !local.nodes.is_leaving();
+        let is_patient = now < wait.gathers_until;
+        if may_gather && is_patient && self.gather_by_pattern(local, &wait, out) {
+            return self.wait_for_pattern_shares(local, client, wait, out);
+        }
         let mark = out.rows_mark();
-        let held = match self.take_by_age(local, &wait, out) {
-            Pass::Done { held } => held,
-            Pass::NeedsPermit(queue_id) => {
-                return self.wait_for_permit_by_pattern(local, client, queue_id, wait, out);
-            }
-        };
+        let held = self.take_by_age(local, &wait, out);
         let rows = out.rows_since(mark);
         if !rows.is_empty() {
             if local.coordinators.can_poll(&local.nodes) {
@@ -156,6 +160,10 @@ impl Delivery {
                 pattern.remote.ask_periodically(local, &wait.prefix, out);
             }
             return out.reply(client, Reply::Jobs { rows, with: wait.with });
+        }
+        wait.gathers_until = UnixMillis::NEVER;
+        if may_gather && !is_patient && self.gather_by_pattern(local, &wait, out) {
+            return self.wait_for_pattern_shares(local, client, wait, out);
         }
         match when_empty(local, &wait, &held) {
             WhenEmpty::Retry => {
@@ -170,8 +178,20 @@ impl Delivery {
         }
     }
 
-    /// Adds jobs to the reply, round-robin from the matching queues in the order of their oldest jobs.
-    fn take_by_age(&mut self, local: &mut Local, wait: &PatternWait, out: &mut Effects) -> Pass {
+    fn wait_for_pattern_shares(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        mut wait: PatternWait,
+        out: &mut Effects,
+    ) {
+        wait.gathers_until = wait.gathers_until.min(local.store.now + GATHER_TIMEOUT);
+        self.wait_for_shares(local, client, (wait.with, wait.lease), Continuation::Pattern(wait), out);
+    }
+
+    /// Adds jobs to the reply, round-robin from the matching queues in the order of their oldest jobs. Returns the queues whose jobs
+    /// wait for a permit or a vote.
+    fn take_by_age(&mut self, local: &mut Local, wait: &PatternWait, out: &mut Effects) -> Vec<QueueId> {
         let (mut served, mut held, mut position) = (Vec::new(), Vec::new(), None);
         let (mut wanted, mut skipped) = (wait.count, 0);
         while wanted > 0
@@ -181,12 +201,10 @@ impl Delivery {
         {
             position = Some((age, queue_id));
             if awaits_permit(local, queue_id) {
-                if !served.is_empty() {
-                    skipped += 1;
-                } else if wait.deadline <= local.store.now || local.nodes.is_leaving() {
+                if served.is_empty() && (wait.deadline <= local.store.now || local.nodes.is_leaving()) {
                     held.push(queue_id);
-                } else if !local.store.queues.queue(queue_id).is_some_and(has_enough_takers) {
-                    return Pass::NeedsPermit(queue_id);
+                } else if !served.is_empty() || wait.gathers_until <= local.store.now {
+                    skipped += 1;
                 }
             } else if self.deliver_one(local, queue_id, wanted, wait.lease, out) {
                 served.push(queue_id);
@@ -199,7 +217,7 @@ impl Delivery {
         served
             .into_iter()
             .for_each(|queue_id| local.store.queues.update_prefixes(queue_id, &local.store.jobs));
-        Pass::Done { held }
+        held
     }
 
     /// Blocks a client under its prefix, and in the lines of the `held` queues and of the other known matching queues.
@@ -243,7 +261,7 @@ impl Delivery {
 /// Whether other clients already wait for all the permits of a queue that could come now.
 fn has_enough_takers(queue: &Queue) -> bool {
     let is_slow = queue.limiter().is_some_and(|limiter| limiter.interval().0 > AHEAD_MILLIS);
-    queue.line.len() as usize >= if is_slow { 1 } else { queue.transferable_count() }
+    (queue.line.len() + queue.claims()) as usize >= if is_slow { 1 } else { queue.transferable_count() }
 }
 
 /// Parks a queue that has just been asked for a job, if it has got no permit. Returns whether the queue is parked.

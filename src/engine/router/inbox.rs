@@ -117,6 +117,8 @@ impl Engine {
             | Message::Names { .. }
             | Message::Group { .. }
             | Message::Reports { .. }
+            | Message::Pull { .. }
+            | Message::Supply { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -293,7 +295,7 @@ impl Engine {
                 features.waiting_jobs.on_message(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
-            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, sender, &queue, out),
+            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, sender, &queue),
             Message::PermitUnused { queue } => {
                 limits::permit_unused(local, local.nodes.id(sender), &queue, out)
             }
@@ -363,6 +365,7 @@ impl Engine {
             Message::NeedJobs { .. }
             | Message::Match { .. }
             | Message::PollMany { .. }
+            | Message::Pull { .. }
             | Message::Reports { .. }
                 if features.joining.holds_jobs() =>
             {
@@ -371,6 +374,10 @@ impl Engine {
             Message::AskNames { prefix } => delivery.ask_names(local, sender, &prefix, out),
             Message::Names { prefix, names } => delivery.names_message(local, sender, &prefix, names, out),
             Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
+            Message::Pull { queue, pull } => delivery.pull_message(local, sender, &queue, pull, out),
+            Message::Supply { queue, supply, is_answer, following } => {
+                delivery.supply_message(local, sender, &queue, supply, is_answer.then_some(following))
+            }
             Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)

@@ -26,7 +26,10 @@ mod parking;
 pub(crate) mod pulls;
 mod purging;
 pub(crate) mod rules;
+pub(crate) mod suppliers;
+mod supply;
 pub(crate) mod traffic;
+pub(crate) mod watchers;
 
 use std::iter;
 
@@ -345,7 +348,7 @@ impl Queue {
 
     /// Returns the job on which the nodes should vote next, for the waiting clients and `others` further workers.
     pub(crate) fn next_to_vote_on(&self, others: usize) -> Option<JobIndex> {
-        self.discipline.as_ref()?.next_to_vote_on(self.line.len() as usize + others)
+        self.discipline.as_ref()?.next_to_vote_on(self.line.len() as usize + others, self.claims() as usize)
     }
 
     /// Returns the next granted job if its vote has expired.
@@ -523,6 +526,7 @@ impl Queue {
         let is_paused = self.policy.pause != PauseState::NONE;
         self.is_empty()
             && self.line.is_empty()
+            && self.claims() == 0
             && !is_paused
             && !is_counting
             && !asks

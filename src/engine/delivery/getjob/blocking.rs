@@ -6,6 +6,7 @@
 
 use super::batches;
 use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};
+use super::gathering::release_claims;
 use super::waiters::{Continuation, Polls, Waiter};
 use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{Wait, With};
@@ -238,7 +239,9 @@ impl Delivery {
         let mut waiter = self.waiters.remove(slot);
         local.rt.blocked.remove(waiter.client);
         if let Some(continuation) = waiter.continuation.as_deref() {
-            self.waiters.permit_waits.retain(|wait| wait.key.slot != slot);
+            if let Some(at) = self.waiters.gatherers.iter().position(|gatherer| gatherer.key.slot == slot) {
+                release_claims(&mut local.store, &self.waiters.gatherers.remove(at).shares);
+            }
             if let Continuation::Pattern(pattern) = continuation {
                 self.patterns.leave(&mut local.store, pattern);
             }
@@ -279,12 +282,6 @@ impl Delivery {
             self.waiters.wake_after(local, key, POLL_TIMEOUT);
             return self.poll_next(local, key, out);
         }
-        // If the coordinator has not answered a request for a permit, the next clients do not wait for it.
-        if let Some(wait) = self.waiters.permit_waits.iter().find(|wait| wait.key.slot == slot)
-            && let Some(limiter) = local.store.queues.queue_mut(wait.queue_id).and_then(Queue::limiter_mut)
-        {
-            limiter.note_silence(local.store.now);
-        }
         if waiter.queues.len() > 1 && waiter.polls.is_none() && !local.nodes.is_alone() {
             // The worker will probably be back. Withdrawing its demand meanwhile would cost two messages for each limited
             // queue whose jobs are parked on another node.
@@ -292,6 +289,7 @@ impl Delivery {
                 |id: &QueueId| local.store.queues.queue(*id).is_some_and(|queue| queue.limiter().is_some());
             expect_worker_back(local, &Vec::from_iter(waiter.queues.iter().copied().filter(is_limited)));
         }
+        self.note_missing_answers(local, slot);
         self.end_wait(local, slot, out);
     }
 
@@ -307,18 +305,16 @@ impl Delivery {
         match continuation.map(|continuation| *continuation) {
             None => out.reply(client, Reply::NoJob),
             Some(Continuation::Pattern(pattern)) => self.fetch_by_pattern(local, client, pattern, out),
-            Some(Continuation::Named { queues: names, count, wait }) => {
-                let queues: Vec<QueueId> =
-                    names.iter().filter_map(|name| local.store.queues.find(name)).collect();
-                let mark = out.rows_mark();
-                self.take_round_robin(local, &queues, count, lease, out);
-                let rows = out.rows_since(mark);
-                if rows.is_empty() {
-                    let names = names.iter().map(|name| &**name);
-                    self.block(local, client, names, wait, FetchOptions { with, lease, count }, out);
-                } else {
-                    out.reply(client, Reply::Jobs { rows, with });
-                }
+            Some(Continuation::Named { queues, count, wait, gathers_until }) => {
+                let options = FetchOptions { with, lease, count };
+                self.fetch(
+                    local,
+                    client,
+                    || queues.iter().map(|name| &**name),
+                    (wait, gathers_until),
+                    options,
+                    out,
+                );
             }
         }
     }

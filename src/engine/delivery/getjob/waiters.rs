@@ -9,6 +9,7 @@
 //! * A client has at most one waiter.
 //! * The length of a line is the number of waiters that have its queue in [`Waiter::queues`].
 
+use super::shares::Share;
 use crate::engine::api::ClientId;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::delivery::patterns::PatternWait;
@@ -48,18 +49,18 @@ pub(in crate::engine::delivery) struct Polls {
 
 /// How a request continues after a wait that has ended without a job.
 #[derive(Debug)]
-pub(super) enum Continuation {
+pub(in crate::engine::delivery) enum Continuation {
     /// The client has given a pattern, and fetches by it again.
     Pattern(PatternWait),
-    /// The client has waited for a permit of one queue, and now fetches from all the queues that it has named.
-    Named { queues: Vec<Box<[u8]>>, count: u64, wait: Wait },
+    /// The client has named its queues, and fetches from them again. It may gather again until `gathers_until`.
+    Named { queues: Vec<Box<[u8]>>, count: u64, wait: Wait, gathers_until: UnixMillis },
 }
 
-/// A waiter that waits briefly for a permit of one of its queues (`permit_waits.rs`).
-#[derive(Clone, Copy, Debug)]
-pub(super) struct PermitWait {
-    pub(super) queue_id: QueueId,
+/// A waiter that waits briefly for the answers of other nodes (`gathering.rs`).
+#[derive(Debug)]
+pub(super) struct Gatherer {
     pub(super) key: WaiterKey,
+    pub(super) shares: Box<[Share]>,
 }
 
 #[derive(Debug, Default)]
@@ -74,7 +75,8 @@ pub(super) struct Slot {
 pub(crate) struct Waiters {
     pub(super) slots: Vec<Slot>,
     free_slots: Vec<u32>,
-    pub(super) permit_waits: Vec<PermitWait>,
+    /// Oldest first.
+    pub(super) gatherers: Vec<Gatherer>,
     /// How many waiters have a `batch_size` above 1.
     pub(super) taking_batches: u32,
 }
@@ -95,11 +97,9 @@ impl Waiters {
             .is_some_and(|waiter| waiter.queues.binary_search(&queue_id).is_ok())
     }
 
-    /// Returns the pattern workers that wait for the permit of one queue, each with its prefix.
-    pub(in crate::engine::delivery) fn patterns_awaiting_permits(
-        &self,
-    ) -> impl Iterator<Item = (WaiterKey, &[u8])> {
-        self.permit_waits.iter().filter_map(|PermitWait { key, .. }| {
+    /// Returns the pattern workers that gather, each with its prefix.
+    pub(in crate::engine::delivery) fn gathering_patterns(&self) -> impl Iterator<Item = (WaiterKey, &[u8])> {
+        self.gatherers.iter().filter_map(|Gatherer { key, .. }| {
             match self.slots[key.slot as usize].waiter.as_ref()?.continuation.as_deref()? {
                 Continuation::Pattern(wait) => Some((*key, &*wait.prefix)),
                 Continuation::Named { .. } => None,
@@ -148,6 +148,12 @@ impl Waiters {
         self.taking_batches -= u32::from(waiter.batch_size > 1);
         self.free_slots.push(slot);
         waiter
+    }
+
+    /// Sums the shares of a queue. The audit compares this with its claims.
+    pub(crate) fn claims_on(&self, queue_id: QueueId) -> u32 {
+        let shares = self.gatherers.iter().flat_map(|gatherer| &gatherer.shares);
+        shares.filter(|share| share.queue_id == queue_id).map(Share::claim).sum()
     }
 
     /// Counts the waiters of a queue by visiting all slots. The audit compares this with the length of the line.

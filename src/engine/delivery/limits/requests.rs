@@ -34,7 +34,8 @@ impl Delivery {
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let (jobs, clients) = (queue.transferable_count() as u32, queue.line.len() + extra_clients);
+        let (jobs, clients) =
+            (queue.transferable_count() as u32, queue.line.len() + queue.claims() + extra_clients);
         let Some(limiter) = queue.limiter_mut() else { return };
         let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.
@@ -97,13 +98,7 @@ impl Delivery {
     }
 
     /// Handles the coordinator's message that it can grant no more permits at the moment.
-    pub(crate) fn permits_exhausted(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        queue: &[u8],
-        out: &mut Effects,
-    ) {
+    pub(crate) fn permits_exhausted(&mut self, local: &mut Local, sender: NodeIndex, queue: &[u8]) {
         let Some(queue_id) = local.store.queues.find(queue) else { return };
         // A node that stands in for a member of higher rank drops the request if it hears that member again.
         let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
@@ -115,7 +110,6 @@ impl Delivery {
             limiter.note_refusal(local.store.now);
             local.store.agenda.mark_ready(queue_id);
         }
-        self.stop_waiting_for_permits(local, queue_id, out);
     }
 }
 

@@ -13,6 +13,7 @@
 
 use std::collections::BTreeSet;
 
+use super::gathering::MAX_SUPPLIED;
 use super::prefixes::{Indexing, Pattern};
 use super::{MAX_LIMITED_QUEUES, MAX_QUEUES, open_queue};
 use crate::bus::Features;
@@ -20,18 +21,21 @@ use crate::bus::internal::Message;
 use crate::bus::level::Level;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::claims::intern_if_capacity;
+use crate::engine::delivery::routing::watching::watchable_nodes;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::queue::pulls;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::{Millis, NodeIndex, UnixMillis};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The time between two ASKNAMES for a prefix, unless the answers are used up sooner.
 const NAMES_INTERVAL: Millis = Millis(1000);
 /// For how long after its ASKNAMES a node is sent announcements.
-const ANNOUNCEMENT_PERIOD: Millis = Millis(2500);
+const ANNOUNCEMENT_PERIOD: Millis = Millis(30_000);
 /// The size of a page from a node that has workers for the prefix.
 const SHORT_PAGE: usize = 32;
 /// The maximum number of times that workers join a line because of one NAMES message.
@@ -70,6 +74,11 @@ impl RemoteQueues {
 
     pub(super) fn note_fetch(&mut self) {
         self.fetches += 1;
+    }
+
+    /// Returns how many fetches are likely to end within `span`.
+    pub(super) fn fetches_within(&self, span: Millis, now: UnixMillis) -> u32 {
+        (self.fetches as u64 * span.0 / now.since(self.asked_at).0.max(10 * span.0)) as u32
     }
 
     /// Whether the other nodes probably have more queues, and the workers have dealt with a quarter of those that were named.
@@ -166,6 +175,42 @@ impl Delivery {
         }
     }
 
+    /// Watches the first of the queues that `node` has named, as far as the prefix can list them. Returns how many those are.
+    fn watch_named(
+        &mut self,
+        local: &mut Local,
+        node: NodeIndex,
+        prefix: &[u8],
+        names: &[Box<[u8]>],
+        out: &mut Effects,
+    ) -> usize {
+        if !watchable_nodes(local).contains(node) {
+            return 0;
+        }
+        let (now, mut room) = (local.store.now, MAX_SUPPLIED - self.patterns.get(prefix).supplied.len());
+        for (at, name) in names.iter().enumerate() {
+            let is_listed = local
+                .store
+                .queues
+                .find(name)
+                .is_some_and(|id| self.patterns.get(prefix).supplied.contains(&id));
+            let fits = (is_listed || room > 0) && !is_derived_queue_hidden_from(prefix, name);
+            let Some(queue_id) = fits.then(|| intern_if_capacity(&mut local.store, name)).flatten() else {
+                return at;
+            };
+            room -= usize::from(!is_listed);
+            let queue = local.store.queues.open(queue_id, now);
+            let has_suppliers = !queue.suppliers().is_empty();
+            if queue.traffic_mut(now).suppliers.is_renewal_due(now) {
+                self.watch(local, queue_id, NodeSet::EMPTY, out);
+            }
+            if has_suppliers {
+                self.patterns.note_supply(&local.store, queue_id);
+            }
+        }
+        names.len()
+    }
+
     /// Handles NAMES: another node has jobs in these queues. Spreads the blocked workers over the queues' lines, which
     /// makes routing fetch the jobs. If no worker is blocked, pulls the jobs instead (`routing/pulling.rs`).
     pub(crate) fn names_message(
@@ -189,8 +234,9 @@ impl Delivery {
         // A worker leaves all lines when it gets a job, and then rejoins only those in `RemoteQueues`. So the queues that
         // do not fit there are pulled.
         self.pull_from(local, sender, &overflow, out);
+        let watched = self.watch_named(local, sender, prefix, &names, out);
         if workers.is_empty() {
-            return self.pull_from(local, sender, &names, out);
+            return self.pull_from(local, sender, &names[watched..], out);
         }
         let workers_per_queue = (JOINS_PER_MESSAGE / names.len().max(1)).min(workers.len());
         let mut workers = workers.iter().cycle();

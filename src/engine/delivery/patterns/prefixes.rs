@@ -9,6 +9,7 @@ use super::PatternWait;
 use super::names::{RemoteQueues, Requester};
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
 use crate::types::{Millis, NodeId, UnixMillis};
@@ -34,6 +35,8 @@ pub(super) struct Pattern {
     /// The nodes whose ASKNAMES was answered.
     pub(super) requesters: BTreeMap<NodeId, Requester>,
     pub(super) remote: RemoteQueues,
+    /// The watched queues that have jobs on other nodes (`gathering.rs`).
+    pub(super) supplied: Vec<QueueId>,
     used_at: UnixMillis,
     /// The time of the prefix's entry in [`Patterns::timers`].
     due: Option<UnixMillis>,

@@ -69,7 +69,7 @@ impl Delivery {
             .filter(|queue| queue.limiter().is_some_and(|limiter| limiter.is_woken()))
             .filter(|queue| queue.has_next())?;
         let matches = |prefix: &[u8]| store.queues.prefixes_with_job(queue_id).any(|other| other == prefix);
-        let mut workers = self.waiters.patterns_awaiting_permits();
+        let mut workers = self.waiters.gathering_patterns();
         workers
             .find(|(key, prefix)| matches(prefix) && !self.waiters.is_in_line(*key, queue_id))
             .map(|(key, _)| key)
@@ -90,13 +90,22 @@ impl Delivery {
 /// parked, or has a limit and had no job.
 fn update_indexes(store: &mut Store, queue_id: QueueId) -> bool {
     let jobs = store.queues.queue(queue_id).map_or(0, Queue::transferable_count) as u32;
+    let is_watched = store
+        .queues
+        .queue(queue_id)
+        .and_then(|queue| queue.traffic.as_ref())
+        .is_some_and(|traffic| !traffic.watchers.is_empty());
     let is_news = match store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
         Some(limiter) => {
             // `apply_limits` follows, and sets the timer.
             limiter.review_rest(jobs, store.now);
             store.queues.prefixes_with_job(queue_id).next().is_none()
         }
-        None => jobs > 0 && store.queues.was_parked(queue_id),
+        None => {
+            jobs > 0
+                && (store.queues.was_parked(queue_id)
+                    || !is_watched && store.queues.prefixes_with_job(queue_id).next().is_none())
+        }
     };
     store.queues.update_prefixes(queue_id, &store.jobs);
     is_news

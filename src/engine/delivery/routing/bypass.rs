@@ -14,7 +14,7 @@ use crate::bus::Matching;
 use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::permit_waits::awaits_permit;
+use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::Demand;

@@ -81,7 +81,7 @@ impl Delivery {
         }
     }
 
-    fn send_need_jobs(
+    pub(super) fn send_need_jobs(
         &mut self,
         local: &mut Local,
         nodes: NodeSet,

@@ -22,6 +22,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::demand::{DemandUpdate, QueueLoad};
 use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::store::queue::traffic::Traffic;
 use crate::types::{NodeId, NodeIndex};
 
 impl Delivery {
@@ -35,8 +36,11 @@ impl Delivery {
         let is_partially_partitioned = local.coordinators.is_partially_partitioned();
         let doubts_coordinator = is_partially_partitioned
             || queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.doubts_coordinator(now));
-        if queue.traffic.as_ref().is_some_and(|traffic| traffic.has_requesters()) {
-            self.notify_requesters(local, queue_id, out);
+        let has_followers = |traffic: &Traffic| {
+            traffic.claims > 0 || !traffic.watchers.is_empty() || traffic.has_requesters()
+        };
+        if queue.traffic.as_deref().is_some_and(has_followers) {
+            self.serve_followers(local, queue_id, out);
         }
         let check_at = if doubts_coordinator { self.check_coordinator(local, queue_id, out) } else { None };
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
@@ -70,6 +74,26 @@ impl Delivery {
         };
         if let Some(at) = review_at {
             self.review_queue_by(&mut local.store, queue_id, at);
+        }
+    }
+
+    /// Serves the clients and the nodes that follow a queue from outside its line.
+    #[inline(never)]
+    fn serve_followers(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let Some(traffic) = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref())
+        else {
+            return;
+        };
+        let (has_claims, has_watchers, has_requesters) =
+            (traffic.claims > 0, !traffic.watchers.is_empty(), traffic.has_requesters());
+        if has_claims {
+            self.resume_gatherers(local, queue_id, out);
+        }
+        if has_watchers {
+            self.report_supply(local, queue_id, out);
+        }
+        if has_requesters {
+            self.notify_requesters(local, queue_id, out);
         }
     }
 

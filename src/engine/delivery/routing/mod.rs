@@ -8,7 +8,7 @@
 //! 1. `matching.rs`: reports, matches and calls. It serves workers that block.
 //! 2. `transfer.rs`: sends and counts the jobs.
 //! 3. `polls.rs`: serves `GETJOB NOHANG`.
-//! 4. `pulling.rs`: serves workers that never block, because they always find a local job.
+//! 4. `watching.rs` and `pulling.rs`: serve workers that never block, because they always find a local job.
 //! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed. `repeats.rs` batches those of limited
 //!    queues.
 //! 6. `bypass.rs`: does without a coordinator that stalls, and without any during a partial partition.
@@ -27,11 +27,12 @@ mod bypass;
 pub(super) mod legacy;
 mod matching;
 pub(super) mod polls;
-mod pulling;
+pub(super) mod pulling;
 mod repeats;
 mod reviews;
 mod rules;
 mod transfer;
+pub(super) mod watching;
 
 use crate::bus::Matching;
 use crate::engine::runtime::QueueId;
@@ -49,6 +50,10 @@ pub(crate) struct Routing {
     coordinator_scan: Option<usize>,
     reminder_scan: Option<ReminderScan>,
     repeats: Repeats,
+    /// The moving average of the time from a PULL to its answer, in quarters of a millisecond.
+    pull_quarters: u64,
+    /// The nodes that have left a PULL unanswered. No worker waits for them until they report their supply.
+    pub(super) silent: NodeSet,
 }
 
 /// A message between this node and the coordinator of a queue, where the coordinator is this node.

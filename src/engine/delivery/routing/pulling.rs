@@ -1,75 +1,86 @@
 //! Pulls jobs from nodes without workers, for local workers that never block.
 //!
-//! A worker that always finds a local job reports no demand to the queue's coordinator (`matching.rs`), so jobs on a
-//! node without workers could starve. The worker's node therefore sends NEEDJOBS periodically, which is called a pull.
-//! Only nodes without workers answer it. `store/queue/pulls.rs` decides when to pull.
+//! A busy worker waits only for jobs that come before those of its own node (`watching.rs`). Beside a local backlog, the equal
+//! jobs of a node without workers could therefore starve. So the worker's node pulls periodically, and only nodes without workers
+//! answer with jobs. `store/queue/pulls.rs` decides when.
+//!
+//! Nodes before protocol level 2 do not report their supply. They are sent NEEDJOBS instead, also for the queues that workers pass
+//! over.
 
-use super::rules::{self, Pull};
+use super::rules::{self, PeriodicPull};
+use super::watching::watchable_nodes;
 use crate::bus::MAX_JOBS;
 use crate::bus::internal::Message;
+use crate::bus::pulls::Pull;
 use crate::engine::api::Effects;
-use crate::engine::api::request::GetJob;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::claims::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::{Bulk, QueueId};
-use crate::engine::store::queue::discipline::Taker;
 use crate::engine::store::{Queue, Store};
-use crate::types::{NodeIndex, NodeSet};
+use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
 impl Delivery {
-    /// Pulls jobs of a queue from all reachable nodes.
+    /// Makes the periodic pull of a queue, and renews its watch if that is due. Workers may wait for the answers of the nodes in
+    /// `awaited`.
     #[cold]
     pub(in crate::engine::delivery) fn pull(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
+        awaited: NodeSet,
         out: &mut Effects,
     ) {
-        self.pull_among(local, local.coordinators.peers(), queue_id, out);
+        let (now, peers, watchable) = (local.store.now, local.coordinators.peers(), watchable_nodes(local));
+        let Some(count) = begin_pull(local, queue_id, peers) else { return };
+        let older = peers.without(watchable).intersection(local.nodes.with_ownership());
+        self.send_need_jobs(local, older, queue_id, count, out);
+        let queue = local.store.queues.open(queue_id, now);
+        // A worker that finds no job here pulls one by itself.
+        let extra = if queue.candidate_count() > 0 { count } else { 0 };
+        let suppliers = &mut queue.traffic_mut(now).suppliers;
+        let (nodes, is_first) = match suppliers.is_renewal_due(now) {
+            true => (watchable, suppliers.renew(now)),
+            false => (watchable.intersection(suppliers.nodes()).filter(|_| extra > 0), false),
+        };
+        let pull = Pull { extra, min_priority: i64::MIN, is_first, ..Pull::default() };
+        self.send_pull(local, queue_id, nodes.without(awaited), pull, out);
+        self.send_pull(local, queue_id, nodes.intersection(awaited), Pull { is_awaited: true, ..pull }, out);
     }
 
-    /// Sends NEEDJOBS to those of `nodes` that run version 0.4 or later. Sends
-    /// nothing if this node cannot use more jobs.
-    fn pull_among(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
-        let (now, nodes) = (local.store.now, nodes.intersection(local.nodes.with_ownership()));
-        let queue = local.store.queues.open(queue_id, now);
-        // `begin` schedules the next pull, even if this one is not sent. It returns how many jobs local workers have
-        // taken since the previous pull.
-        let taken = queue.traffic_mut(now).pulls.begin(now);
-        let count = rules::pull_size(Pull {
-            has_length_limit: queue.policy().has_length_limit(),
-            is_empty: queue.is_empty(),
-            taken,
-            nodes: nodes.len(),
-        });
-        if !queue.policy().pause.output && !local.nodes.is_leaving() && !local.store.is_short_of_memory() {
-            let queue = local.store.queues.name(queue_id).to_vec().into();
-            self.routing.totals.messages += u64::from(nodes.len());
-            local.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
+    /// Pulls from one node, without watching the queue.
+    fn pull_once(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
+        if let Some(count) = begin_pull(local, queue_id, nodes) {
+            self.send_need_jobs(
+                local,
+                nodes.intersection(local.nodes.with_ownership()),
+                queue_id,
+                count,
+                out,
+            );
         }
     }
 
-    /// Pulls for those queues of a request that are empty here, where a pull is due. Call this after the worker has got
-    /// a job from another of its queues, and so has not blocked.
+    /// Makes the periodic pulls that are due for those queues of a request that have no job for a worker here. Call this after the
+    /// worker has got a job from another of its queues, and so has not blocked.
     #[inline(never)]
-    pub(in crate::engine::delivery) fn pull_for_empty_queues(
+    pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(
         &mut self,
         local: &mut Local,
-        request: &GetJob<'_>,
+        names: impl Iterator<Item = &'a [u8]>,
         out: &mut Effects,
     ) {
-        for name in request.queues.iter() {
-            let Some(queue_id) = empty_queue(&mut local.store, name) else { continue };
+        for name in names {
+            let Some(queue_id) = dry_queue(&mut local.store, name) else { continue };
             let now = local.store.now;
             if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now) {
-                self.pull(local, queue_id, out);
+                self.pull(local, queue_id, NodeSet::EMPTY, out);
             }
         }
     }
 
-    /// Pulls from `node` for those of the named queues that are empty here. This serves workers that fetch by a pattern
+    /// Pulls from `node` for those of the named queues that have no job for a worker here. This serves workers that fetch by a pattern
     /// and do not wait for these queues.
     pub(in crate::engine::delivery) fn pull_from(
         &mut self,
@@ -79,8 +90,8 @@ impl Delivery {
         out: &mut Effects,
     ) {
         for name in names {
-            if let Some(queue_id) = empty_queue(&mut local.store, name) {
-                self.pull_among(local, NodeSet::only(node), queue_id, out);
+            if let Some(queue_id) = dry_queue(&mut local.store, name) {
+                self.pull_once(local, NodeSet::only(node), queue_id, out);
             }
         }
     }
@@ -95,7 +106,7 @@ impl Delivery {
         let traffic = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref());
         let Some(traffic) = traffic.filter(|traffic| traffic.pulls.was_useful()) else { return };
         if let Some(&(node, _)) = traffic.providers.iter().max_by_key(|(_, at)| *at) {
-            self.pull_among(
+            self.pull_once(
                 local,
                 NodeSet::only(node).intersection(local.coordinators.peers()),
                 queue_id,
@@ -104,7 +115,7 @@ impl Delivery {
         }
     }
 
-    /// Answers another node's pull with jobs, if the queue has no workers here.
+    /// Answers NEEDJOBS with jobs, if the queue has no workers here.
     pub(super) fn serve_pull(
         &mut self,
         local: &mut Local,
@@ -114,12 +125,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        // `line` holds the blocked workers, and `has_workers` tells whether a worker has taken a job lately.
-        let has_jobs_but_no_workers = |queue: &Queue| {
-            queue.line.is_empty()
-                && queue.has_next_for(Taker::Node)
-                && queue.traffic.as_ref().is_none_or(|traffic| !traffic.pulls.has_workers(now))
-        };
+        let has_jobs_but_no_workers = |queue: &Queue| queue.spare_count() > 0 && !has_workers(queue, now);
         let found = local.store.queues.find_queue(name);
         let Some((queue_id, queue)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) else {
             return;
@@ -134,9 +140,33 @@ impl Delivery {
     }
 }
 
+/// Schedules a queue's next periodic pull. Returns how many jobs to request from each of `nodes` now, or `None` if this node
+/// cannot use more.
+fn begin_pull(local: &mut Local, queue_id: QueueId, nodes: NodeSet) -> Option<u32> {
+    let (now, has_room) = (local.store.now, has_room(local));
+    let queue = local.store.queues.open(queue_id, now);
+    let count = rules::pull_size(PeriodicPull {
+        has_length_limit: queue.policy().has_length_limit(),
+        is_empty: queue.candidate_count() == 0,
+        taken: queue.traffic_mut(now).pulls.begin(now),
+        nodes: nodes.len(),
+    });
+    (has_room && !queue.policy().pause.output).then_some(count)
+}
+
+/// Whether this node can use the jobs of other nodes.
+pub(in crate::engine::delivery) fn has_room(local: &Local) -> bool {
+    !local.nodes.is_leaving() && !local.store.is_short_of_memory()
+}
+
+/// Whether a worker waits for a queue, or has taken one of its jobs lately.
+pub(super) fn has_workers(queue: &Queue, now: UnixMillis) -> bool {
+    !queue.line.is_empty() || queue.traffic.as_ref().is_some_and(|traffic| traffic.pulls.has_workers(now))
+}
+
 /// Returns how many of the `wanted` jobs a pull of node `to` gets, and their bytes. A MOVE pulls again every few milliseconds, so
 /// large jobs wait until the links have written the earlier ones.
-fn size_of_answer(local: &Local, queue: &Queue, to: NodeIndex, wanted: usize) -> (usize, u64) {
+pub(super) fn size_of_answer(local: &Local, queue: &Queue, to: NodeIndex, wanted: usize) -> (usize, u64) {
     /// How many bytes an answer may have although the send window is full.
     const SMALL_ANSWER: u64 = 64 << 10;
     let is_open = local.rt.windows.is_open(Bulk::Shipment);
@@ -153,13 +183,13 @@ fn size_of_answer(local: &Local, queue: &Queue, to: NodeIndex, wanted: usize) ->
     (wanted, bytes)
 }
 
-/// Returns the ID of the named queue if it has no jobs here. Registers an unknown name, or returns `None` if this
+/// Returns the ID of the named queue if it has no job for a worker here. Registers an unknown name, or returns `None` if this
 /// node has no capacity for another queue.
 ///
 /// The ID may not have a queue yet, so the caller must call `queues.open`, which creates it.
-fn empty_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
+fn dry_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
     match store.queues.find_queue(name) {
-        Some((queue_id, queue)) => queue.is_empty().then_some(queue_id),
+        Some((queue_id, queue)) => (queue.candidate_count() == 0).then_some(queue_id),
         None => intern_if_capacity(store, name),
     }
 }

@@ -3,6 +3,7 @@
 //! A *supplier* is a node with spare jobs. `legacy.rs` says which nodes count as legacy here.
 
 use crate::bus::MAX_JOBS;
+use crate::bus::pulls::Pull;
 use crate::engine::store::queue::demand::DeferredCall;
 
 /// The minimum number of jobs that a node pulls into an empty queue.
@@ -37,7 +38,7 @@ pub(super) fn missing_jobs(call: Call, sent: u32, receiver: Receiver) -> Option<
 
 /// The state of a queue that pulls jobs (`pulling.rs`).
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Pull {
+pub(super) struct PeriodicPull {
     pub(super) has_length_limit: bool,
     pub(super) is_empty: bool,
     /// How many jobs local workers have taken since the previous pull.
@@ -47,7 +48,7 @@ pub(super) struct Pull {
 }
 
 /// Returns how many jobs a pull requests from each node.
-pub(super) fn pull_size(pull: Pull) -> u32 {
+pub(super) fn pull_size(pull: PeriodicPull) -> u32 {
     let size = if pull.has_length_limit {
         // Imported jobs are never refused, so they must not overfill the queue.
         1
@@ -58,6 +59,18 @@ pub(super) fn pull_size(pull: Pull) -> u32 {
         pull.taken.div_ceil(pull.nodes.max(1)).max(1)
     };
     size.min(MAX_JOBS)
+}
+
+/// Returns how many of a queue's `spare` jobs to send for a PULL. Beyond those that workers wait for, a node with workers of its
+/// own keeps half, and all for a periodic pull.
+pub(super) fn answer_size(pull: Pull, spare: u32, has_workers: bool) -> u32 {
+    let needed = pull.needed.min(spare);
+    let rest = match has_workers {
+        false => spare - needed,
+        true if pull.needed > 0 => (spare - needed) / 2,
+        true => 0,
+    };
+    (needed + pull.extra.min(rest)).min(MAX_JOBS)
 }
 
 /// Returns how many jobs to send to a legacy node that has requested `requested`. It gets at most half of the

@@ -10,6 +10,13 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::types::{NodeIndex, UnixMillis};
 
+/// How many jobs a transfer has moved, and how many of them are delivered at most once.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Transferred {
+    pub(super) jobs: u32,
+    pub(super) at_most_once: u32,
+}
+
 impl Delivery {
     /// Handles NEEDJOBS, a direct request for jobs. A node with ownership sends it to pull (`pulling.rs`), and an older node
     /// for its blocked workers (`legacy.rs`).
@@ -38,18 +45,20 @@ impl Delivery {
         to: NodeIndex,
         count: usize,
         out: &mut Effects,
-    ) {
+    ) -> Transferred {
         debug_assert!(count > 0, "a transfer has at least one job");
         let may_lose_extras =
             local.store.jobs.extras_bytes() > 0 && local.nodes.members_with_unknown_features().contains(to);
         if local.nodes.link_up(to).is_none() || may_lose_extras {
-            return;
+            return Transferred::default();
         }
         let jobs: Vec<_> = std::iter::from_fn(|| local.store.take_for_node(queue_id)).take(count).collect();
+        let at_most_once = jobs.iter().filter(|job| local.store.jobs[**job].is_at_most_once()).count() as u32;
         self.routing.totals.messages += transfer::send_to_queue(local, &jobs, to, out);
         let (now, exported) = (local.store.now, jobs.len() as u64);
         local.store.queues.open(queue_id, now).traffic_mut(now).demand.moved.went += exported;
         self.routing.totals.exported += exported;
+        Transferred { jobs: exported as u32, at_most_once }
     }
 
     /// Records that a job has arrived from the queue of another node. `created` is the job's creation time.
@@ -66,6 +75,7 @@ impl Delivery {
         traffic.add_provider(from, now);
         traffic.count_import(now);
         traffic.pulls.on_job_imported();
+        traffic.suppliers.note_import();
         if let Some(fetch_time) = traffic.demand.on_job_imported(created, now) {
             self.routing.note_fetch(fetch_time);
         }

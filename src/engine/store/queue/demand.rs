@@ -178,6 +178,11 @@ impl Demand {
         self.taken.note(now);
     }
 
+    /// Returns how many jobs local workers are likely to take within `span`.
+    pub(crate) fn taken_within(&self, span: Millis, now: UnixMillis) -> u32 {
+        self.taken.within(span, now)
+    }
+
     /// Records that a job was queued which did not come from another node.
     pub(crate) fn job_added(&mut self, now: UnixMillis) {
         self.added.note(now);

@@ -204,9 +204,10 @@ impl Discipline {
         !self.ranks.is_empty() && (!self.is_group_next || self.groups.asked() > 0)
     }
 
-    /// Returns the job on which the nodes should vote next, if `workers` workers want a job.
-    pub(super) fn next_to_vote_on(&self, workers: usize) -> Option<JobIndex> {
-        let is_wanted = self.groups.asked() < workers && self.groups.first_granted().is_none();
+    /// Returns the job on which the nodes should vote next, if `workers` workers want any job, and others have `claims` on jobs.
+    pub(super) fn next_to_vote_on(&self, workers: usize, claims: usize) -> Option<JobIndex> {
+        let (asked, granted) = (self.groups.asked(), self.groups.granted());
+        let is_wanted = asked + granted < claims || granted == 0 && asked < workers + claims;
         let (_, job) = self.groups.first_ready()?;
         (is_wanted && self.is_group_next && !self.rules.pause.output).then_some(job)
     }
@@ -244,6 +245,30 @@ impl Discipline {
             return 0;
         }
         if self.rules.pause.output { 0 } else { self.len - self.behind_groups() }
+    }
+
+    /// How many jobs have no group, or have won their vote.
+    pub(super) fn voted_count(&self) -> usize {
+        self.len - self.groups.by_age.len() + self.groups.granted()
+    }
+
+    /// Returns the job that another node would get next. If all jobs wait for their groups, returns the oldest.
+    pub(super) fn likely_next(&self, jobs: &JobTable) -> Option<JobIndex> {
+        let is_group_next = self.is_group_next || self.groups.granted() > 0;
+        self.first_of_lanes(jobs).filter(|_| !is_group_next).or_else(|| self.first_of_groups(jobs))
+    }
+
+    fn first_of_groups(&self, jobs: &JobTable) -> Option<JobIndex> {
+        let (granted, ready) = (self.groups.first_granted(), self.groups.first_ready());
+        granted.map(|(job, _)| job).or(ready.map(|(_, job)| job)).or_else(|| self.groups.by_age.first(jobs))
+    }
+
+    /// Counts the jobs that have at least this priority, up to about `most`. All grouped jobs count like the first of them.
+    pub(super) fn count_from(&self, priority: i64, most: usize, jobs: &JobTable) -> usize {
+        let in_lanes: usize = self.lanes.range(priority..).take(most).map(|(_, lane)| lane.lanes.len()).sum();
+        let has_groups = self.first_of_groups(jobs).is_some_and(|job| priority_of(jobs, job) >= priority);
+        in_lanes
+            + if has_groups { self.groups.transferable_count(self.rules) + self.groups.asked() } else { 0 }
     }
 
     /// How many jobs wait for their turn in their groups.

@@ -166,6 +166,11 @@ impl Groups {
         self.stages.asked
     }
 
+    /// The number of jobs that have won their vote.
+    pub(super) fn granted(&self) -> usize {
+        self.stages.granted.len()
+    }
+
     pub(super) fn first_ready(&self) -> Option<(Turn, JobIndex)> {
         self.stages.ready.first().copied()
     }

@@ -139,6 +139,9 @@ impl Limiter {
     pub(super) fn use_permit(&mut self, now: UnixMillis) {
         self.permits -= 1;
         self.rests_until = now + Millis(self.interval().0.saturating_sub(AHEAD_MILLIS));
+        if let Some(requested) = self.unmet_request(now) {
+            self.handle(Event::Spent { requested });
+        }
     }
 
     /// The time between two permits; zero without a rate.
@@ -154,6 +157,17 @@ impl Limiter {
     /// Whether a permit is currently unlikely to be granted.
     pub(crate) fn is_exhausted(&self, now: UnixMillis) -> bool {
         self.is_parked() || self.rests_until(now).is_some()
+    }
+
+    /// Returns how many jobs the limits may allow now, counting the permits that this node has.
+    pub(crate) fn likely_permits(&self, now: UnixMillis) -> u32 {
+        if self.is_exhausted(now) || self.parking == Parking::Short || self.silent_until > now {
+            self.permits
+        } else if self.interval().0 > AHEAD_MILLIS {
+            1
+        } else {
+            u32::MAX
+        }
     }
 
     /// Whether the queue is parked (`parking.rs`).
@@ -175,6 +189,8 @@ impl Limiter {
     pub(crate) fn note_refusal(&mut self, now: UnixMillis) {
         if let Some(requested) = self.unmet_request(now) {
             self.handle(Event::Refused { requested });
+        } else if self.permits > 0 {
+            self.handle(Event::PartlyRefused);
         }
     }
 
@@ -316,11 +332,6 @@ impl Limiter {
     /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
     pub(crate) fn reset_coordinator(&mut self) {
         self.coordinator = None;
-    }
-
-    /// Whether the coordinator can be expected to answer a request at once.
-    pub(crate) fn expects_answers(&self, now: UnixMillis) -> bool {
-        self.silent_until <= now
     }
 
     /// Records that the coordinator has left a request unanswered, and parks the queue.

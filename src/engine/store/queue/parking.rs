@@ -22,6 +22,8 @@ pub(super) enum Parking {
     Reopened { standing: u32 },
     /// A permit has come for a standing request, and the queue has yet to use or drop it.
     Woken,
+    /// The coordinator has granted only some of the requested permits, and these are not used yet.
+    Short,
 }
 
 /// What happens to a limited queue.
@@ -40,6 +42,12 @@ pub(super) enum Event {
         requested: u32,
     },
     Unanswered {
+        requested: u32,
+    },
+    /// The coordinator has refused further permits, while this node still has some.
+    PartlyRefused,
+    /// A worker has used the last permit. `requested` more have not come.
+    Spent {
         requested: u32,
     },
     /// The node reports that a job which counted against `in-flight` has ended.
@@ -67,18 +75,24 @@ impl Parking {
             (_, Event::LimitsChanged) | (Parking::Resting, Event::RestEnds) => Parking::Open,
             (_, Event::RestBegins) => Parking::Resting,
             (Parking::Resting, Event::Demand { jobs: 1.., .. }) => return (self, Action::Request(0)),
+            (Parking::Short, Event::Demand { clients: 0, .. }) => return (Parking::Open, Action::Request(0)),
             (_, Event::Demand { jobs, clients }) => {
                 let wanted = jobs.min(clients.max(self.standing()));
                 return (self.with_demand(jobs, wanted), Action::Request(wanted));
             }
-            (_, Event::Refused { requested }) => Parking::Refused { standing: requested.max(1) },
+            (_, Event::Refused { requested })
+            | (Parking::Short, Event::Spent { requested: requested @ 1.. }) => {
+                Parking::Refused { standing: requested.max(1) }
+            }
+            (_, Event::PartlyRefused) => Parking::Short,
             (Parking::Refused { .. } | Parking::Resting, Event::Unanswered { .. }) => self,
             (_, Event::Unanswered { requested }) => Parking::Unanswered { standing: requested.max(1) },
             (Parking::Refused { standing }, Event::LeaseEnded) => Parking::Reopened { standing },
-            (Parking::Open | Parking::Resting, Event::Granted) => Parking::Open,
+            (Parking::Open | Parking::Resting | Parking::Short, Event::Granted)
+            | (Parking::Short, Event::Spent { .. } | Event::LeaseEnded) => Parking::Open,
             (_, Event::Granted) => Parking::Woken,
             (Parking::Woken, Event::Served) => return (Parking::Open, Action::Refund),
-            (_, Event::RestEnds | Event::LeaseEnded | Event::Served) => self,
+            (_, Event::RestEnds | Event::LeaseEnded | Event::Served | Event::Spent { .. }) => self,
         };
         (state, Action::Nothing)
     }
@@ -91,7 +105,7 @@ impl Parking {
             Parking::Refused { .. } => Parking::Refused { standing },
             Parking::Unanswered { .. } => Parking::Unanswered { standing },
             Parking::Reopened { .. } => Parking::Reopened { standing },
-            Parking::Open | Parking::Resting => self,
+            Parking::Open | Parking::Resting | Parking::Short => self,
         }
     }
 
@@ -100,7 +114,7 @@ impl Parking {
             Parking::Refused { standing }
             | Parking::Unanswered { standing }
             | Parking::Reopened { standing } => standing,
-            Parking::Open | Parking::Resting | Parking::Woken => 0,
+            Parking::Open | Parking::Resting | Parking::Woken | Parking::Short => 0,
         }
     }
 

@@ -54,6 +54,16 @@ impl Pulls {
         *self.next_at.get_or_insert(now + PERIOD) <= now
     }
 
+    /// Makes the next pull due now, if workers are busy.
+    pub(crate) fn expedite(&mut self, now: UnixMillis) {
+        self.next_at = self.next_at.map(|at| at.min(now));
+    }
+
+    /// Whether a pull is due for workers that are so slow that this node counts as having none between their fetches.
+    pub(crate) fn is_due_for_slow_workers(&self, now: UnixMillis) -> bool {
+        self.next_at.is_some_and(|at| at <= now) && !self.has_workers(now)
+    }
+
     /// Records a pull. Returns how many jobs were taken since the previous one.
     pub(crate) fn begin(&mut self, now: UnixMillis) -> u32 {
         self.next_at = Some(now + BACKOFF.delay(self.unanswered));

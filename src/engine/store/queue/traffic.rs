@@ -3,6 +3,8 @@
 
 use super::demand::Demand;
 use super::pulls::Pulls;
+use super::suppliers::Suppliers;
+use super::watchers::Watchers;
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -53,6 +55,10 @@ pub(crate) struct Traffic {
     /// The requests that were broadcast.
     pub(crate) all: Asked,
     pub(crate) pulls: Pulls,
+    pub(crate) suppliers: Suppliers,
+    pub(crate) watchers: Watchers,
+    /// How many jobs the clients that wait outside the line will take (`delivery/getjob/gathering.rs`).
+    pub(crate) claims: u32,
     /// The requests that were sent to the providers only.
     pub(crate) providers_asked: Asked,
     /// Nodes that sent or offered jobs, and when they last did.
@@ -73,6 +79,9 @@ impl Traffic {
         Traffic {
             all: Asked::default(),
             pulls: Pulls::default(),
+            suppliers: Suppliers::default(),
+            watchers: Watchers::default(),
+            claims: 0,
             providers_asked: Asked::default(),
             providers: Vec::new(),
             requesters: Vec::new(),

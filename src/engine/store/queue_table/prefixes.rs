@@ -222,6 +222,11 @@ impl QueueTable {
         queue.line.len() + shown.map(outside_line).sum::<usize>() as u32
     }
 
+    /// The prefixes in use that match a queue.
+    pub(crate) fn prefixes_of(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
+        self.prefixes.of(self.name(id)).map(|(prefix, _)| prefix)
+    }
+
     /// The prefixes under which a queue had a job at its last update.
     pub(crate) fn prefixes_with_job(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
         let has_job = move |index: &Index| index.members.get(&id).is_some_and(|age| *age < PARKED);

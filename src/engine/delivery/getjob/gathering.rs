@@ -1,0 +1,380 @@
+//! Gives a busy worker the jobs that it would get from a single node.
+//!
+//! The job that is next for a worker may be on another node (`routing/watching.rs`), or lack a vote (`groups/`) or a permit
+//! (`limits.rs`). Each takes a round trip. If the worker took another job meanwhile, that queue would lose its turn at every fetch.
+//!
+//! So a fetch first *gathers*: it works out its share of each queue (`shares.rs`), requests what is lacking, and waits for the
+//! answers. Then the whole request runs again. The client waits in no line, since a line hands out one job. Instead its shares
+//! count as *claims* on their queues, for which votes and permits are requested, and which other nodes cannot pull.
+//!
+//! Invariant: a queue's claims are the sum of its shares in [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
+
+use std::cmp::Reverse;
+
+use super::claims::claim_for;
+use super::shares::{self, Answer, Share, awaits, better_suppliers, expected_jobs};
+use super::waiters::{Continuation, Gatherer, Waiter};
+use crate::bus::pulls::{Availability, Pull};
+use crate::engine::api::request::With;
+use crate::engine::api::{ClientId, Effects};
+use crate::engine::delivery::Delivery;
+use crate::engine::delivery::routing::pulling::has_room;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::suppliers::Supplier;
+use crate::engine::store::queue::traffic::Traffic;
+use crate::engine::store::{Queue, Store};
+use crate::types::{Millis, NodeSet, UnixMillis};
+
+/// How long a client waits for an answer.
+const ANSWER_TIMEOUT: Millis = Millis(100);
+/// After this time, a fetch begins no further wait if it can get any job.
+pub(in crate::engine::delivery) const GATHER_TIMEOUT: Millis = Millis(200);
+/// For how long no client waits for a vote after one has waited in vain. A stalled node delays the votes of all queues.
+const VOTE_PAUSE: Millis = Millis(2000);
+
+/// The limits on how often clients gather.
+#[derive(Debug, Default)]
+pub(in crate::engine::delivery) struct Gathering {
+    skips_votes_until: UnixMillis,
+    /// When a client last began to wait for jobs that are only older than its node's own.
+    optional_wait_at: UnixMillis,
+    /// The shares of the current fetch. The buffer is reused, so that GETJOB does not allocate.
+    pub(in crate::engine::delivery) shares: Vec<Share>,
+}
+
+/// How a client chooses among its queues.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine::delivery) enum Choice {
+    /// Only one of them has jobs. If this node lacks those, the client blocks, which serves it as well.
+    Single,
+    Named,
+    /// A pattern, whose workers fetch about this many jobs within the period of a pull.
+    Pattern {
+        intake: u32,
+    },
+}
+
+impl Delivery {
+    /// Requests what a fetch of `count` jobs from the named queues lacks. Returns true if the client should wait for that.
+    #[inline(never)]
+    pub(super) fn gather_named(
+        &mut self,
+        local: &mut Local,
+        queues: &[QueueId],
+        count: u64,
+        out: &mut Effects,
+    ) -> bool {
+        // A limit that this node coordinates can turn out to be reached at once. The next queue then has the turn.
+        for _ in 0..queues.len() {
+            let prompt = self.nodes_to_pull_from(local, queues);
+            let Some(choice) = self.plan_named(&local.store, queues, count, prompt) else { return false };
+            match self.request_shares(local, choice, prompt, out) {
+                Requested::Nothing => return false,
+                Requested::Awaited => return true,
+                Requested::Answered => {}
+            }
+        }
+        false
+    }
+
+    /// Returns the nodes from which workers may wait for jobs. Skips that work if none of `queues` could need it.
+    fn nodes_to_pull_from(&self, local: &Local, queues: &[QueueId]) -> NodeSet {
+        let may_pull = |id: &QueueId| {
+            local
+                .store
+                .queues
+                .queue(*id)
+                .is_none_or(|queue| !queue.suppliers().is_empty() || is_unknown(queue, local.store.now))
+        };
+        if queues.iter().any(may_pull) { self.prompt_suppliers(local) } else { NodeSet::EMPTY }
+    }
+
+    /// Returns the nodes from which workers may wait for jobs.
+    pub(in crate::engine::delivery) fn prompt_suppliers(&self, local: &Local) -> NodeSet {
+        if has_room(local) { self.routing.prompt_nodes(local) } else { NodeSet::EMPTY }
+    }
+
+    /// Works out the shares of the named queues. Returns `None` if none is known to have a job.
+    fn plan_named(
+        &mut self,
+        store: &Store,
+        queues: &[QueueId],
+        count: u64,
+        prompt: NodeSet,
+    ) -> Option<Choice> {
+        let (shares, mut with_jobs) = (&mut self.gathering.shares, 0);
+        shares.clear();
+        for (queue_id, queue) in queues.iter().filter_map(|id| Some((*id, store.queues.queue(*id)?))) {
+            let expected = expected_jobs(queue, prompt, store.now);
+            if with_jobs < count && (expected > 0 || !prompt.is_empty() && is_unknown(queue, store.now)) {
+                shares.push(Share::new(queue_id, expected));
+            }
+            with_jobs += u64::from(expected > 0);
+            if with_jobs >= count.max(2) {
+                break;
+            }
+        }
+        shares::divide(shares, count);
+        (with_jobs > 0).then_some(if with_jobs == 1 { Choice::Single } else { Choice::Named })
+    }
+
+    /// Requests the jobs, votes and permits that the planned shares lack. If an answer is awaited, they stay claimed.
+    pub(in crate::engine::delivery) fn request_shares(
+        &mut self,
+        local: &mut Local,
+        choice: Choice,
+        prompt: NodeSet,
+        out: &mut Effects,
+    ) -> Requested {
+        let mut shares = std::mem::take(&mut self.gathering.shares);
+        let mut requested = Requested::Nothing;
+        if shares.iter().any(|share| may_lack(&local.store, share)) {
+            add_claims(&mut local.store, &shares);
+            for share in &mut shares {
+                self.request_jobs(local, share, choice, prompt, out);
+                if self.request_votes_and_permits(local, share, choice, out) {
+                    requested = Requested::Answered;
+                }
+            }
+            if shares.iter().any(|share| self.is_awaiting(&local.store, share, choice)) {
+                requested = Requested::Awaited;
+            } else {
+                release_claims(&mut local.store, &shares);
+            }
+        }
+        self.gathering.shares = shares;
+        requested
+    }
+
+    /// Watches or pulls for a share if other nodes may have its jobs.
+    fn request_jobs(
+        &mut self,
+        local: &mut Local,
+        share: &mut Share,
+        choice: Choice,
+        prompt: NodeSet,
+        out: &mut Effects,
+    ) {
+        let (store, now, queue_id) = (&local.store, local.store.now, share.queue_id);
+        let Some((queue, traffic)) =
+            store.queues.queue(queue_id).and_then(|queue| Some((queue, queue.traffic.as_ref()?)))
+        else {
+            return;
+        };
+        if share.jobs == 0 {
+            share.pulls_for = Some(i64::MIN);
+            if !traffic.suppliers.is_watching(now) {
+                self.watch(local, queue_id, prompt, out);
+            }
+            return;
+        }
+        let count =
+            if choice == Choice::Single { share.jobs.min(queue.candidate_count()) } else { share.jobs };
+        let rank = |supplier: &&Supplier| {
+            (supplier.supply.availability, supplier.supply.priority, Reverse(supplier.supply.oldest))
+        };
+        let Some(best) = better_suppliers(store, queue, count, prompt).max_by_key(rank).copied() else {
+            // Jobs that arrive after a slow worker has left could be pulled away again before it returns.
+            if count > 0
+                && traffic.pulls.is_due_for_slow_workers(now)
+                && shares::suppliers(queue, prompt).next().is_some()
+                && self.begin_optional_wait(now)
+            {
+                share.pulls_for = Some(i64::MAX);
+                self.pull(local, queue_id, prompt, out);
+            }
+            return;
+        };
+        let min_priority = match queue.candidate_count() < count {
+            true => i64::MIN,
+            false => best.supply.priority.min(queue.next_priority(&store.jobs).saturating_add(1)),
+        };
+        let present = queue.candidates_from(min_priority, traffic.claims, &store.jobs);
+        let needed = traffic.claims.saturating_sub(present.saturating_add(traffic.suppliers.requested()));
+        let extra = match choice {
+            // Imported jobs are never refused, so they must not overfill the queue.
+            _ if queue.policy().has_length_limit() || traffic.suppliers.is_awaiting() => 0,
+            Choice::Pattern { intake } => intake,
+            Choice::Single | Choice::Named => traffic.demand.taken_within(self.routing.pull_period(), now),
+        };
+        // Nobody knows which of the held jobs an acknowledgement has released.
+        let nodes = match best.supply.availability {
+            Availability::Ready => NodeSet::only(best.node),
+            _ => better_suppliers(store, queue, count, prompt)
+                .fold(NodeSet::EMPTY, |nodes, supplier| nodes.union(NodeSet::only(supplier.node))),
+        };
+        let is_optional = matches!(choice, Choice::Pattern { intake: 1.. })
+            && min_priority == i64::MIN
+            && traffic.claims == share.jobs;
+        share.pulls_for = (!is_optional || self.begin_optional_wait(now)).then_some(min_priority);
+        if needed > 0 {
+            self.send_pull(
+                local,
+                queue_id,
+                nodes,
+                Pull { needed, extra, min_priority, is_awaited: true, is_first: false },
+                out,
+            );
+        }
+    }
+
+    /// Returns true if a client may wait for jobs that are only older than its node's own. That is so once in the period of a pull,
+    /// so that quick workers lose little time. They are back soon enough for the jobs that arrive without a wait.
+    fn begin_optional_wait(&mut self, now: UnixMillis) -> bool {
+        let is_allowed = now.since(self.gathering.optional_wait_at) >= self.routing.pull_period();
+        if is_allowed {
+            self.gathering.optional_wait_at = now;
+        }
+        is_allowed
+    }
+
+    /// Calls the votes and requests the permits that a share lacks. Returns true if a permit was refused at once.
+    fn request_votes_and_permits(
+        &mut self,
+        local: &mut Local,
+        share: &Share,
+        choice: Choice,
+        out: &mut Effects,
+    ) -> bool {
+        let Some(queue) = local.store.queues.queue(share.queue_id).filter(|_| choice != Choice::Single)
+        else {
+            return false;
+        };
+        if queue.has_groups() && queue.voted_count() < share.jobs {
+            self.call_votes(local, share.queue_id, 0, out);
+        }
+        let lacks_permit = awaits(&local.store, share, Answer::Permit);
+        if lacks_permit {
+            self.ask_for_permits(local, share.queue_id, 0, out);
+        }
+        lacks_permit
+            && local
+                .store
+                .queues
+                .queue(share.queue_id)
+                .is_some_and(|queue| queue.deliverable_count() < share.jobs)
+    }
+
+    /// Whether a client waits for an answer about a share.
+    fn is_awaiting(&self, store: &Store, share: &Share, choice: Choice) -> bool {
+        let awaits_vote =
+            || self.gathering.skips_votes_until <= store.now && awaits(store, share, Answer::Vote);
+        awaits(store, share, Answer::Jobs)
+            || choice != Choice::Single && (awaits_vote() || awaits(store, share, Answer::Permit))
+    }
+
+    /// Blocks the client whose shares have just been requested. `continuation` runs when the answers have come.
+    pub(in crate::engine::delivery) fn wait_for_shares(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        (with, lease): (With, Option<Millis>),
+        continuation: Continuation,
+        out: &mut Effects,
+    ) {
+        let waiter = Waiter {
+            client,
+            queues: Box::default(),
+            deadline: local.store.now + ANSWER_TIMEOUT,
+            with,
+            batch_size: 1,
+            lease,
+            polls: None,
+            reservation: local.store.grant(claim_for(&local.store, &[], &continuation)),
+            continuation: Some(Box::new(continuation)),
+        };
+        let key = self.join_lines(local, waiter, out);
+        self.waiters.gatherers.push(Gatherer { key, shares: self.gathering.shares.as_slice().into() });
+    }
+
+    /// Continues the requests that have a share of this queue and await no answer any more, oldest first.
+    pub(in crate::engine::delivery) fn resume_gatherers(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) {
+        let has_share = |gatherer: &&Gatherer| gatherer.shares.iter().any(|share| share.queue_id == queue_id);
+        for key in
+            Vec::from_iter(self.waiters.gatherers.iter().filter(has_share).map(|gatherer| gatherer.key))
+        {
+            let Some(gatherer) = self.waiters.gatherers.iter().find(|gatherer| gatherer.key == key) else {
+                continue;
+            };
+            let mut awaited =
+                gatherer.shares.iter().filter(|share| self.is_awaiting(&local.store, share, Choice::Named));
+            match awaited.next() {
+                None => self.end_wait(local, key.slot, out),
+                // The later clients come after this one.
+                Some(share) if share.queue_id == queue_id && share.jobs == 1 && share.pulls_for.is_none() => {
+                    return;
+                }
+                Some(_) => {}
+            }
+        }
+    }
+
+    /// Records which answers have not come for the client in `slot`, so that the next clients do not wait for them.
+    pub(super) fn note_missing_answers(&mut self, local: &mut Local, slot: u32) {
+        let Some(gatherer) = self.waiters.gatherers.iter().find(|gatherer| gatherer.key.slot == slot) else {
+            return;
+        };
+        let now = local.store.now;
+        for share in &gatherer.shares {
+            let [jobs, vote, permit] = [Answer::Jobs, Answer::Vote, Answer::Permit]
+                .map(|answer| awaits(&local.store, share, answer));
+            let Some(queue) = local.store.queues.queue_mut(share.queue_id) else { continue };
+            if jobs {
+                // A later pull may still be answered in time.
+                let overdue = queue.traffic_mut(now).suppliers.give_up(now - Millis(ANSWER_TIMEOUT.0 / 2));
+                self.routing.silent = self.routing.silent.union(overdue);
+            }
+            if vote {
+                self.gathering.skips_votes_until = now + VOTE_PAUSE;
+            }
+            if let Some(limiter) = queue.limiter_mut().filter(|_| permit) {
+                limiter.note_silence(now);
+            }
+        }
+    }
+}
+
+/// The result of requesting what a fetch lacks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::engine::delivery) enum Requested {
+    /// The client can take its jobs.
+    Nothing,
+    /// A permit was refused at once, so the shares are different now.
+    Answered,
+    Awaited,
+}
+
+/// Whether a queue has no job for a worker here, and this node does not know yet whether other nodes have one.
+fn is_unknown(queue: &Queue, now: UnixMillis) -> bool {
+    let is_known = |traffic: &Traffic| traffic.suppliers.is_watching(now) && !traffic.suppliers.is_awaiting();
+    queue.candidate_count() == 0
+        && !queue.traffic.as_deref().is_some_and(is_known)
+        && !queue.policy().pause.output
+}
+
+/// Returns false if a share is known to need nothing of other nodes, which is the common case.
+fn may_lack(store: &Store, share: &Share) -> bool {
+    let queue = store.queues.queue(share.queue_id);
+    queue.is_some_and(|queue| queue.deliverable_count() < share.jobs.max(1) || !queue.suppliers().is_empty())
+}
+
+fn add_claims(store: &mut Store, shares: &[Share]) {
+    for share in shares {
+        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).claims += share.claim();
+    }
+}
+
+/// Ends the claims of a client, and has the permits that it leaves unused dropped at the end of the step.
+pub(super) fn release_claims(store: &mut Store, shares: &[Share]) {
+    for share in shares {
+        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).claims -= share.claim();
+        store.queues.watch_idle(share.queue_id, store.now);
+        store.agenda.mark_ready(share.queue_id);
+    }
+}

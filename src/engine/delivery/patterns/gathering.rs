@@ -1,0 +1,106 @@
+//! Works out what a fetch by a pattern would get from a single node (`getjob/gathering.rs`).
+//!
+//! The index of a prefix has only the queues with local jobs. Each prefix therefore also lists a few watched queues that have jobs
+//! on other nodes. The jobs of any further queues are pulled when other nodes name them (`names.rs`).
+
+use super::prefixes::Patterns;
+use super::{MAX_SKIPPED_QUEUES, PatternWait};
+use crate::engine::api::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::gathering::{Choice, Requested};
+use crate::engine::delivery::getjob::shares::{self, Share, expected_jobs};
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived_queue_hidden_from;
+use crate::engine::store::queue_table::prefixes::Position;
+use crate::types::NodeSet;
+
+/// How many queues with jobs on other nodes a prefix lists. Each fetch visits all of them.
+pub(super) const MAX_SUPPLIED: usize = 32;
+
+impl Patterns {
+    /// Lists a queue that has jobs on another node under the prefixes that match it.
+    pub(in crate::engine::delivery) fn note_supply(&mut self, store: &Store, queue_id: QueueId) {
+        for prefix in store.queues.prefixes_of(queue_id) {
+            if let Some(pattern) = self.by_prefix.get_mut(prefix)
+                && pattern.supplied.len() < MAX_SUPPLIED
+                && !pattern.supplied.contains(&queue_id)
+                && !is_derived_queue_hidden_from(prefix, store.queues.name(queue_id))
+            {
+                pattern.supplied.push(queue_id);
+            }
+        }
+    }
+}
+
+impl Delivery {
+    /// Requests what a fetch by a pattern lacks. Returns true if the client should wait for that.
+    pub(super) fn gather_by_pattern(
+        &mut self,
+        local: &mut Local,
+        wait: &PatternWait,
+        out: &mut Effects,
+    ) -> bool {
+        loop {
+            let (period, pattern) = (self.routing.pull_period(), self.patterns.get(&wait.prefix));
+            let intake = pattern
+                .remote
+                .fetches_within(period, local.store.now)
+                .saturating_mul(wait.count.min(100) as u32);
+            // A queue may have been removed, and its ID may name another one by now.
+            pattern.supplied.retain(|id| {
+                local.store.queues.slot(id.0 as usize).is_some_and(|(_, queue)| !queue.suppliers().is_empty())
+                    && local.store.queues.name(*id).starts_with(&wait.prefix)
+            });
+            let prompt =
+                if pattern.supplied.is_empty() { NodeSet::EMPTY } else { self.prompt_suppliers(local) };
+            let Some(has_local_jobs) = self.plan_by_pattern(&mut local.store, wait, prompt) else {
+                return false;
+            };
+            // Without a local job, the client might as well wait for the pull.
+            let choice = Choice::Pattern { intake: if has_local_jobs { intake } else { 0 } };
+            match self.request_shares(local, choice, prompt, out) {
+                Requested::Nothing => return false,
+                Requested::Awaited => return true,
+                // The queue is parked now, so the next round has another.
+                Requested::Answered => {}
+            }
+        }
+    }
+
+    /// Works out the shares of the queues whose turn it is. Returns whether any has a job on this node, or `None` without a share.
+    fn plan_by_pattern(&mut self, store: &mut Store, wait: &PatternWait, prompt: NodeSet) -> Option<bool> {
+        let count = wait.count.min(MAX_SKIPPED_QUEUES as u64) as usize;
+        let (mut candidates, mut position) = (Vec::<(Position, u32)>::new(), None);
+        while candidates.len() < count
+            && let Some(next @ (_, queue_id)) = store.queues.next_by_age(&wait.prefix, position, &store.jobs)
+        {
+            position = Some(next);
+            let expected =
+                store.queues.queue(queue_id).map_or(0, |queue| expected_jobs(queue, prompt, store.now));
+            candidates.extend((expected > 0).then_some((next, expected)));
+        }
+        let has_local_jobs = !candidates.is_empty();
+        for &queue_id in &self.patterns.get(&wait.prefix).supplied {
+            let Some(queue) = store.queues.queue(queue_id).filter(|queue| queue.transferable_count() == 0)
+            else {
+                continue;
+            };
+            let oldest = shares::suppliers(queue, prompt).map(|supplier| supplier.supply.oldest).min();
+            let expected = expected_jobs(queue, prompt, store.now);
+            candidates.extend(oldest.filter(|_| expected > 0).map(|oldest| ((oldest, queue_id), expected)));
+        }
+        candidates.sort_unstable();
+        let shares = &mut self.gathering.shares;
+        shares.clear();
+        shares.extend(
+            candidates
+                .into_iter()
+                .take(count)
+                .map(|((_, queue_id), expected)| Share::new(queue_id, expected)),
+        );
+        shares::divide(shares, wait.count);
+        (!shares.is_empty()).then_some(has_local_jobs)
+    }
+}

@@ -1,0 +1,137 @@
+//! What a node with busy workers knows of the jobs that other nodes have in one queue, and which of its pulls are unanswered
+//! (`delivery/routing/watching.rs`).
+
+use crate::bus::pulls::{Availability, Supply};
+use crate::engine::timeouts::longer;
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long a node reports its supply to the sender of a PULL.
+pub(super) const WATCH_LIFETIME: Millis = Millis(30_000);
+/// How long the sender relies on that, and after what time it renews the subscription.
+const TRUSTED_FOR: Millis = Millis(29_000);
+const RENEW_AFTER: Millis = Millis(10_000);
+longer!(WATCH_LIFETIME.0, TRUSTED_FOR.0, "a node does not rely on a subscription that has ended");
+
+/// Another node that has jobs.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Supplier {
+    pub(crate) node: NodeIndex,
+    pub(crate) supply: Supply,
+    /// Until this time its jobs do not displace local ones. With many priorities, every few jobs would otherwise need a pull.
+    pub(crate) yields_until: UnixMillis,
+    /// How many jobs of the queue had been acknowledged here when it last reported.
+    acknowledged: u64,
+}
+
+impl Supplier {
+    /// Whether a pull may bring a job, if `acknowledged` jobs have been acknowledged here. An acknowledgement releases a held
+    /// job before its node could report that.
+    pub(crate) fn is_worth_a_pull(&self, acknowledged: u64) -> bool {
+        self.supply.availability == Availability::Ready || self.acknowledged != acknowledged
+    }
+}
+
+/// A PULL that has not been answered.
+#[derive(Clone, Copy, Debug)]
+struct OpenPull {
+    node: NodeIndex,
+    needed: u32,
+    sent_at: UnixMillis,
+}
+
+/// The other nodes' jobs in one queue.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Suppliers {
+    known: Vec<Supplier>,
+    /// When this node last subscribed at all nodes.
+    watched_at: UnixMillis,
+    /// Whether messages may have been lost since.
+    is_in_doubt: bool,
+    /// Oldest first.
+    open_pulls: Vec<OpenPull>,
+    /// How many jobs have yet to follow the answers to pulls.
+    following: u32,
+}
+
+impl Suppliers {
+    #[inline]
+    pub(crate) fn all(&self) -> &[Supplier] {
+        &self.known
+    }
+
+    pub(crate) fn nodes(&self) -> NodeSet {
+        self.known.iter().fold(NodeSet::EMPTY, |nodes, supplier| nodes.union(NodeSet::only(supplier.node)))
+    }
+
+    /// Whether the other nodes report their supply to this one.
+    pub(crate) fn is_watching(&self, now: UnixMillis) -> bool {
+        now.since(self.watched_at) < TRUSTED_FOR
+    }
+
+    pub(crate) fn is_renewal_due(&self, now: UnixMillis) -> bool {
+        self.is_in_doubt || now.since(self.watched_at) >= RENEW_AFTER
+    }
+
+    /// Records that all nodes are sent a PULL. Returns true if this node knows nothing of their supply.
+    pub(crate) fn renew(&mut self, now: UnixMillis) -> bool {
+        if !self.is_watching(now) {
+            self.known.clear();
+        }
+        let is_first = std::mem::take(&mut self.is_in_doubt) || !self.is_watching(now);
+        self.watched_at = now;
+        is_first
+    }
+
+    /// Records a node's report. Returns true if that node had no ready job before, and has one now.
+    pub(crate) fn record(
+        &mut self,
+        node: NodeIndex,
+        supply: Supply,
+        acknowledged: u64,
+        yields_until: UnixMillis,
+    ) -> bool {
+        let before = self.known.extract_if(.., |supplier| supplier.node == node).next();
+        if supply.availability != Availability::NoJobs {
+            self.known.push(Supplier { node, supply, yields_until, acknowledged });
+        }
+        supply.availability == Availability::Ready
+            && before.is_none_or(|before| before.supply.availability != Availability::Ready)
+    }
+
+    pub(crate) fn expect_answer(&mut self, node: NodeIndex, needed: u32, now: UnixMillis) {
+        self.open_pulls.push(OpenPull { node, needed, sent_at: now });
+    }
+
+    /// Records the answer to a node's oldest open pull, and returns how long it took.
+    pub(crate) fn note_answer(&mut self, node: NodeIndex, following: u32, now: UnixMillis) -> Option<Millis> {
+        let pull = self.open_pulls.remove(self.open_pulls.iter().position(|pull| pull.node == node)?);
+        self.following = self.following.saturating_add(following.min(pull.needed));
+        Some(now.since(pull.sent_at))
+    }
+
+    pub(crate) fn note_import(&mut self) {
+        self.following = self.following.saturating_sub(1);
+    }
+
+    /// Whether an answer or a job is on its way.
+    pub(crate) fn is_awaiting(&self) -> bool {
+        !self.open_pulls.is_empty() || self.following > 0
+    }
+
+    /// Returns how many jobs may be on their way.
+    pub(crate) fn requested(&self) -> u32 {
+        self.open_pulls.iter().map(|pull| pull.needed).fold(self.following, u32::saturating_add)
+    }
+
+    /// Gives up the pulls that were sent until `sent_by`, and returns their receivers.
+    pub(crate) fn give_up(&mut self, sent_by: UnixMillis) -> NodeSet {
+        self.following = 0;
+        let overdue = self.open_pulls.extract_if(.., |pull| pull.sent_at <= sent_by);
+        overdue.fold(NodeSet::EMPTY, |nodes, pull| nodes.union(NodeSet::only(pull.node)))
+    }
+
+    /// Has the next periodic pull go to all nodes.
+    pub(crate) fn expect_lost_messages(&mut self) {
+        self.is_in_doubt = true;
+    }
+}

@@ -1,0 +1,65 @@
+//! The nodes that have subscribed to this node's supply of one queue, and what each was last told
+//! (`delivery/routing/watching.rs`).
+
+use super::suppliers::WATCH_LIFETIME;
+use crate::bus::pulls::Supply;
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+
+/// How long a new job is not reported. A job that a local or a blocked worker gets within this time costs no message.
+pub(crate) const HEAD_START: Millis = Millis(10);
+
+#[derive(Clone, Copy, Debug)]
+struct Watcher {
+    node: NodeIndex,
+    until: UnixMillis,
+    /// `None` if the last report may have been lost.
+    told: Option<Supply>,
+}
+
+/// The subscribers of one queue.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Watchers {
+    all: Vec<Watcher>,
+    /// When the current change of the supply is reported, if it lasts.
+    report_at: Option<UnixMillis>,
+    /// Until this time the jobs that this node has pulled ahead are kept for its own workers.
+    pub(crate) stock_until: UnixMillis,
+}
+
+impl Watchers {
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Begins or renews a node's subscription. `known` is the supply that the node knows of, if that has changed.
+    pub(crate) fn subscribe(&mut self, node: NodeIndex, known: Option<Supply>, now: UnixMillis) {
+        let before = self.all.extract_if(.., |watcher| watcher.node == node).next();
+        let told = known.or(before.map_or(Some(Supply::default()), |before| before.told));
+        self.all.push(Watcher { node, until: now + WATCH_LIFETIME, told });
+    }
+
+    /// Returns the nodes that must be told of `supply` now, and when to check again. A supply that has fallen is reported at
+    /// once, so that no worker waits for a pull in vain.
+    pub(crate) fn review(&mut self, supply: Supply, now: UnixMillis) -> (NodeSet, Option<UnixMillis>) {
+        self.all.retain(|watcher| watcher.until > now);
+        let report_at = self.report_at.take().unwrap_or(now + HEAD_START).max(self.stock_until);
+        let mut to_tell = NodeSet::EMPTY;
+        for watcher in
+            self.all.iter_mut().filter(|watcher| watcher.told.is_none_or(|told| supply.differs_from(told)))
+        {
+            if report_at <= now || watcher.told.is_none_or(|told| supply.availability < told.availability) {
+                watcher.told = Some(supply);
+                to_tell.insert(watcher.node);
+            } else {
+                self.report_at = Some(report_at);
+            }
+        }
+        (to_tell, self.all.iter().map(|watcher| watcher.until).chain(self.report_at).min())
+    }
+
+    /// Has the next review repeat the reports.
+    pub(crate) fn expect_lost_messages(&mut self) {
+        self.all.iter_mut().for_each(|watcher| watcher.told = None);
+    }
+}
