@@ -13,6 +13,8 @@ impl Level {
     pub(crate) const OFFERS_TO_ALL: Level = Level(1);
     /// Handles PULL and SUPPLY.
     pub(crate) const PULLS: Level = Level(2);
+    /// As a coordinator, notifies a node of a free permit after it has withdrawn a refused request.
+    pub(crate) const PERMIT_NOTICES: Level = Level(2);
     /// The level of this version.
     pub(crate) const OURS: Level = Level(2);
 }

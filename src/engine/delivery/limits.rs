@@ -28,13 +28,14 @@ mod requests;
 use super::Delivery;
 use super::routing::watching::repeat_supply_reports;
 use crate::bus::Matching;
+use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::{Queue, Store};
-use crate::types::{NodeId, UnixMillis};
+use crate::types::{NodeId, NodeIndex, UnixMillis};
 pub(crate) use grants::permit_unused;
 
 /// How many slots of the queue table the limits scan visits in one round of background work.
@@ -130,4 +131,18 @@ pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
     let queue = local.store.queues.queue(queue_id).filter(|queue| queue.lacks_permit());
     queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.likely_permits(local.store.now) > 0)
         && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
+}
+
+/// Records that a worker which has waited for a permit of this queue has taken other jobs. An older coordinator would send no
+/// notice, so the request must go on standing there.
+pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
+    let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
+    let notifies = coordinator.is_none_or(|node| {
+        node == NodeIndex::MYSELF || local.nodes.members_at(Level::PERMIT_NOTICES).contains(node)
+    });
+    if let Some(limiter) =
+        local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut).filter(|_| notifies)
+    {
+        limiter.note_worker_left();
+    }
 }

@@ -240,7 +240,7 @@ impl Delivery {
         local.rt.blocked.remove(waiter.client);
         if let Some(continuation) = waiter.continuation.as_deref() {
             if let Some(at) = self.waiters.gatherers.iter().position(|gatherer| gatherer.key.slot == slot) {
-                release_claims(&mut local.store, &self.waiters.gatherers.remove(at).shares);
+                release_claims(local, &self.waiters.gatherers.remove(at).shares);
             }
             if let Continuation::Pattern(pattern) = continuation {
                 self.patterns.leave(&mut local.store, pattern);

@@ -18,6 +18,7 @@ use crate::bus::pulls::{Availability, Pull};
 use crate::engine::api::request::With;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::limits::note_worker_left;
 use crate::engine::delivery::routing::pulling::has_room;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -140,7 +141,7 @@ impl Delivery {
             if shares.iter().any(|share| self.is_awaiting(&local.store, share, choice)) {
                 requested = Requested::Awaited;
             } else {
-                release_claims(&mut local.store, &shares);
+                release_claims(local, &shares);
             }
         }
         self.gathering.shares = shares;
@@ -371,8 +372,13 @@ fn add_claims(store: &mut Store, shares: &[Share]) {
 }
 
 /// Ends the claims of a client, and has the permits that it leaves unused dropped at the end of the step.
-pub(super) fn release_claims(store: &mut Store, shares: &[Share]) {
+pub(super) fn release_claims(local: &mut Local, shares: &[Share]) {
     for share in shares {
+        if local.store.queues.queue(share.queue_id).is_some_and(Queue::is_parked) {
+            // If the client blocks instead, it renews the request before the step ends.
+            note_worker_left(local, share.queue_id);
+        }
+        let store = &mut local.store;
         store.queues.open(share.queue_id, store.now).traffic_mut(store.now).claims -= share.claim();
         store.queues.watch_idle(share.queue_id, store.now);
         store.agenda.mark_ready(share.queue_id);

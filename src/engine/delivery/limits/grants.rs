@@ -94,6 +94,7 @@ impl Delivery {
         {
             limiter.allocator.resume_pace(record.until);
         }
+        let pace_before = limiter.allocator.pace();
         let (grants, next_grant_at) = match allowance {
             Allowance::Grant(budget) => {
                 (limiter.allocator.give(budget, now), limiter.allocator.next_at(budget))
@@ -109,7 +110,7 @@ impl Delivery {
         let recheck_at = (limiter.allocator.has_demand() && may_grow()).then_some(now + ASK_AGAIN);
         let review_at = next_grant_at.into_iter().chain(recheck_at).min();
         let pace = limiter.allocator.pace();
-        if let Some(id) = pace_id.filter(|_| !grants.is_empty()) {
+        if let Some(id) = pace_id.filter(|_| pace != pace_before) {
             pace::record(local, id, pace, out);
         }
         grants.into_iter().for_each(|grant| self.send_permits(local, queue_id, grant, out));

@@ -44,6 +44,8 @@ struct Account {
     request_at: UnixMillis,
     /// The permits granted to the node in this round.
     given: u64,
+    /// Whether the node's last request for permits was not met. If it withdraws that, it is notified of the next free permit.
+    is_refused: bool,
 }
 
 impl Account {
@@ -129,9 +131,9 @@ impl Allocator {
         self.accounts.keys().filter_map(|node| self.unconfirmed_for(*node)).collect()
     }
 
-    /// Whether any node wants permits that it has not been given.
+    /// Whether any node wants permits that it has not been given, or awaits the notice of one.
     pub(crate) fn has_demand(&self) -> bool {
-        self.accounts.values().any(Account::is_open)
+        self.accounts.values().any(|account| account.is_open() || account.is_refused)
     }
 
     /// Refunds a node's last permit, which it has not used, so that it does not count against the rate. Does nothing if
@@ -180,21 +182,31 @@ impl Allocator {
         self.accounts.values().map(used).fold(0, u32::saturating_add)
     }
 
-    /// Grants as many permits as are wanted and allowed, round-robin among the nodes.
+    /// Grants as many permits as are wanted and allowed, round-robin among the nodes. If more are allowed, the nodes that were
+    /// refused under `in-flight` get a grant without permits as a notice.
     pub(crate) fn give(&mut self, budget: Budget, now: UnixMillis) -> Vec<Given> {
         let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
         let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
         while used < budget.in_flight && (budget.nanos_apart == 0 || self.due(budget) <= now + AHEAD) {
-            let Some(node) = self.next_round_robin() else { break };
+            let Some(node) = self.next_round_robin() else {
+                for (&node, account) in self.accounts.iter_mut().filter(|(_, account)| account.is_refused) {
+                    account.is_refused = false;
+                    given.insert(node, Given { node, round: account.request.round, total: account.given });
+                }
+                break;
+            };
             if budget.nanos_apart > 0 {
                 self.next_due = self.due(budget).max(now) + (budget.nanos_apart - budget.extra_nanos);
             }
             let account = self.accounts.get_mut(&node).expect("it is its turn");
-            account.given += 1;
+            (account.given, account.is_refused) = (account.given + 1, false);
             used += 1;
             given.insert(node, Given { node, round: account.request.round, total: account.given });
             (self.last, self.last_cost, self.last_extra) =
                 (Some(node), budget.nanos_apart, budget.extra_nanos);
+        }
+        if budget.in_flight < u32::MAX {
+            self.accounts.values_mut().for_each(|account| account.is_refused |= account.is_open());
         }
         given.into_values().collect()
     }

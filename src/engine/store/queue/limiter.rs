@@ -194,6 +194,13 @@ impl Limiter {
         }
     }
 
+    /// Withdraws the standing request under `in-flight`, because the refused worker has taken jobs of another queue.
+    pub(crate) fn note_worker_left(&mut self) {
+        if self.limits.limits_in_flight() {
+            self.handle(Event::WorkerLeft);
+        }
+    }
+
     /// Parks the queue until the coordinator answers.
     pub(crate) fn await_answer(&mut self, now: UnixMillis) {
         if let Some(requested) = self.unmet_request(now) {
@@ -218,6 +225,9 @@ impl Limiter {
 
     /// Adapts the permits and the request for them to the queue's load.
     pub(crate) fn review(&mut self, coordinator: NodeId, load: Load, now: UnixMillis) -> Review {
+        if self.coordinator != Some(coordinator) || self.last_request_at + NOTICE_TIMEOUT <= now {
+            self.handle(Event::Notified);
+        }
         let rests_until = self.review_rest(load.jobs, now);
         let usable = match self.handle(Event::Demand { jobs: load.jobs, clients: load.clients }) {
             Action::Request(permits) => permits,
@@ -295,19 +305,21 @@ impl Limiter {
         (self.reports_left > 0)
             .then_some(REPORT_INTERVAL)
             .or(request)
+            .or((self.parking == Parking::Withdrawn).then_some(NOTICE_TIMEOUT))
             .map(|pause| self.last_request_at + pause)
     }
 
     /// Restarts the repetitions, because the last message may have been lost or the coordinator may have closed this
     /// node's account.
     pub(crate) fn reset_backoff(&mut self) {
+        self.handle(Event::Notified);
         (self.repeats, self.is_confirmed) = (0, false);
         self.reports_left =
             self.reports_left.max((self.limits.limits_in_flight() && self.last_request.used > 0).into());
     }
 
     /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
-    /// coordinator has an outdated request, so the current one is repeated.
+    /// coordinator has an outdated request, so the current one is repeated. One without new permits is a notice.
     pub(crate) fn take(&mut self, given: Given) {
         if given.round != self.last_request.round {
             self.reports_left = self.reports_left.max(1);
@@ -316,6 +328,8 @@ impl Limiter {
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
             self.handle(Event::Granted);
+        } else {
+            self.handle(Event::Notified);
         }
     }
 
@@ -364,6 +378,8 @@ const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
 /// Replaces [`REPEATS`] for a request that the coordinator has confirmed. It forgets one only when links or members change,
 /// or when this node has been silent. All requests are then repeated anyway.
 const CONFIRMED_REPEATS: ExpBackoff = ExpBackoff::new(Millis(120_000), Millis(960_000));
+/// How long a node relies on the coordinator's notice of a free permit.
+const NOTICE_TIMEOUT: Millis = Millis(120_000);
 
 #[cfg(test)]
 mod tests {

@@ -4,6 +4,9 @@
 //! A parked queue costs nothing. Workers skip it, it is in no index of a pattern, and its jobs are not offered. If the
 //! coordinator has refused a permit, the request *stands*: it belongs to the queue, and stays when the workers leave. The
 //! permit then wakes the queue, and is refunded if no worker is free.
+//!
+//! Under `in-flight`, the request of a worker that has taken another job does not stand. It would take the permit that the next
+//! acknowledgement frees, just before the acknowledging worker asks for it. The coordinator only notifies the node instead.
 
 /// The state of a limited queue. `standing` permits stay requested without a worker. That number does not fall, so that workers
 /// that come and go cause no messages.
@@ -18,6 +21,8 @@ pub(super) enum Parking {
     Refused { standing: u32 },
     /// Parked: the coordinator has not answered in time.
     Unanswered { standing: u32 },
+    /// Parked: the coordinator has no permit, and none is requested. It sends a notice when it has one.
+    Withdrawn,
     /// The coordinator's refusal may be out of date, so workers wait for its next answer.
     Reopened { standing: u32 },
     /// A permit has come for a standing request, and the queue has yet to use or drop it.
@@ -52,6 +57,10 @@ pub(super) enum Event {
     },
     /// The node reports that a job which counted against `in-flight` has ended.
     LeaseEnded,
+    /// The refused worker has taken jobs of another queue.
+    WorkerLeft,
+    /// The coordinator has a permit that nobody wants, or its notice may have been lost.
+    Notified,
     Granted,
     /// The node has used what it can of its permits.
     Served,
@@ -73,6 +82,8 @@ impl Parking {
     pub(super) fn next(self, event: Event) -> (Parking, Action) {
         let state = match (self, event) {
             (_, Event::LimitsChanged) | (Parking::Resting, Event::RestEnds) => Parking::Open,
+            (Parking::Refused { .. }, Event::WorkerLeft) => Parking::Withdrawn,
+            (Parking::Withdrawn, Event::Notified | Event::LeaseEnded) => Parking::Open,
             (_, Event::RestBegins) => Parking::Resting,
             (Parking::Resting, Event::Demand { jobs: 1.., .. }) => return (self, Action::Request(0)),
             (Parking::Short, Event::Demand { clients: 0, .. }) => return (Parking::Open, Action::Request(0)),
@@ -85,14 +96,24 @@ impl Parking {
                 Parking::Refused { standing: requested.max(1) }
             }
             (_, Event::PartlyRefused) => Parking::Short,
-            (Parking::Refused { .. } | Parking::Resting, Event::Unanswered { .. }) => self,
+            (Parking::Refused { .. } | Parking::Resting | Parking::Withdrawn, Event::Unanswered { .. }) => {
+                self
+            }
             (_, Event::Unanswered { requested }) => Parking::Unanswered { standing: requested.max(1) },
             (Parking::Refused { standing }, Event::LeaseEnded) => Parking::Reopened { standing },
             (Parking::Open | Parking::Resting | Parking::Short, Event::Granted)
             | (Parking::Short, Event::Spent { .. } | Event::LeaseEnded) => Parking::Open,
             (_, Event::Granted) => Parking::Woken,
             (Parking::Woken, Event::Served) => return (Parking::Open, Action::Refund),
-            (_, Event::RestEnds | Event::LeaseEnded | Event::Served | Event::Spent { .. }) => self,
+            (
+                _,
+                Event::RestEnds
+                | Event::LeaseEnded
+                | Event::Served
+                | Event::Spent { .. }
+                | Event::WorkerLeft
+                | Event::Notified,
+            ) => self,
         };
         (state, Action::Nothing)
     }
@@ -102,7 +123,8 @@ impl Parking {
         match self {
             Parking::Woken => self,
             _ if jobs == 0 => Parking::Open,
-            Parking::Refused { .. } => Parking::Refused { standing },
+            Parking::Withdrawn if standing == 0 => self,
+            Parking::Refused { .. } | Parking::Withdrawn => Parking::Refused { standing },
             Parking::Unanswered { .. } => Parking::Unanswered { standing },
             Parking::Reopened { .. } => Parking::Reopened { standing },
             Parking::Open | Parking::Resting | Parking::Short => self,
@@ -114,17 +136,20 @@ impl Parking {
             Parking::Refused { standing }
             | Parking::Unanswered { standing }
             | Parking::Reopened { standing } => standing,
-            Parking::Open | Parking::Resting | Parking::Woken | Parking::Short => 0,
+            Parking::Open | Parking::Resting | Parking::Withdrawn | Parking::Woken | Parking::Short => 0,
         }
     }
 
     pub(super) fn is_parked(self) -> bool {
-        matches!(self, Parking::Resting | Parking::Refused { .. } | Parking::Unanswered { .. })
+        matches!(
+            self,
+            Parking::Resting | Parking::Refused { .. } | Parking::Unanswered { .. } | Parking::Withdrawn
+        )
     }
 
     /// Whether no other node could deliver the jobs now. If the coordinator is merely silent here, another node may.
     pub(super) fn keeps_jobs(self) -> bool {
-        matches!(self, Parking::Resting | Parking::Refused { .. } | Parking::Woken)
+        matches!(self, Parking::Resting | Parking::Refused { .. } | Parking::Withdrawn | Parking::Woken)
     }
 }
 
