@@ -36,10 +36,7 @@ impl Delivery {
         let is_partially_partitioned = local.coordinators.is_partially_partitioned();
         let doubts_coordinator = is_partially_partitioned
             || queue.traffic.as_ref().is_some_and(|traffic| traffic.demand.doubts_coordinator(now));
-        let has_followers = |traffic: &Traffic| {
-            traffic.claims > 0 || !traffic.watchers.is_empty() || traffic.has_requesters()
-        };
-        if queue.traffic.as_deref().is_some_and(has_followers) {
+        if queue.traffic.as_deref().is_some_and(Traffic::has_followers) {
             self.serve_followers(local, queue_id, out);
         }
         let check_at = if doubts_coordinator { self.check_coordinator(local, queue_id, out) } else { None };
@@ -86,6 +83,9 @@ impl Delivery {
         };
         let (has_claims, has_watchers, has_requesters) =
             (traffic.claims > 0, !traffic.watchers.is_empty(), traffic.has_requesters());
+        if !traffic.held_polls.is_empty() {
+            self.resume_polls(local, queue_id, out);
+        }
         if has_claims {
             self.resume_gatherers(local, queue_id, out);
         }

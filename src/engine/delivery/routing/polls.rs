@@ -4,6 +4,8 @@
 //! calls on a node that has offered jobs (`matching.rs`), or answers NOTHING. The client's node then polls for the
 //! client's next queue, and after the last one it replies that there is no job.
 //!
+//! A job may also lack a vote or a permit. The client then waits for that answer, and goes on if it is a refusal.
+//!
 //! A poll that bypasses a stalled coordinator (`bypass.rs`) finds only the other nodes' jobs. So the client then waits for
 //! the end of the stall, and polls for that queue again. During a partial partition, polls bypass the coordinator too.
 
@@ -15,6 +17,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::queue::traffic::Traffic;
 use crate::types::{Millis, NodeId, NodeIndex};
 
 /// The longest time for which a `NOHANG` client waits for the answers of other nodes.
@@ -44,7 +47,10 @@ impl Delivery {
             let queue = local.store.queues.queue_mut(queue_id).expect("a queue with waiting clients stays");
             if queue.open_votes() > 0 {
                 // The nodes are voting on a local grouped job, which the client may get in a moment.
-                return;
+                return queue.traffic_mut(now).held_polls.push(key);
+            }
+            if queue.limiter().is_some_and(|limiter| limiter.is_exhausted(now)) {
+                continue;
             }
             let polls = &mut queue.traffic_mut(now).demand.polls;
             while polls.front().is_some_and(|key| !self.waiters.is_live(*key)) {
@@ -64,6 +70,31 @@ impl Delivery {
             }
         }
         self.fail_poll(local, key, out);
+    }
+
+    /// Lets the clients go on that have waited in vain for the vote or the permit of a job. Each polls for the queue again, unless
+    /// its limit is reached.
+    pub(super) fn resume_polls(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let now = local.store.now;
+        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        let awaits_permit = queue.lacks_permit() && !queue.is_parked();
+        if queue.open_votes() > 0 || awaits_permit {
+            return;
+        }
+        for key in std::mem::take(&mut queue.traffic_mut(now).held_polls) {
+            if let Some(polls) = self.waiters.polls_mut(key) {
+                polls.pending.push(queue_id);
+                self.poll_next(local, key, out);
+            }
+        }
+    }
+
+    /// Records that a job has arrived which needs a vote or a permit. That answers the poll of the queue's oldest polling client.
+    pub(super) fn hold_oldest_poll(&self, traffic: &mut Traffic) {
+        let polls = &mut traffic.demand.polls;
+        traffic
+            .held_polls
+            .extend(std::iter::from_fn(|| polls.pop_front()).find(|key| self.waiters.is_live(*key)));
     }
 
     /// Polls a queue's coordinator for up to `jobs` jobs. Returns false if the coordinator is unreachable.

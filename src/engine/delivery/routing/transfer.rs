@@ -71,7 +71,10 @@ impl Delivery {
     ) {
         let now = store.now;
         let Some(queue) = store.queues.queue_mut(queue_id) else { return };
-        let traffic = queue.traffic_mut(now);
+        let (is_held, traffic) = (queue.has_groups() || queue.limiter().is_some(), queue.traffic_mut(now));
+        if is_held {
+            self.hold_oldest_poll(traffic);
+        }
         traffic.add_provider(from, now);
         traffic.count_import(now);
         traffic.pulls.on_job_imported();

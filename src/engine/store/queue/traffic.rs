@@ -2,6 +2,7 @@
 //! rate.
 
 use super::demand::Demand;
+use super::line::WaiterKey;
 use super::pulls::Pulls;
 use super::suppliers::Suppliers;
 use super::watchers::Watchers;
@@ -59,6 +60,8 @@ pub(crate) struct Traffic {
     pub(crate) watchers: Watchers,
     /// How many jobs the clients that wait outside the line will take (`delivery/getjob/gathering.rs`).
     pub(crate) claims: u32,
+    /// The `NOHANG` clients that wait for the vote or the permit of a job (`delivery/routing/polls.rs`).
+    pub(crate) held_polls: Vec<WaiterKey>,
     /// The requests that were sent to the providers only.
     pub(crate) providers_asked: Asked,
     /// Nodes that sent or offered jobs, and when they last did.
@@ -82,6 +85,7 @@ impl Traffic {
             suppliers: Suppliers::default(),
             watchers: Watchers::default(),
             claims: 0,
+            held_polls: Vec::new(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
             requesters: Vec::new(),
@@ -125,6 +129,12 @@ impl Traffic {
     pub(crate) fn add_requester(&mut self, node: NodeIndex, until: UnixMillis) {
         self.requesters.retain(|(requester, _)| *requester != node);
         self.requesters.push((node, until));
+    }
+
+    /// Whether a client or a node follows the queue from outside its line.
+    #[inline]
+    pub(crate) fn has_followers(&self) -> bool {
+        self.claims > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty() || self.has_requesters()
     }
 
     /// Whether any node must be notified of new jobs.
