@@ -216,7 +216,7 @@ impl Delivery {
         self.take_round_robin(local, &served, wanted, wait.lease, out);
         served
             .into_iter()
-            .for_each(|queue_id| local.store.queues.update_prefixes(queue_id, &local.store.jobs));
+            .for_each(|queue_id| self.patterns.note_served(&mut local.store, &wait.prefix, queue_id));
         held
     }
 

@@ -25,7 +25,7 @@ use super::policy::sweep::Sweep;
 use super::queue::Queue;
 use super::sharded::{Hashed, ShardedTable};
 use crate::engine::runtime::QueueId;
-use crate::types::{Millis, UnixMillis};
+use crate::types::{Ctime, Millis, UnixMillis};
 use ledger::Ledger;
 use prefixes::Prefixes;
 use scan_order::ScanOrder;
@@ -342,6 +342,11 @@ impl QueueTable {
         let queue = self.queue_mut(id)?;
         let before = queue.policy.clone();
         queue.set_policy(policy, jobs);
+        if before.fair && !queue.policy.fair {
+            // Patterns serve the queue by the age of its jobs again.
+            queue.note_turn(Ctime(0));
+            self.update_prefixes(id, jobs);
+        }
         Some(before)
     }
 

@@ -89,7 +89,9 @@ impl Delivery {
             };
             let oldest = shares::suppliers(queue, prompt).map(|supplier| supplier.supply.oldest).min();
             let expected = expected_jobs(queue, prompt, store.now);
-            candidates.extend(oldest.filter(|_| expected > 0).map(|oldest| ((oldest, queue_id), expected)));
+            candidates.extend(
+                oldest.filter(|_| expected > 0).map(|oldest| ((queue.turn_for(oldest), queue_id), expected)),
+            );
         }
         candidates.sort_unstable();
         let shares = &mut self.gathering.shares;

@@ -12,7 +12,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Claim, Cost, Reservation, Store};
-use crate::types::{Millis, NodeId, UnixMillis};
+use crate::types::{Ctime, Millis, NodeId, UnixMillis};
 
 /// How long a prefix and its index are kept after their last use.
 const INDEX_LIFETIME: Millis = Millis(60_000);
@@ -59,6 +59,8 @@ pub(crate) struct Patterns {
     pub(super) by_prefix: BTreeMap<Box<[u8]>, Pattern>,
     timers: BTreeSet<(UnixMillis, Box<[u8]>)>,
     last_ticket: u64,
+    /// The time of the last turn of a fair queue, made unique.
+    last_turn: Ctime,
 }
 
 impl Patterns {
@@ -70,6 +72,17 @@ impl Patterns {
     pub(super) fn next_ticket(&mut self) -> u64 {
         self.last_ticket += 1;
         self.last_ticket
+    }
+
+    /// Updates the index after a worker has got jobs of a queue. If a wildcard policy with `fair` covers the prefix, the queue
+    /// goes to the end.
+    pub(super) fn note_served(&mut self, store: &mut Store, prefix: &[u8], queue_id: QueueId) {
+        let Store { queues, jobs, now, .. } = store;
+        if queues.policy(queue_id).fair && queues.policies.policy_of(&[prefix, b"*"].concat()).fair {
+            self.last_turn = Ctime(self.last_turn.0 + 1).max(Ctime::at(*now));
+            queues.open(queue_id, *now).note_turn(self.last_turn);
+        }
+        queues.update_prefixes(queue_id, jobs);
     }
 
     /// Registers a client's prefix, unless it is already in use. Refuses a new prefix for which there is no memory.

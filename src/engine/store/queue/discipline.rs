@@ -26,7 +26,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, tree_bytes};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::job_table::groups::GroupId;
-use crate::types::UnixMillis;
+use crate::types::{Ctime, UnixMillis};
 
 /// Who takes a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,8 @@ pub(super) struct Discipline {
     ticket: u64,
     /// Whether a worker has asked for a job since this flag was last taken.
     pub(super) was_asked: bool,
+    /// When a pattern worker has last served the queue, if the queues of its pattern take turns.
+    pub(super) last_turn: Ctime,
     /// The total number of jobs, including those of groups.
     len: usize,
     /// The total size of the bodies, if the queue has `max-bytes`.

@@ -6,6 +6,7 @@ use super::rules::priority_of;
 use super::suppliers::Supplier;
 use crate::bus::pulls::{Availability, Supply};
 use crate::engine::store::job_table::JobTable;
+use crate::types::Ctime;
 
 impl Queue {
     /// How many jobs a worker could get, at the latest after a vote and a permit.
@@ -64,6 +65,16 @@ impl Queue {
     pub(crate) fn next_priority(&self, jobs: &JobTable) -> i64 {
         let next = self.discipline.as_ref().and_then(|discipline| discipline.likely_next(jobs));
         next.map_or(0, |job| priority_of(jobs, job))
+    }
+
+    /// Records when a pattern worker has last served this fair queue.
+    pub(crate) fn note_turn(&mut self, at: Ctime) {
+        self.discipline.iter_mut().for_each(|discipline| discipline.last_turn = at);
+    }
+
+    /// Returns the time by which patterns order the queue, if its oldest job was created at `oldest`.
+    pub(crate) fn turn_for(&self, oldest: Ctime) -> Ctime {
+        self.discipline.as_ref().map_or(oldest, |discipline| discipline.last_turn.max(oldest))
     }
 
     /// The other nodes that are known to have jobs.

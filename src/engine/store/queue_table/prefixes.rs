@@ -2,7 +2,7 @@
 //! job.
 //!
 //! The *members* of an index are its queues. A queue's *age* is the creation time of its oldest job, so a lower value
-//! is older. A parked queue (`queue/parking.rs`) counts as having no job.
+//! is older. If the queues take turns, a later turn replaces that time. A parked queue (`queue/parking.rs`) counts as having no job.
 //!
 //! An index exists only while its prefix is in use, and is built in bounded batches. Its queues are *watched*: each job
 //! that they get schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It
@@ -282,14 +282,13 @@ impl QueueTable {
     }
 }
 
-/// Returns the creation time of a queue's oldest job, or `NO_JOB` or `PARKED` if workers of this prefix can get no job
-/// from it.
+/// Returns a queue's age, or `NO_JOB` or `PARKED` if workers of this prefix can get no job from it.
 fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
     if queue.is_parked() {
         return PARKED;
     }
     let is_open = queue.transferable_count() > 0 && !is_hidden_from(prefix, name, queue, jobs);
-    is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| jobs[job].ctime)
+    is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| queue.turn_for(jobs[job].ctime))
 }
 
 /// Whether a queue of dead letters or status checks is hidden from a pattern. Such a queue has a suffix like `.dead`,
