@@ -5,7 +5,8 @@
 //! 1. This file: takes the jobs that are available now.
 //! 2. `getjob/waiters.rs`: the table of blocked clients.
 //! 3. `getjob/blocking.rs`: blocks clients, and serves them or times them out.
-//! 4. `getjob/gathering.rs` and `getjob/shares.rs`: give a busy worker the jobs that it would get from a single node.
+//! 4. `getjob/gathering.rs`, `getjob/shares.rs` and `getjob/remote_jobs.rs`: give a busy worker the jobs that it would get from a
+//!    single node.
 //! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
 //! 6. `getjob/claims.rs`: the memory that a blocked client reserves.
 //!
@@ -17,6 +18,7 @@ mod batches;
 mod blocking;
 pub(super) mod claims;
 pub(super) mod gathering;
+mod remote_jobs;
 pub(super) mod shares;
 pub(super) mod waiters;
 

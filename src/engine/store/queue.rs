@@ -346,9 +346,12 @@ impl Queue {
         self.discipline.as_ref().map_or(0, |discipline| discipline.groups.asked() as u32)
     }
 
-    /// Returns the job on which the nodes should vote next, for the waiting clients and `others` further workers.
-    pub(crate) fn next_to_vote_on(&self, others: usize) -> Option<JobIndex> {
-        self.discipline.as_ref()?.next_to_vote_on(self.line.len() as usize + others, self.claims() as usize)
+    /// Returns the job on which the nodes should vote next, for the waiting clients and `others` further workers. `ahead` more
+    /// jobs may be granted before a worker wants them.
+    pub(crate) fn next_to_vote_on(&self, others: usize, ahead: u32) -> Option<JobIndex> {
+        self.discipline
+            .as_ref()?
+            .next_to_vote_on(self.line.len() as usize + others, (self.claims() + ahead) as usize)
     }
 
     /// Returns the next granted job if its vote has expired.

@@ -9,12 +9,9 @@
 //!
 //! Invariant: a queue's claims are the sum of its shares in [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
 
-use std::cmp::Reverse;
-
 use super::claims::claim_for;
-use super::shares::{self, Answer, Share, awaits, better_suppliers, expected_jobs};
+use super::shares::{self, Answer, Share, awaits, expected_jobs};
 use super::waiters::{Continuation, Gatherer, Waiter};
-use crate::bus::pulls::{Availability, Pull};
 use crate::engine::api::request::With;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::delivery::Delivery;
@@ -22,7 +19,6 @@ use crate::engine::delivery::limits::note_worker_left;
 use crate::engine::delivery::routing::pulling::has_room;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::suppliers::Supplier;
 use crate::engine::store::queue::traffic::Traffic;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeSet, UnixMillis};
@@ -33,13 +29,15 @@ const ANSWER_TIMEOUT: Millis = Millis(100);
 pub(in crate::engine::delivery) const GATHER_TIMEOUT: Millis = Millis(200);
 /// For how long no client waits for a vote after one has waited in vain. A stalled node delays the votes of all queues.
 const VOTE_PAUSE: Millis = Millis(2000);
+/// How many votes may run for later fetches. Their jobs go before any job that arrives meanwhile.
+const MAX_VOTES_AHEAD: u32 = 8;
 
 /// The limits on how often clients gather.
 #[derive(Debug, Default)]
 pub(in crate::engine::delivery) struct Gathering {
     skips_votes_until: UnixMillis,
     /// When a client last began to wait for jobs that are only older than its node's own.
-    optional_wait_at: UnixMillis,
+    pub(super) optional_wait_at: UnixMillis,
     /// The shares of the current fetch. The buffer is reused, so that GETJOB does not allocate.
     pub(in crate::engine::delivery) shares: Vec<Share>,
 }
@@ -148,88 +146,6 @@ impl Delivery {
         requested
     }
 
-    /// Watches or pulls for a share if other nodes may have its jobs.
-    fn request_jobs(
-        &mut self,
-        local: &mut Local,
-        share: &mut Share,
-        choice: Choice,
-        prompt: NodeSet,
-        out: &mut Effects,
-    ) {
-        let (store, now, queue_id) = (&local.store, local.store.now, share.queue_id);
-        let Some((queue, traffic)) =
-            store.queues.queue(queue_id).and_then(|queue| Some((queue, queue.traffic.as_ref()?)))
-        else {
-            return;
-        };
-        if share.jobs == 0 {
-            share.pulls_for = Some(i64::MIN);
-            if !traffic.suppliers.is_watching(now) {
-                self.watch(local, queue_id, prompt, out);
-            }
-            return;
-        }
-        let count =
-            if choice == Choice::Single { share.jobs.min(queue.candidate_count()) } else { share.jobs };
-        let rank = |supplier: &&Supplier| {
-            (supplier.supply.availability, supplier.supply.priority, Reverse(supplier.supply.oldest))
-        };
-        let Some(best) = better_suppliers(store, queue, count, prompt).max_by_key(rank).copied() else {
-            // Jobs that arrive after a slow worker has left could be pulled away again before it returns.
-            if count > 0
-                && traffic.pulls.is_due_for_slow_workers(now)
-                && shares::suppliers(queue, prompt).next().is_some()
-                && self.begin_optional_wait(now)
-            {
-                share.pulls_for = Some(i64::MAX);
-                self.pull(local, queue_id, prompt, out);
-            }
-            return;
-        };
-        let min_priority = match queue.candidate_count() < count {
-            true => i64::MIN,
-            false => best.supply.priority.min(queue.next_priority(&store.jobs).saturating_add(1)),
-        };
-        let present = queue.candidates_from(min_priority, traffic.claims, &store.jobs);
-        let needed = traffic.claims.saturating_sub(present.saturating_add(traffic.suppliers.requested()));
-        let extra = match choice {
-            // Imported jobs are never refused, so they must not overfill the queue.
-            _ if queue.policy().has_length_limit() || traffic.suppliers.is_awaiting() => 0,
-            Choice::Pattern { intake } => intake,
-            Choice::Single | Choice::Named => traffic.demand.taken_within(self.routing.pull_period(), now),
-        };
-        // Nobody knows which of the held jobs an acknowledgement has released.
-        let nodes = match best.supply.availability {
-            Availability::Ready => NodeSet::only(best.node),
-            _ => better_suppliers(store, queue, count, prompt)
-                .fold(NodeSet::EMPTY, |nodes, supplier| nodes.union(NodeSet::only(supplier.node))),
-        };
-        let is_optional = matches!(choice, Choice::Pattern { intake: 1.. })
-            && min_priority == i64::MIN
-            && traffic.claims == share.jobs;
-        share.pulls_for = (!is_optional || self.begin_optional_wait(now)).then_some(min_priority);
-        if needed > 0 {
-            self.send_pull(
-                local,
-                queue_id,
-                nodes,
-                Pull { needed, extra, min_priority, is_awaited: true, is_first: false },
-                out,
-            );
-        }
-    }
-
-    /// Returns true if a client may wait for jobs that are only older than its node's own. That is so once in the period of a pull,
-    /// so that quick workers lose little time. They are back soon enough for the jobs that arrive without a wait.
-    fn begin_optional_wait(&mut self, now: UnixMillis) -> bool {
-        let is_allowed = now.since(self.gathering.optional_wait_at) >= self.routing.pull_period();
-        if is_allowed {
-            self.gathering.optional_wait_at = now;
-        }
-        is_allowed
-    }
-
     /// Calls the votes and requests the permits that a share lacks. Returns true if a permit was refused at once.
     fn request_votes_and_permits(
         &mut self,
@@ -243,7 +159,12 @@ impl Delivery {
             return false;
         };
         if queue.has_groups() && queue.voted_count() < share.jobs {
-            self.call_votes(local, share.queue_id, 0, out);
+            // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
+            let (now, period) = (local.store.now, self.routing.pull_period());
+            let traffic = queue.traffic.as_ref().filter(|_| queue.limiter().is_none());
+            let ahead =
+                traffic.map_or(0, |traffic| traffic.demand.taken_within(period, now)).min(MAX_VOTES_AHEAD);
+            self.call_votes_for_claims(local, share.queue_id, ahead, out);
         }
         let lacks_permit = awaits(&local.store, share, Answer::Permit);
         if lacks_permit {

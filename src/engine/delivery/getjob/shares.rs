@@ -14,14 +14,16 @@ pub(in crate::engine::delivery) struct Share {
     /// With 0, the client waits only to learn whether other nodes have jobs.
     pub(super) jobs: u32,
     /// How many jobs the queue is likely to have for the client.
-    pub(super) expected: u32,
+    pub(in crate::engine::delivery) expected: u32,
+    /// Whether the queue has its turn only because of the older jobs of other nodes, although it has jobs here.
+    pub(in crate::engine::delivery) is_behind: bool,
     /// The client waits for pulls until the queue has its jobs with at least this priority.
     pub(super) pulls_for: Option<i64>,
 }
 
 impl Share {
     pub(in crate::engine::delivery) fn new(queue_id: QueueId, expected: u32) -> Share {
-        Share { queue_id, jobs: expected.min(1), expected, pulls_for: None }
+        Share { queue_id, jobs: expected.min(1), expected, is_behind: false, pulls_for: None }
     }
 
     /// How many jobs the share claims. A client that waits to learn of jobs would take the first.
@@ -59,20 +61,6 @@ pub(in crate::engine::delivery) fn suppliers(
     let known = if queue.policy().pause.output { &[] } else { queue.suppliers() };
     known.iter().filter(move |supplier| {
         prompt.contains(supplier.node) && supplier.is_worth_a_pull(queue.acknowledged())
-    })
-}
-
-/// Returns the suppliers whose jobs would be among the next `count` of a queue.
-pub(super) fn better_suppliers<'a>(
-    store: &'a Store,
-    queue: &'a Queue,
-    count: u32,
-    prompt: NodeSet,
-) -> impl Iterator<Item = &'a Supplier> {
-    suppliers(queue, prompt).filter(move |supplier| {
-        queue.candidate_count() < count
-            || supplier.yields_until <= store.now
-                && queue.candidates_from(supplier.supply.priority, count, &store.jobs) < count
     })
 }
 

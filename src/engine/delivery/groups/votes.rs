@@ -69,7 +69,23 @@ impl Delivery {
         let extra_votes = extra_jobs.min(MAX_VOTES_PER_CALL as u64) as usize
             + (blocked / BLOCKED_PER_EXTRA_VOTE).min(MAX_EXTRA_VOTES);
         while let Some(job) =
-            local.store.queues.queue(queue_id).and_then(|queue| queue.next_to_vote_on(extra_votes))
+            local.store.queues.queue(queue_id).and_then(|queue| queue.next_to_vote_on(extra_votes, 0))
+        {
+            self.begin_vote(local, job, new_attempt(local, 0), out);
+        }
+    }
+
+    /// Calls votes until a queue has a vote for each of its claims, and `ahead` more.
+    pub(in crate::engine::delivery) fn call_votes_for_claims(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        ahead: u32,
+        out: &mut Effects,
+    ) {
+        self.call_votes(local, queue_id, 0, out);
+        while let Some(job) =
+            local.store.queues.queue(queue_id).and_then(|queue| queue.next_to_vote_on(0, ahead))
         {
             self.begin_vote(local, job, new_attempt(local, 0), out);
         }

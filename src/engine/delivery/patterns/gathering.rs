@@ -6,6 +6,7 @@
 use super::prefixes::Patterns;
 use super::{MAX_SKIPPED_QUEUES, PatternWait};
 use crate::engine::api::Effects;
+use crate::engine::api::policy::values::QueueOrder;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::gathering::{Choice, Requested};
 use crate::engine::delivery::getjob::shares::{self, Share, expected_jobs};
@@ -14,10 +15,13 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::NodeSet;
+use crate::types::{Millis, NodeSet};
 
 /// How many queues with jobs on other nodes a prefix lists. Each fetch visits all of them.
 pub(super) const MAX_SUPPLIED: usize = 32;
+/// How much younger than those of another node the local jobs of a queue may be. Without that margin, nodes that work off one
+/// backlog side by side would keep exchanging jobs.
+const MAX_LEAD: Millis = Millis(500);
 
 impl Patterns {
     /// Lists a queue that has jobs on another node under the prefixes that match it.
@@ -72,37 +76,40 @@ impl Delivery {
     /// Works out the shares of the queues whose turn it is. Returns whether any has a job on this node, or `None` without a share.
     fn plan_by_pattern(&mut self, store: &mut Store, wait: &PatternWait, prompt: NodeSet) -> Option<bool> {
         let count = wait.count.min(MAX_SKIPPED_QUEUES as u64) as usize;
-        let (mut candidates, mut position) = (Vec::<(Position, u32)>::new(), None);
+        let (mut candidates, mut position) = (Vec::<(Position, Share)>::new(), None);
         while candidates.len() < count
             && let Some(next @ (_, queue_id)) = store.queues.next_by_age(&wait.prefix, position, &store.jobs)
         {
             position = Some(next);
             let expected =
                 store.queues.queue(queue_id).map_or(0, |queue| expected_jobs(queue, prompt, store.now));
-            candidates.extend((expected > 0).then_some((next, expected)));
+            candidates.extend((expected > 0).then(|| (next, Share::new(queue_id, expected))));
         }
         let has_local_jobs = !candidates.is_empty();
         for &queue_id in &self.patterns.get(&wait.prefix).supplied {
-            let Some(queue) = store.queues.queue(queue_id).filter(|queue| queue.transferable_count() == 0)
-            else {
-                continue;
-            };
-            let oldest = shares::suppliers(queue, prompt).map(|supplier| supplier.supply.oldest).min();
-            let expected = expected_jobs(queue, prompt, store.now);
-            candidates.extend(
-                oldest.filter(|_| expected > 0).map(|oldest| ((queue.turn_for(oldest), queue_id), expected)),
-            );
+            if let Some(candidate) = remote_candidate(store, queue_id, prompt) {
+                candidates.retain(|((_, other), _)| *other != queue_id);
+                candidates.push(candidate);
+            }
         }
-        candidates.sort_unstable();
+        candidates.sort_unstable_by_key(|(position, _)| *position);
         let shares = &mut self.gathering.shares;
         shares.clear();
-        shares.extend(
-            candidates
-                .into_iter()
-                .take(count)
-                .map(|((_, queue_id), expected)| Share::new(queue_id, expected)),
-        );
+        shares.extend(candidates.into_iter().take(count).map(|(_, share)| share));
         shares::divide(shares, wait.count);
         (!shares.is_empty()).then_some(has_local_jobs)
     }
+}
+
+/// Returns the position that the jobs of other nodes give a queue, unless its local jobs decide that.
+fn remote_candidate(store: &Store, queue_id: QueueId, prompt: NodeSet) -> Option<(Position, Share)> {
+    let queue = store.queues.queue(queue_id)?;
+    let turn = queue.turn_for(shares::suppliers(queue, prompt).map(|supplier| supplier.supply.oldest).min()?);
+    let local = queue.oldest(&store.jobs).filter(|_| queue.transferable_count() > 0);
+    let is_behind = local.is_some_and(|job| {
+        queue.policy().order == QueueOrder::Fifo && turn.millis() + MAX_LEAD < store.jobs[job].ctime.millis()
+    });
+    let mut share = Share::new(queue_id, expected_jobs(queue, prompt, store.now));
+    share.is_behind = is_behind;
+    (share.expected > 0 && (local.is_none() || is_behind)).then_some(((turn, queue_id), share))
 }

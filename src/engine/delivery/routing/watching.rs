@@ -172,8 +172,8 @@ impl Delivery {
     pub(super) fn report_supply(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         let Store { queues, jobs, now, .. } = &mut local.store;
         let Some(queue) = queues.queue_mut(queue_id) else { return };
-        let supply = queue.supply(jobs);
-        let (nodes, review_at) = queue.traffic_mut(*now).watchers.review(supply, *now);
+        let (supply, has_workers) = (queue.supply(jobs), has_workers(queue, *now));
+        let (nodes, review_at) = queue.traffic_mut(*now).watchers.review(supply, has_workers, *now);
         if !nodes.is_empty() {
             let (nodes, queue) = (
                 nodes.intersection(watchable_nodes(local)),
@@ -205,8 +205,8 @@ pub(in crate::engine::delivery) fn repeat_supply_reports(store: &mut Store, queu
     };
     traffic.suppliers.expect_lost_messages();
     traffic.pulls.expedite(store.now);
-    if !traffic.watchers.is_empty() {
-        traffic.watchers.expect_lost_messages();
+    traffic.watchers.expect_lost_messages();
+    if traffic.has_followers() {
         store.agenda.mark_ready(queue_id);
     }
 }

@@ -130,8 +130,9 @@ impl Suppliers {
         overdue.fold(NodeSet::EMPTY, |nodes, pull| nodes.union(NodeSet::only(pull.node)))
     }
 
-    /// Has the next periodic pull go to all nodes.
+    /// Gives up all pulls, and has the next periodic one go to all nodes.
     pub(crate) fn expect_lost_messages(&mut self) {
+        self.give_up(UnixMillis::NEVER);
         self.is_in_doubt = true;
     }
 }

@@ -2,7 +2,7 @@
 //! (`delivery/routing/watching.rs`).
 
 use super::suppliers::WATCH_LIFETIME;
-use crate::bus::pulls::Supply;
+use crate::bus::pulls::{Availability, Supply};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a new job is not reported. A job that a local or a blocked worker gets within this time costs no message.
@@ -40,15 +40,24 @@ impl Watchers {
     }
 
     /// Returns the nodes that must be told of `supply` now, and when to check again. A supply that has fallen is reported at
-    /// once, so that no worker waits for a pull in vain.
-    pub(crate) fn review(&mut self, supply: Supply, now: UnixMillis) -> (NodeSet, Option<UnixMillis>) {
+    /// once, so that no worker waits for a pull in vain. So is a released job that no local worker will take, or each job of a group
+    /// would wait for the head start.
+    pub(crate) fn review(
+        &mut self,
+        supply: Supply,
+        has_workers: bool,
+        now: UnixMillis,
+    ) -> (NodeSet, Option<UnixMillis>) {
         self.all.retain(|watcher| watcher.until > now);
         let report_at = self.report_at.take().unwrap_or(now + HEAD_START).max(self.stock_until);
+        let is_urgent = |told: Supply| {
+            supply.availability < told.availability || told.availability == Availability::Held && !has_workers
+        };
         let mut to_tell = NodeSet::EMPTY;
         for watcher in
             self.all.iter_mut().filter(|watcher| watcher.told.is_none_or(|told| supply.differs_from(told)))
         {
-            if report_at <= now || watcher.told.is_none_or(|told| supply.availability < told.availability) {
+            if report_at <= now || watcher.told.is_none_or(is_urgent) {
                 watcher.told = Some(supply);
                 to_tell.insert(watcher.node);
             } else {
