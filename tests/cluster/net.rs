@@ -401,7 +401,7 @@ impl Net {
         let mut notices = Vec::new();
         for message in messages {
             let mut message = message.expect("nodes send messages that can be read");
-            // No release announces or reads a protocol level.
+            // A node that plays a release neither announces nor reads a protocol level.
             let is_release = |node: &Node| node.knows.is_some() && node.engine.me() == header.sender;
             if let Message::About { level, .. } = &mut message
                 && (self.nodes[to].knows.is_some() || self.nodes.iter().any(is_release))

@@ -11,6 +11,7 @@
 
 mod processes;
 mod strict;
+mod turns;
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};

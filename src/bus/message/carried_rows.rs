@@ -68,6 +68,8 @@ macro_rules! with_carried_rows {
             PermitsExhausted {
                 /// The queue.
                 queue: Cow<'a, [u8]>,
+                /// How many permits were finished according to the refused request, plus one. Nodes before protocol level 2 send 0.
+                request: u64,
             } = PERMITSEXHAUSTED(8), EXTENSIONS, Immediate;
             /// The sender has just sent the job to the queue of another node.
             InTransit {

@@ -29,6 +29,7 @@ use crate::engine::api::request::{GetJob, Wait};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeSet, UnixMillis};
 use blocking::FetchOptions;
@@ -188,7 +189,9 @@ impl Delivery {
         if local.store.queues.queue(queue_id).is_some_and(Queue::has_groups) {
             self.call_votes(local, queue_id, wanted, out);
         }
-        if local.store.queues.queue(queue_id).is_some_and(Queue::lacks_permit) {
+        let may_ask =
+            |queue: &Queue| queue.lacks_permit() && !queue.limiter().is_some_and(Limiter::awaits_notice);
+        if local.store.queues.queue(queue_id).is_some_and(may_ask) {
             self.ask_for_permits(local, queue_id, 1, out);
             // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
             // be granted for a client that has left.

@@ -295,7 +295,9 @@ impl Engine {
                 features.waiting_jobs.on_message(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
-            Message::PermitsExhausted { queue } => delivery.permits_exhausted(local, sender, &queue),
+            Message::PermitsExhausted { queue, request } => {
+                delivery.permits_exhausted(local, sender, &queue, request.checked_sub(1))
+            }
             Message::PermitUnused { queue } => {
                 limits::permit_unused(local, local.nodes.id(sender), &queue, out)
             }

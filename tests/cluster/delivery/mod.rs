@@ -3,6 +3,7 @@
 mod attempts;
 mod barriers;
 mod batch_fetches;
+mod busy_workers;
 mod delivery_order;
 mod fairness;
 mod federation;

@@ -19,6 +19,7 @@ use crate::engine::delivery::limits::note_worker_left;
 use crate::engine::delivery::routing::pulling::has_room;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::traffic::Traffic;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeSet, UnixMillis};
@@ -150,7 +151,7 @@ impl Delivery {
     fn request_votes_and_permits(
         &mut self,
         local: &mut Local,
-        share: &Share,
+        share: &mut Share,
         choice: Choice,
         out: &mut Effects,
     ) -> bool {
@@ -169,6 +170,8 @@ impl Delivery {
         let lacks_permit = awaits(&local.store, share, Answer::Permit);
         if lacks_permit {
             self.ask_for_permits(local, share.queue_id, 0, out);
+            let limiter = local.store.queues.queue(share.queue_id).and_then(Queue::limiter);
+            share.finished_permits = limiter.map_or(0, Limiter::finished);
         }
         lacks_permit
             && local

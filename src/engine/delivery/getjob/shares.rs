@@ -19,11 +19,21 @@ pub(in crate::engine::delivery) struct Share {
     pub(in crate::engine::delivery) is_behind: bool,
     /// The client waits for pulls until the queue has its jobs with at least this priority.
     pub(super) pulls_for: Option<i64>,
+    /// How many of the queue's permits were finished when the client asked for one. It ignores the refusals of earlier requests,
+    /// or a worker that has just acknowledged a job would leave before the permit comes which that has freed.
+    pub(super) finished_permits: u64,
 }
 
 impl Share {
     pub(in crate::engine::delivery) fn new(queue_id: QueueId, expected: u32) -> Share {
-        Share { queue_id, jobs: expected.min(1), expected, is_behind: false, pulls_for: None }
+        Share {
+            queue_id,
+            jobs: expected.min(1),
+            expected,
+            is_behind: false,
+            pulls_for: None,
+            finished_permits: 0,
+        }
     }
 
     /// How many jobs the share claims. A client that waits to learn of jobs would take the first.
@@ -75,7 +85,10 @@ pub(super) enum Answer {
 /// Whether a share lacks an answer that has been requested.
 pub(super) fn awaits(store: &Store, share: &Share, answer: Answer) -> bool {
     let Some(queue) = store.queues.queue(share.queue_id) else { return false };
-    let permits = queue.limiter().map(|limiter| (limiter.permits(), limiter.likely_permits(store.now)));
+    let permits = queue.limiter().map(|limiter| {
+        let is_open = limiter.is_refusal_outdated(share.finished_permits);
+        (limiter.permits(), if is_open { u32::MAX } else { limiter.likely_permits(store.now) })
+    });
     let jobs = share.jobs.min(permits.map_or(u32::MAX, |(_, likely)| likely));
     match answer {
         Answer::Jobs => {

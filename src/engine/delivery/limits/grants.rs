@@ -42,18 +42,17 @@ impl Delivery {
         self.grant_permits(local, queue_id, out);
         let store = &mut local.store;
         store.queues.watch_idle(queue_id, store.now);
-        let is_unmet = store
-            .queues
-            .queue(queue_id)
-            .and_then(Queue::limiter)
-            .is_some_and(|limiter| limiter.allocator.has_demand_from(from));
+        let limiter = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut);
+        let is_unmet = limiter.is_some_and(|limiter| limiter.refuse_unmet_request(from));
         // Report an unmet request, so that the sender's workers can go on to their other queues at once.
         // A name that is too long for the message is not reported.
         if is_unmet
             && let Some(node) = local.nodes.find_member(&from)
             && store.queues.name(queue_id).len() <= extras::MAX_ENDED_IN
         {
-            let exhausted = Message::PermitsExhausted { queue: store.queues.name(queue_id).to_vec().into() };
+            let queue = store.queues.name(queue_id).to_vec().into();
+            let exhausted =
+                Message::PermitsExhausted { queue, request: request.finished().saturating_add(1) };
             local.nodes.send_if_supported(NodeSet::only(node), &exhausted, out);
         }
     }

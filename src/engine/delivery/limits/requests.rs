@@ -65,8 +65,8 @@ impl Delivery {
         let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
             return;
         };
-        if coordinator == me && limiter.allocator.has_demand_from(me) {
-            limiter.note_refusal(now);
+        if coordinator == me && limiter.refuse_unmet_request(me) {
+            limiter.note_refusal(None, now);
         }
         if limiter.is_parked() != was_parked {
             local.store.agenda.mark_ready(queue_id);
@@ -97,8 +97,15 @@ impl Delivery {
         );
     }
 
-    /// Handles the coordinator's message that it can grant no more permits at the moment.
-    pub(crate) fn permits_exhausted(&mut self, local: &mut Local, sender: NodeIndex, queue: &[u8]) {
+    /// Handles the coordinator's message that it can grant no more permits at the moment. `finished` identifies the refused
+    /// request.
+    pub(crate) fn permits_exhausted(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        queue: &[u8],
+        finished: Option<u64>,
+    ) {
         let Some(queue_id) = local.store.queues.find(queue) else { return };
         // A node that stands in for a member of higher rank drops the request if it hears that member again.
         let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
@@ -107,7 +114,7 @@ impl Delivery {
             if ranks_first {
                 limiter.confirm_request(local.nodes.id(sender));
             }
-            limiter.note_refusal(local.store.now);
+            limiter.note_refusal(finished, local.store.now);
             local.store.agenda.mark_ready(queue_id);
         }
     }

@@ -30,7 +30,7 @@ use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::queue::pulls;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeIndex, UnixMillis};
 
 /// The time between two ASKNAMES for a prefix, unless the answers are used up sooner.
 const NAMES_INTERVAL: Millis = Millis(1000);
@@ -199,12 +199,8 @@ impl Delivery {
                 return at;
             };
             room -= usize::from(!is_listed);
-            let queue = local.store.queues.open(queue_id, now);
-            let has_suppliers = !queue.suppliers().is_empty();
-            if queue.traffic_mut(now).suppliers.is_renewal_due(now) {
-                self.watch(local, queue_id, NodeSet::EMPTY, out);
-            }
-            if has_suppliers {
+            self.keep_watching(local, queue_id, out);
+            if !local.store.queues.open(queue_id, now).suppliers().is_empty() {
                 self.patterns.note_supply(&local.store, queue_id);
             }
         }

@@ -10,7 +10,6 @@
 use super::rules::{self, PeriodicPull};
 use super::watching::watchable_nodes;
 use crate::bus::MAX_JOBS;
-use crate::bus::internal::Message;
 use crate::bus::pulls::Pull;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
@@ -32,21 +31,30 @@ impl Delivery {
         awaited: NodeSet,
         out: &mut Effects,
     ) {
-        let (now, peers, watchable) = (local.store.now, local.coordinators.peers(), watchable_nodes(local));
-        let Some(count) = begin_pull(local, queue_id, peers) else { return };
-        let older = peers.without(watchable).intersection(local.nodes.with_ownership());
-        self.send_need_jobs(local, older, queue_id, count, out);
-        let queue = local.store.queues.open(queue_id, now);
-        // A worker that finds no job here pulls one by itself.
-        let extra = if queue.candidate_count() > 0 { count } else { 0 };
-        let suppliers = &mut queue.traffic_mut(now).suppliers;
-        let (nodes, is_first) = match suppliers.is_renewal_due(now) {
-            true => (watchable, suppliers.renew(now)),
-            false => (watchable.intersection(suppliers.nodes()).filter(|_| extra > 0), false),
+        let (now, watchable) = (local.store.now, watchable_nodes(local));
+        let Some(extra) = self.pull_from_older_nodes(local, queue_id, out) else { return };
+        let suppliers = &mut local.store.queues.open(queue_id, now).traffic_mut(now).suppliers;
+        let (nodes, is_first) = match suppliers.is_renewal_due(watchable, now) {
+            true => (watchable, suppliers.renew(watchable, now)),
+            false => (watchable.intersection(suppliers.nodes()), false),
         };
         let pull = Pull { extra, min_priority: i64::MIN, is_first, ..Pull::default() };
         self.send_pull(local, queue_id, nodes.without(awaited), pull, out);
         self.send_pull(local, queue_id, nodes.intersection(awaited), Pull { is_awaited: true, ..pull }, out);
+    }
+
+    /// Begins a periodic pull, and sends it to the nodes that do not handle PULL. Returns the result of [`begin_pull`].
+    fn pull_from_older_nodes(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) -> Option<u32> {
+        let peers = local.coordinators.peers();
+        let count = begin_pull(local, queue_id, peers)?;
+        let older = peers.without(watchable_nodes(local)).intersection(local.nodes.with_ownership());
+        self.send_need_jobs(local, older, queue_id, count, out);
+        Some(count)
     }
 
     /// Pulls from one node, without watching the queue.
@@ -62,7 +70,7 @@ impl Delivery {
         }
     }
 
-    /// Makes the periodic pulls that are due for those queues of a request that have no job for a worker here. Call this after the
+    /// Pulls from older nodes and renews the watches, as far as that is due, for those queues of a request that have no job for a worker here. Call this after the
     /// worker has got a job from another of its queues, and so has not blocked.
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(
@@ -74,8 +82,10 @@ impl Delivery {
         for name in names {
             let Some(queue_id) = dry_queue(&mut local.store, name) else { continue };
             let now = local.store.now;
-            if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now) {
-                self.pull(local, queue_id, NodeSet::EMPTY, out);
+            if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now)
+                && self.pull_from_older_nodes(local, queue_id, out).is_some()
+            {
+                self.keep_watching(local, queue_id, out);
             }
         }
     }

@@ -52,12 +52,26 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let (now, nodes) = (local.store.now, watchable_nodes(local));
-        let is_first = local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.renew(now);
+        let is_first = local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.renew(nodes, now);
         let pull = Pull { is_first, ..Pull::default() };
         self.send_pull(local, queue_id, nodes.without(awaited), pull, out);
         self.send_pull(local, queue_id, awaited, Pull { is_awaited: true, ..pull }, out);
     }
 
+    /// Begins or renews the watch of a queue if that is due.
+    pub(in crate::engine::delivery) fn keep_watching(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        out: &mut Effects,
+    ) {
+        let (now, nodes) = (local.store.now, watchable_nodes(local));
+        if local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.is_renewal_due(nodes, now) {
+            self.watch(local, queue_id, NodeSet::EMPTY, out);
+        }
+    }
+
+    /// Sends PULL to `nodes`, and records the answers that are awaited.
     pub(in crate::engine::delivery) fn send_pull(
         &mut self,
         local: &mut Local,
@@ -79,7 +93,7 @@ impl Delivery {
         }
         self.routing.totals.messages += u64::from(nodes.len());
         let queue = local.store.queues.name(queue_id).to_vec().into();
-        local.nodes.send_all(nodes, &Message::Pull { queue, pull }, out);
+        local.nodes.send_if_supported(nodes, &Message::Pull { queue, pull }, out);
     }
 
     /// Handles PULL: sends the jobs that the queue can spare, and subscribes the sender.
@@ -103,7 +117,7 @@ impl Delivery {
             let (supply, following) = answer;
             self.routing.totals.messages += 1;
             let message = Message::Supply { queue: name.to_vec().into(), supply, is_answer: true, following };
-            local.nodes.send_all(NodeSet::only(sender), &message, out);
+            local.nodes.send_if_supported(NodeSet::only(sender), &message, out);
         }
     }
 
@@ -175,12 +189,9 @@ impl Delivery {
         let (supply, has_workers) = (queue.supply(jobs), has_workers(queue, *now));
         let (nodes, review_at) = queue.traffic_mut(*now).watchers.review(supply, has_workers, *now);
         if !nodes.is_empty() {
-            let (nodes, queue) = (
-                nodes.intersection(watchable_nodes(local)),
-                local.store.queues.name(queue_id).to_vec().into(),
-            );
+            let queue = local.store.queues.name(queue_id).to_vec().into();
             self.routing.totals.messages += u64::from(nodes.len());
-            local.nodes.send_all(
+            local.nodes.send_if_supported(
                 nodes,
                 &Message::Supply { queue, supply, is_answer: false, following: 0 },
                 out,

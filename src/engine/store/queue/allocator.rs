@@ -37,6 +37,13 @@ pub(crate) struct Ask {
     pub(crate) wanted: u32,
 }
 
+impl Ask {
+    /// How many of the received permits no longer count against `in-flight`.
+    pub(crate) fn finished(self) -> u64 {
+        self.received.saturating_sub(self.used.into())
+    }
+}
+
 /// What the coordinator knows about one node.
 #[derive(Debug, Default)]
 struct Account {
@@ -205,9 +212,6 @@ impl Allocator {
             (self.last, self.last_cost, self.last_extra) =
                 (Some(node), budget.nanos_apart, budget.extra_nanos);
         }
-        if budget.in_flight < u32::MAX {
-            self.accounts.values_mut().for_each(|account| account.is_refused |= account.is_open());
-        }
         given.into_values().collect()
     }
 
@@ -247,6 +251,11 @@ impl Allocator {
     /// Whether a node wants permits that it has not been given.
     pub(crate) fn has_demand_from(&self, node: NodeId) -> bool {
         self.accounts.get(&node).is_some_and(Account::is_open)
+    }
+
+    /// Records that a node's request was not met, so that the node is notified of the next free permit.
+    pub(crate) fn note_refused(&mut self, node: NodeId) {
+        self.accounts.entry(node).and_modify(|account| account.is_refused = true);
     }
 
     /// Counts permits that were granted earlier, or by another coordinator, against the rate until `until`.

@@ -74,6 +74,8 @@ pub(crate) struct Limiter {
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
     parking: Parking,
+    /// How many permits were finished according to the last request that was refused.
+    finished_at_refusal: u64,
     /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
     transferred: Vec<(JobId, UnixMillis)>,
     pub(crate) allocator: Allocator,
@@ -185,13 +187,40 @@ impl Limiter {
         self.parking.keeps_jobs()
     }
 
-    /// Records that the coordinator has no permit, and parks the queue.
-    pub(crate) fn note_refusal(&mut self, now: UnixMillis) {
+    /// Records that the coordinator has no permit, and parks the queue. `finished` is that of the refused request, if known.
+    pub(crate) fn note_refusal(&mut self, finished: Option<u64>, now: UnixMillis) {
+        self.finished_at_refusal = finished.unwrap_or(self.finished());
         if let Some(requested) = self.unmet_request(now) {
             self.handle(Event::Refused { requested });
         } else if self.permits > 0 {
             self.handle(Event::PartlyRefused);
         }
+    }
+
+    /// How many permits were finished according to the last request.
+    pub(crate) fn finished(&self) -> u64 {
+        self.last_request.finished()
+    }
+
+    /// Whether the coordinator has refused a permit before it knew that `finished` were finished, and may still grant one.
+    pub(crate) fn is_refusal_outdated(&self, finished: u64) -> bool {
+        matches!(self.parking, Parking::Refused { .. } | Parking::Withdrawn | Parking::Short)
+            && self.finished_at_refusal < finished
+    }
+
+    /// As the coordinator, returns true if a node wants permits that it has not been given. Under `in-flight` it may withdraw
+    /// that request, and then relies on a notice.
+    pub(crate) fn refuse_unmet_request(&mut self, node: NodeId) -> bool {
+        let is_unmet = self.allocator.has_demand_from(node);
+        if is_unmet && self.limits.limits_in_flight() {
+            self.allocator.note_refused(node);
+        }
+        is_unmet
+    }
+
+    /// Whether the node waits for the coordinator's notice of a free permit.
+    pub(crate) fn awaits_notice(&self) -> bool {
+        self.parking == Parking::Withdrawn
     }
 
     /// Withdraws the standing request under `in-flight`, because the refused worker has taken jobs of another queue.
@@ -277,9 +306,7 @@ impl Limiter {
         let ask = Ask { round: self.last_request.round, received, used, wanted };
         // The permits requested so far, and the permits that are finished. A grant changes neither, so it causes no
         // new request.
-        let totals = |ask: Ask| {
-            (ask.received.saturating_add(u64::from(ask.wanted)), ask.received - u64::from(ask.used))
-        };
+        let totals = |ask: Ask| (ask.received.saturating_add(u64::from(ask.wanted)), ask.finished());
         let is_repeat_due = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
         let is_repeated = totals(ask) == totals(self.last_request) && !is_new_coordinator;
@@ -305,7 +332,7 @@ impl Limiter {
         (self.reports_left > 0)
             .then_some(REPORT_INTERVAL)
             .or(request)
-            .or((self.parking == Parking::Withdrawn).then_some(NOTICE_TIMEOUT))
+            .or(self.awaits_notice().then_some(NOTICE_TIMEOUT))
             .map(|pause| self.last_request_at + pause)
     }
 

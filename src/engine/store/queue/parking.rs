@@ -155,27 +155,56 @@ impl Parking {
 
 #[cfg(test)]
 mod tests {
-    use super::Parking::{Open, Refused, Reopened, Resting, Unanswered, Woken};
+    use super::Parking::{Open, Refused, Reopened, Resting, Short, Unanswered, Withdrawn, Woken};
     use super::*;
 
-    const STATES: [Parking; 6] =
-        [Open, Resting, Refused { standing: 2 }, Unanswered { standing: 2 }, Reopened { standing: 2 }, Woken];
+    const STATES: [Parking; 8] = [
+        Open,
+        Resting,
+        Refused { standing: 2 },
+        Unanswered { standing: 2 },
+        Withdrawn,
+        Reopened { standing: 2 },
+        Woken,
+        Short,
+    ];
 
     #[test]
     fn each_event_leads_from_each_state_to_the_next() {
-        let [open, resting, refused, unanswered, reopened, woken] = STATES;
+        let [open, rest, refused, unanswered, withdrawn, reopened, woken, short] = STATES;
         let silent = Unanswered { standing: 1 };
         let table = [
-            (Event::RestBegins, [resting; 6]),
-            (Event::RestEnds, [open, open, refused, unanswered, reopened, woken]),
-            (Event::Demand { jobs: 0, clients: 3 }, [open, open, open, open, open, woken]),
-            (Event::Demand { jobs: 9, clients: 0 }, STATES),
-            (Event::Refused { requested: 2 }, [refused; 6]),
-            (Event::Unanswered { requested: 0 }, [silent, resting, refused, silent, silent, silent]),
-            (Event::LeaseEnded, [open, resting, reopened, unanswered, reopened, woken]),
-            (Event::Granted, [open, open, woken, woken, woken, woken]),
-            (Event::Served, [open, resting, refused, unanswered, reopened, open]),
-            (Event::LimitsChanged, [open; 6]),
+            (Event::RestBegins, [rest; 8]),
+            (Event::RestEnds, [open, open, refused, unanswered, withdrawn, reopened, woken, short]),
+            (Event::Demand { jobs: 0, clients: 3 }, [open, open, open, open, open, open, woken, open]),
+            (
+                Event::Demand { jobs: 9, clients: 0 },
+                [open, rest, refused, unanswered, withdrawn, reopened, woken, open],
+            ),
+            (
+                Event::Demand { jobs: 9, clients: 2 },
+                [open, rest, refused, unanswered, refused, reopened, woken, short],
+            ),
+            (Event::Refused { requested: 2 }, [refused; 8]),
+            (
+                Event::Unanswered { requested: 0 },
+                [silent, rest, refused, silent, withdrawn, silent, silent, silent],
+            ),
+            (Event::PartlyRefused, [short; 8]),
+            (
+                Event::Spent { requested: 2 },
+                [open, rest, refused, unanswered, withdrawn, reopened, woken, refused],
+            ),
+            (
+                Event::Spent { requested: 0 },
+                [open, rest, refused, unanswered, withdrawn, reopened, woken, open],
+            ),
+            (Event::LeaseEnded, [open, rest, reopened, unanswered, open, reopened, woken, open]),
+            (Event::WorkerLeft, [open, rest, withdrawn, unanswered, withdrawn, reopened, woken, short]),
+            (Event::Notified, [open, rest, refused, unanswered, open, reopened, woken, short]),
+            (Event::Granted, [open, open, woken, woken, woken, woken, woken, open]),
+            (Event::Served, [open, rest, refused, unanswered, withdrawn, reopened, open, short]),
+            (Event::LimitsChanged, [open; 8]),
         ];
         for (event, expected) in table {
             assert_eq!(STATES.map(|state| state.next(event).0), expected, "{event:?}");
@@ -185,10 +214,10 @@ mod tests {
     #[test]
     fn a_standing_request_rises_with_the_clients_and_falls_only_with_the_jobs() {
         for (jobs, clients, expected) in [
-            (9, 0, [0, 0, 2, 2, 2, 0]),
-            (9, 5, [5, 0, 5, 5, 5, 5]),
-            (1, 5, [1, 0, 1, 1, 1, 1]),
-            (0, 5, [0; 6]),
+            (9, 0, [0, 0, 2, 2, 0, 2, 0, 0]),
+            (9, 5, [5, 0, 5, 5, 5, 5, 5, 5]),
+            (1, 5, [1, 0, 1, 1, 1, 1, 1, 1]),
+            (0, 5, [0; 8]),
         ] {
             let results = STATES.map(|state| state.next(Event::Demand { jobs, clients }));
             assert_eq!(results.map(|(_, action)| action), expected.map(Action::Request));

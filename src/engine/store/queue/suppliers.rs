@@ -43,10 +43,9 @@ struct OpenPull {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suppliers {
     known: Vec<Supplier>,
-    /// When this node last subscribed at all nodes.
+    /// When this node last subscribed, and at which nodes. Those are forgotten if messages may have been lost.
     watched_at: UnixMillis,
-    /// Whether messages may have been lost since.
-    is_in_doubt: bool,
+    watched: NodeSet,
     /// Oldest first.
     open_pulls: Vec<OpenPull>,
     /// How many jobs have yet to follow the answers to pulls.
@@ -68,17 +67,18 @@ impl Suppliers {
         now.since(self.watched_at) < TRUSTED_FOR
     }
 
-    pub(crate) fn is_renewal_due(&self, now: UnixMillis) -> bool {
-        self.is_in_doubt || now.since(self.watched_at) >= RENEW_AFTER
+    /// Whether this node must subscribe again, if it can do that at `nodes`.
+    pub(crate) fn is_renewal_due(&self, nodes: NodeSet, now: UnixMillis) -> bool {
+        !self.watched.contains_all(nodes) || now.since(self.watched_at) >= RENEW_AFTER
     }
 
-    /// Records that all nodes are sent a PULL. Returns true if this node knows nothing of their supply.
-    pub(crate) fn renew(&mut self, now: UnixMillis) -> bool {
+    /// Records that `nodes` are sent a PULL. Returns true if this node may know nothing of the supply of some.
+    pub(crate) fn renew(&mut self, nodes: NodeSet, now: UnixMillis) -> bool {
         if !self.is_watching(now) {
             self.known.clear();
         }
-        let is_first = std::mem::take(&mut self.is_in_doubt) || !self.is_watching(now);
-        self.watched_at = now;
+        let is_first = !self.watched.contains_all(nodes) || !self.is_watching(now);
+        (self.watched, self.watched_at) = (nodes, now);
         is_first
     }
 
@@ -133,6 +133,6 @@ impl Suppliers {
     /// Gives up all pulls, and has the next periodic one go to all nodes.
     pub(crate) fn expect_lost_messages(&mut self) {
         self.give_up(UnixMillis::NEVER);
-        self.is_in_doubt = true;
+        self.watched = NodeSet::EMPTY;
     }
 }

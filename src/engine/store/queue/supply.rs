@@ -51,7 +51,9 @@ impl Queue {
         let availability = match self.spare_count() {
             _ if self.policy.pause.output => return Supply::default(),
             1.. if !self.is_parked() => Availability::Ready,
-            0 if self.len() as u32 <= self.candidate_count() => return Supply::default(),
+            0 if self.len() as u32 <= self.candidate_count() && !self.is_parked() => {
+                return Supply::default();
+            }
             _ => Availability::Held,
         };
         Supply {

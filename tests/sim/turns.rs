@@ -1,0 +1,60 @@
+//! A healthy cluster gives busy workers what one node gives them. `DISQUE_TURNS_SEEDS=0..2000` runs other seeds.
+
+use testkit::budget::{seeds, tries};
+use testkit::simulator::turns::{Source, Supply, Workload, compare};
+
+const MS: u64 = 1000;
+
+/// Checks a workload, and returns the longest wait of its first source in the cluster.
+fn check(workload: Workload) -> u64 {
+    let comparison = compare(workload, None);
+    let violations = comparison.violations();
+    assert!(violations.is_empty(), "{}{}{violations:#?}", comparison.workload, comparison.table());
+    assert!(comparison.cluster.waits.iter().any(|waits| waits.delivered > 0), "{}", comparison.workload);
+    comparison.cluster.waits[0].longest
+}
+
+/// Returns a workload whose workers fetch from `urgent`, and from a backlog of `bulk` at their nodes.
+fn beside_bulk(workers: &[usize], job_time: u64, urgent: Source) -> Workload {
+    let sources = vec![urgent, Source::new("bulk", Supply::Backlog, workers)];
+    Workload { sources, ..Workload::new(workers, job_time) }
+}
+
+#[test]
+fn drawn_workloads_get_what_one_node_gives_them() {
+    for seed in seeds("DISQUE_TURNS_SEEDS", tries(100).into()) {
+        check(Workload::draw(seed));
+    }
+}
+
+#[test]
+fn an_urgent_job_of_a_third_node_goes_to_the_next_worker_that_fetches() {
+    for job_time in [20 * MS, 3000 * MS] {
+        let urgent = Source::new("urgent", Supply::Trickle(3 * job_time), &[2]);
+        let mut workload = beside_bulk(&[0, 1], job_time, urgent);
+        workload.workers[1].from = job_time / 2;
+        assert!(check(workload.clone()) < job_time / 2 + 15 * MS);
+        workload.workers[1].until = workload.duration / 2;
+        assert!(check(workload) < job_time + 15 * MS);
+    }
+}
+
+#[test]
+fn a_job_of_higher_priority_overtakes_the_backlogs_of_other_nodes() {
+    for node in [1, 2] {
+        let urgent = Source { priority: 5, ..Source::new("bulk", Supply::Trickle(15 * MS), &[node]) };
+        assert!(check(beside_bulk(&[0, 0, 0, 1], 20 * MS, urgent)) < 35 * MS);
+    }
+}
+
+#[test]
+fn a_preferred_backlog_gets_its_share_wherever_it_is_and_however_it_is_fetched() {
+    for (workers, nodes) in [(&[0][..], &[0][..]), (&[0], &[0, 1, 2]), (&[0, 1], &[1])] {
+        for (groups, count) in [(0, 1), (0, 4), (1, 1), (20, 1), (20, 4)] {
+            let urgent = Source { groups, ..Source::new("urgent", Supply::Backlog, nodes) };
+            let mut workload = beside_bulk(workers, 50 * MS, urgent);
+            workload.fetch.count = count;
+            check(workload);
+        }
+    }
+}
