@@ -14,6 +14,7 @@ use crate::bus::internal::Message;
 use crate::bus::{Features, MAX_JOBS, Matching};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
@@ -167,11 +168,17 @@ impl Delivery {
 
     /// Handles NOTHING: the queue's oldest polling client that still waits goes on to its next queue.
     pub(super) fn on_empty_poll(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
+        // The answer may belong to the poll of a client that a permit has served meanwhile.
+        let is_early = awaits_permit(local, queue_id)
+            && coordinator.is_some_and(|node| self.routing.prompt_nodes(local).contains(node));
         let now = local.store.now;
         while let Some(queue) = local.store.queues.queue_mut(queue_id)
             && let Some(key) = queue.traffic_mut(now).demand.polls.pop_front()
         {
-            if self.waiters.is_live(key) {
+            if self.waiters.is_live(key) && is_early {
+                return queue.traffic_mut(now).held_polls.push(key);
+            } else if self.waiters.is_live(key) {
                 return self.poll_next(local, key, out);
             }
         }
