@@ -34,7 +34,7 @@ use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeSet, UnixMillis};
 use blocking::FetchOptions;
 use claims::intern_if_capacity;
-use gathering::GATHER_TIMEOUT;
+use gathering::{Choice, GATHER_TIMEOUT};
 use waiters::Continuation;
 
 impl Delivery {
@@ -75,7 +75,9 @@ impl Delivery {
         }
         if has_choice && !local.nodes.is_alone() && wait != Wait::No && local.store.now < gathers_until && {
             open_missing(&mut local.store, &mut queues, names());
-            self.gather_named(local, &queues, count, out)
+            let choice =
+                if names().len() == 1 && wait != Wait::Moment { Choice::Single } else { Choice::Named };
+            self.gather_named(local, &queues, (count, choice), out)
         } {
             let gathers_until = gathers_until.min(local.store.now + GATHER_TIMEOUT);
             let continuation =

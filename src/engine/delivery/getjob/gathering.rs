@@ -46,7 +46,7 @@ pub(in crate::engine::delivery) struct Gathering {
 /// How a client chooses among its queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine::delivery) enum Choice {
-    /// Only one of them has jobs. If this node lacks those, the client blocks, which serves it as well.
+    /// It names one queue, and blocks if this node lacks a job, which serves it as well.
     Single,
     Named,
     /// A pattern, whose workers fetch about this many jobs within the period of a pull.
@@ -62,13 +62,15 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         queues: &[QueueId],
-        count: u64,
+        (count, choice): (u64, Choice),
         out: &mut Effects,
     ) -> bool {
         // A limit that this node coordinates can turn out to be reached at once. The next queue then has the turn.
         for _ in 0..queues.len() {
             let prompt = self.nodes_to_pull_from(local, queues);
-            let Some(choice) = self.plan_named(&local.store, queues, count, prompt) else { return false };
+            if !self.plan_named(&local.store, queues, count, prompt) {
+                return false;
+            }
             match self.request_shares(local, choice, prompt, out) {
                 Requested::Nothing => return false,
                 Requested::Awaited => return true,
@@ -95,28 +97,22 @@ impl Delivery {
         if has_room(local) { self.routing.prompt_nodes(local) } else { NodeSet::EMPTY }
     }
 
-    /// Works out the shares of the named queues. Returns `None` if none is known to have a job.
-    fn plan_named(
-        &mut self,
-        store: &Store,
-        queues: &[QueueId],
-        count: u64,
-        prompt: NodeSet,
-    ) -> Option<Choice> {
+    /// Works out the shares of the named queues. Returns false if none is known to have a job.
+    fn plan_named(&mut self, store: &Store, queues: &[QueueId], count: u64, prompt: NodeSet) -> bool {
         let (shares, mut with_jobs) = (&mut self.gathering.shares, 0);
         shares.clear();
         for (queue_id, queue) in queues.iter().filter_map(|id| Some((*id, store.queues.queue(*id)?))) {
             let expected = expected_jobs(queue, prompt, store.now);
-            if with_jobs < count && (expected > 0 || !prompt.is_empty() && is_unknown(queue, store.now)) {
+            if expected > 0 || !prompt.is_empty() && is_unknown(queue, store.now) {
                 shares.push(Share::new(queue_id, expected));
             }
             with_jobs += u64::from(expected > 0);
-            if with_jobs >= count.max(2) {
+            if with_jobs >= count {
                 break;
             }
         }
         shares::divide(shares, count);
-        (with_jobs > 0).then_some(if with_jobs == 1 { Choice::Single } else { Choice::Named })
+        with_jobs > 0
     }
 
     /// Requests the jobs, votes and permits that the planned shares lack. If an answer is awaited, they stay claimed.
