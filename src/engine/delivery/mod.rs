@@ -5,8 +5,8 @@
 //!
 //! Read the modules in this order:
 //!
-//! 1. `getjob.rs`: GETJOB on one node, and the clients that block in it.
-//! 2. `routing/`: moves jobs to the nodes at which workers wait.
+//! 1. `getjob.rs`: GETJOB on one node, the clients that block in it, and those that first gather jobs from other nodes.
+//! 2. `routing/`: moves jobs to the nodes at which workers wait or fetch.
 //! 3. `limits.rs`: `rate` and `in-flight` limits, under which each delivery needs a permit.
 //! 4. `groups/`: ordered groups, in which each delivery needs a vote of the nodes.
 //! 5. `patterns.rs`: GETJOB from all queues with a prefix.

@@ -168,6 +168,7 @@ fields! {
 
     /// Whether groups are served round-robin, with ungrouped jobs as one group.
     /// Priority still comes first; `aging` and `order` do not apply between groups.
+    /// On a wildcard, it also lets the queues of a `PATTERN` that it covers take turns.
     Fair = "fair", fair: bool = false;
 
     /// Limit on waiting jobs per node; 0 is unlimited.

@@ -70,8 +70,8 @@ impl Delivery {
         }
     }
 
-    /// Pulls from older nodes and renews the watches, as far as that is due, for those queues of a request that have no job for a worker here. Call this after the
-    /// worker has got a job from another of its queues, and so has not blocked.
+    /// Pulls from older nodes and renews the watches, as far as that is due, for those queues of a request that have no job
+    /// for a worker here. Call this after the worker has got a job from another of its queues, and so has not blocked.
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(
         &mut self,
