@@ -115,6 +115,8 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
             see(Need::Queue(search.queue.as_deref().unwrap_or(b"*"), Right::Both))
         }
         QueueRequest::Cron(cron) => needs_of_cron(cron, see),
+        // The engine treats the jobs of other queues as unknown, so that every node gives the same reply.
+        QueueRequest::ShowGlobal(_) => {}
         // These are internal requests, for the dashboard and for permission checks.
         QueueRequest::AskPiece(_)
         | QueueRequest::AskPages(_)

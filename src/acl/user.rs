@@ -238,10 +238,14 @@ impl User {
 
     /// Returns the restriction against which the engine checks the user's background work.
     pub(crate) fn restriction(&self) -> Restriction {
-        let writable = self.queues.iter().filter(|rule| rule.gives(Right::Write));
+        let patterns = |right| {
+            let rules = self.queues.iter().filter(|rule| rule.gives(right));
+            rules.map(|rule| rule.pattern.as_slice().into()).collect()
+        };
         Restriction {
             user: self.name.as_slice().into(),
-            writable: writable.map(|rule| rule.pattern.as_slice().into()).collect(),
+            writable: patterns(Right::Write),
+            readable: patterns(Right::Read),
         }
     }
 

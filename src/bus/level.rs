@@ -15,6 +15,8 @@ impl Level {
     pub(crate) const PULLS: Level = Level(2);
     /// As a coordinator, notifies a node of a free permit after it has withdrawn a refused request.
     pub(crate) const PERMIT_NOTICES: Level = Level(2);
+    /// Handles ASKSHOW.
+    pub(crate) const SHOW_GLOBAL: Level = Level(2);
     /// The level of this version.
     pub(crate) const OURS: Level = Level(2);
 }

@@ -12,7 +12,7 @@ use super::barrier::check_barrier;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{PolicyField, Query, Request};
+use crate::engine::internal::{PolicyField, Query, QueueRequest, Request, ShowGlobal};
 use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, Replication, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::value::{Value as _, ValueError};
@@ -66,12 +66,12 @@ pub(super) const ADDJOBS: CommandSpec = CommandSpec {
 pub(super) const SHOW: CommandSpec = CommandSpec {
     name: "show",
     arity: Arity::Exactly(2),
-    beyond: 2,
+    beyond: 4,
     flags: Flags::READONLY.union(Flags::FAST),
     group: Group::Jobs,
-    summary: "Returns this node's state of a job, or null.",
+    summary: "Returns this node's state of a job, or with GLOBAL its status in the cluster. Null if it is unknown.",
     args: &[ID.into_optional()],
-    options: &[WITH_WORKER, WITH_HISTORY, KEY_FORM],
+    options: &[WITH_WORKER, WITH_HISTORY, IN_CLUSTER, FOLLOW, KEY_FORM],
     runs: Runs::InEngine(parse_show),
     ..CommandSpec::BASE
 };
@@ -109,6 +109,20 @@ const WITH_HISTORY: ArgDoc = ArgDoc {
     ..ArgDoc::optional("history", ArgType::Flag, "include the first and the last four failed attempts")
 };
 
+const IN_CLUSTER: ArgDoc = ArgDoc {
+    token: Some("GLOBAL"),
+    ..ArgDoc::optional("global", ArgType::Flag, "ask the node that knows best, and include the status")
+};
+
+const FOLLOW: ArgDoc = ArgDoc {
+    token: Some("FOLLOW"),
+    ..ArgDoc::optional(
+        "follow",
+        ArgType::Flag,
+        "with GLOBAL: show the latest job that redrives have made of it",
+    )
+};
+
 /// Documents `KEY queue key`, which identifies a job by its deduplication key instead of its ID.
 pub(super) const KEY_FORM: ArgDoc = ArgDoc {
     name: "queue key",
@@ -136,11 +150,22 @@ fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Ok(Request::Key(KeyRequest::Show { queue, key }));
     }
     let has = |option: &[u8]| args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option));
-    let (worker, history) = (has(b"WORKER"), has(b"HISTORY"));
-    if args.len() != 2 + usize::from(worker) + usize::from(history) {
+    let [worker, history, global] = [&b"WORKER"[..], b"HISTORY", b"GLOBAL"].map(has);
+    let follows = global && has(b"FOLLOW");
+    if args.len() != 2 + [worker, history, global, follows].into_iter().map(usize::from).sum::<usize>() {
         return Err(CommandError::WrongArity("show"));
     }
-    Ok(Request::Query(Query::Show { id: arguments::job_id(args.at(1))?, worker, history }))
+    let id = arguments::job_id(args.at(1))?;
+    Ok(match global {
+        true => Request::Queue(QueueRequest::ShowGlobal(Box::new(ShowGlobal {
+            id,
+            worker,
+            history,
+            follows,
+            restriction: None,
+        }))),
+        false => Request::Query(Query::Show { id, worker, history }),
+    })
 }
 
 /// The options of ADDJOB with their defaults.

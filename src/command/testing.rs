@@ -177,6 +177,7 @@ fn show(request: &Request<'_>) -> String {
         Request::Query(request @ Query::Show { .. }) => format!("{request:?}"),
         Request::Queue(
             request @ (QueueRequest::QPurge { .. }
+            | QueueRequest::ShowGlobal(_)
             | QueueRequest::ReleaseKeys { .. }
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)),

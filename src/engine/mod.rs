@@ -81,7 +81,9 @@ pub(crate) mod internal {
     pub use super::api::effect::{Effect, Effects, Outgoing};
     pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
     pub use super::api::policy::PolicyField;
+    pub(crate) use super::api::reply::StatusReport;
     pub use super::api::reply::{PartialCause, Refusal, Reply};
+    pub(crate) use super::api::request::ShowGlobal;
     pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
     pub use super::api::request::{
         Attempt, Binder, GetByPattern, GetJob, NackReply, QConf, Query, QueueRequest, Request, Restriction,

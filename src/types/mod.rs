@@ -35,6 +35,7 @@ mod filter;
 pub(crate) mod glob;
 mod job_id;
 mod job_image;
+pub(crate) mod job_view;
 pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;

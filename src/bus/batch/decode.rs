@@ -15,6 +15,7 @@ use super::super::words::{
     Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
 };
 use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
+use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{
     BodyArg, Ctime, Extras, Form, FoundJob, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId,
@@ -137,6 +138,11 @@ impl<'a> Input<'a> {
     /// kind to `ownership_message`.
     fn search_message(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
+            kind::ASKSHOW => {
+                let (question, job, [follows]) = (self.number(u64::MAX)?, self.job_id()?, self.array()?);
+                Message::AskShow { question, job, follows: follows != 0 }
+            }
+            kind::SHOWN => self.shown()?,
             kind::ASKPIECE => {
                 let (question, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
                 let search = if self.rest.is_empty() { None } else { Some(Box::new(self.search()?)) };
@@ -243,6 +249,33 @@ impl<'a> Input<'a> {
         };
         let (queue, supply) = (self.name("queue name")?.into(), Supply { availability, priority, oldest });
         Ok(Message::Supply { queue, supply, is_answer: is_answer != 0, following })
+    }
+
+    /// Decodes SHOWN.
+    fn shown(&mut self) -> Decoded<Message<'a>> {
+        let (question, mut views) = (self.number(u64::MAX)?, Vec::new());
+        while !self.rest.is_empty() {
+            let (job, term) = (self.job()?, self.number(u32::MAX.into())? as u32);
+            let next_requeue = self.number(u64::MAX)?.checked_sub(1).map(Millis);
+            let [status, has_owner, has_worker] = self.array()?;
+            let owner = if has_owner != 0 { Some(NodeId::from_bytes(self.array()?)) } else { None };
+            let worker = if has_worker != 0 { Some(self.worker()?) } else { None };
+            views.push(JobView {
+                job,
+                status: JobStatus::from_number(status),
+                owner,
+                term,
+                next_requeue,
+                worker,
+            });
+        }
+        Ok(Message::Shown { question, views })
+    }
+
+    fn worker(&mut self) -> Decoded<WorkerFacts> {
+        let since = UnixMillis(self.number(u64::MAX)?);
+        let address = String::from_utf8_lossy(self.name("address of a worker")?).into_owned();
+        Ok(WorkerFacts { address, name: self.name("name of a worker")?.into(), since })
     }
 
     /// Decodes REPORTS.

@@ -6,6 +6,7 @@ use super::super::ownership::JobReport;
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number, put_totals};
 use super::ownership::put_report;
+use crate::types::job_view::JobView;
 use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
 
 /// Appends the payload of a message from the section `long_entries`.
@@ -59,6 +60,8 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
             .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
             .bytes(&[supply.availability as u8, (*is_answer).into()])
             .name(queue),
+        Message::AskShow { question, job, follows } => to.numbers(&[*question]).id(job).flag(*follows),
+        Message::Shown { question, views } => to.numbers(&[*question]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),
@@ -133,6 +136,17 @@ impl Payload<'_> {
     fn job(self, job: &JobImage<'_>) -> Self {
         encode_job(job, self.peer, self.now, self.out);
         self
+    }
+
+    fn view(self, view: &JobView<'_>) -> Self {
+        let next_requeue = view.next_requeue.map_or(0, |span| span.0 + 1);
+        self.job(&view.job)
+            .numbers(&[view.term.into(), next_requeue])
+            .bytes(&[view.status as u8, view.owner.is_some().into(), view.worker.is_some().into()])
+            .each(&view.owner, |to, owner| to.bytes(owner.bytes()))
+            .each(&view.worker, |to, worker| {
+                to.numbers(&[worker.since.0]).name(worker.address.as_bytes()).name(&worker.name)
+            })
     }
 
     fn report(self, report: &JobReport) -> Self {

@@ -16,6 +16,9 @@ impl Message<'_> {
         match self {
             Message::ReplJob { job, .. } | Message::SyncJob { job } => fill(job.id, &mut job.body),
             Message::KeyIs { job: Some(job), .. } => fill(job.id, &mut job.body),
+            Message::Shown { views, .. } => {
+                views.iter_mut().for_each(|view| fill(view.job.id, &mut view.job.body))
+            }
             Message::YourJobs { jobs } => jobs.iter_mut().for_each(|job| fill(job.id, &mut job.body)),
             Message::ReplJobs { first, others } => {
                 fill(first.id, &mut first.body);

@@ -18,6 +18,7 @@ use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::pulls::{Pull, Supply};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
+use crate::types::job_view::JobView;
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
     PolicyRow, QueueFigures, UnixMillis,
@@ -389,4 +390,20 @@ with_carried_rows! {
         /// How many of the jobs for that PULL arrive later, because at-most-once jobs move in two phases.
         following: u32,
     } = SUPPLY(84), SKIPS, Immediate;
+    /// Asks what the receiver knows about a job and its dead letter. Needs protocol level 2.
+    AskShow {
+        /// The request ID.
+        question: u64,
+        /// The job.
+        job: JobId,
+        /// Whether the jobs and dead letters of three redrives are wanted too.
+        follows: bool,
+    } = ASKSHOW(85), SKIPS, Immediate;
+    /// Answers ASKSHOW.
+    Shown {
+        /// The request ID.
+        question: u64,
+        /// The jobs that the sender knows. Only the last can be unfinished.
+        views: Vec<JobView<'a>>,
+    } = SHOWN(86), SKIPS, Immediate;
 }

@@ -9,6 +9,7 @@ use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::pulls::{Pull, Supply};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
+use crate::types::job_view::JobView;
 use crate::types::{
     Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
     PolicyRow, QueueFigures,
@@ -43,7 +44,7 @@ macro_rules! to_static {
 to_static! {
     owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), Bid, Ctime, End, EndRange, EndReason, Gossip, GroupWord, HybridClock, JobId,
         (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Pull, QueueFigures, QueueReport, Supply, Totals, crate::types::UnixMillis;
-    borrowing: Extras, JobImage, JobSearch, Piece, Sibling;
+    borrowing: Extras, JobImage, JobSearch, JobView, Piece, Sibling;
 }
 
 impl<T: Clone + 'static> ToStatic for Cow<'_, [T]> {

@@ -6,28 +6,18 @@
 //! A spilled body is not part of the job's details: the engine's `Effects` hold the read that will provide
 //! it.
 
-use crate::engine::internal::Effects;
+use crate::engine::internal::{Effects, StatusReport};
 use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};
-use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, Pairs};
-use crate::types::{Body, Millis, NodeId, QueueFigures, UnixMillis};
+use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, LAST_ERROR, Pairs};
+pub use crate::types::job_view::WorkerFacts;
+use crate::types::{Body, Millis, NodeId, QueueFigures};
 
 /// Encodes the reply to SHOW: 15 pairs, then the extras that the job has. A long body is not copied.
 pub(super) fn job(job: &JobDetails, effects: &Effects, protocol: Protocol, out: &mut Output) {
-    job_with(job, &[], effects, protocol, out);
-}
-
-/// The connection of the worker that has a job.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WorkerFacts {
-    /// Its address, as in CLIENT LIST.
-    pub address: String,
-    /// From CLIENT SETNAME; may be empty.
-    pub name: Vec<u8>,
-    /// When it got the job.
-    pub since: UnixMillis,
+    job_with(job, &[], 0, effects, protocol, out);
 }
 
 /// Encodes the reply to SHOW … WORKER. `worker` is `None` if it is unknown, as after its connection has
@@ -44,20 +34,51 @@ pub(crate) fn job_and_worker_with(
     protocol: Protocol,
     out: &mut Output,
 ) {
+    job_with(job, &worker_fields(job, worker), 0, effects, protocol, out);
+}
+
+/// Encodes the reply to SHOW … GLOBAL: that of SHOW with the status, and last the reply to SHOW for a waiting dead letter.
+pub(crate) fn status_with(
+    report: &StatusReport,
+    worker: Option<&WorkerFacts>,
+    effects: &Effects,
+    protocol: Protocol,
+    out: &mut Output,
+) {
+    let StatusReport { job, letter, .. } = report;
+    let error = letter.as_ref().unwrap_or(job).extras.get(LAST_ERROR);
+    let mut fields = vec![
+        ("status", bulk(report.status.word().as_bytes())),
+        ("attempt", count(report.attempt)),
+        ("error", error.map_or(Value::NullBulk, bulk)),
+        ("silent", count(report.silent)),
+    ];
+    if report.with_worker {
+        fields.extend(worker_fields(job, worker));
+    }
+    job_with(job, &fields, letter.iter().len(), effects, protocol, out);
+    if let Some(letter) = letter {
+        write::bulk(out.bytes_mut(), b"letter");
+        job_with(letter, &[], 0, effects, protocol, out);
+    }
+}
+
+fn worker_fields(job: &JobDetails, worker: Option<&WorkerFacts>) -> [(&'static str, Value); 4] {
     let worker_field = |value: fn(&WorkerFacts) -> Value| worker.map_or(Value::NullBulk, value);
-    let fields = [
+    [
         ("in-flight", Value::Int(i64::from(job.in_flight))),
         ("worker", worker_field(|worker| bulk(worker.address.as_bytes()))),
         ("worker-name", worker_field(|worker| bulk(&worker.name))),
         ("delivered-at", worker_field(|worker| count(worker.since.0))),
-    ];
-    job_with(job, &fields, effects, protocol, out);
+    ]
 }
 
-/// Encodes the fixed fields, the body, the extras, the fields in `more`, and the history if the job has one.
+/// Encodes the fixed fields, the body, the extras, the fields in `more`, and the history if the job has one. The caller
+/// appends `later_pairs` further fields.
 fn job_with(
     job: &JobDetails,
     more: &[(&str, Value)],
+    later_pairs: usize,
     effects: &Effects,
     protocol: Protocol,
     out: &mut Output,
@@ -75,7 +96,7 @@ fn job_with(
     let more = more.iter().chain(&members).chain(&history);
     let bytes = out.bytes_mut();
     // The 1 is the body.
-    let pairs = fields.len() + 1 + job.extras.known().count() + more.clone().count();
+    let pairs = fields.len() + 1 + job.extras.known().count() + more.clone().count() + later_pairs;
     write::array(bytes, 2 * pairs);
     for (name, value) in fields {
         write::bulk(bytes, name.as_bytes());

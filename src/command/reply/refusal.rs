@@ -137,6 +137,9 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
         Refusal::IsReplaying => IS_REPLAYING,
         Refusal::OwnerUnanswered => OWNER_UNANSWERED,
+        Refusal::JobUnanswered => {
+            "PARTIAL A node that may know the job did not answer; repeat the command later"
+        }
         Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",

@@ -78,7 +78,7 @@ released_enum! {
     from_core -> Reply {
         CoreReply::Nacked(state) => Reply::Int(state.is_returned().into()),
         CoreReply::IsTopic(_) => Reply::Refused(Refusal::TooManyBindings),
-        CoreReply::Pages { .. } | CoreReply::FoundQueues(_) | CoreReply::PurgeChecked { .. } => {
+        CoreReply::Status(_) | CoreReply::Pages { .. } | CoreReply::FoundQueues(_) | CoreReply::PurgeChecked { .. } => {
             unreachable!("no released request has this reply")
         },
     }
@@ -172,6 +172,7 @@ released_enum! {
         CoreRefusal::MemberTooOld | CoreRefusal::AfterUnsupported => Refusal::NotEnoughNodes,
         CoreRefusal::BodyBeingRead => Refusal::QueueFull,
         CoreRefusal::OwnerUnanswered => Refusal::Stale,
+        CoreRefusal::JobUnanswered => Refusal::NotEnoughNodes,
         CoreRefusal::RetainedUnanswered(_) | CoreRefusal::Partial { .. } | CoreRefusal::PermitInTransaction => Refusal::NotEnoughNodes,
     }
 }

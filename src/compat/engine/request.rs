@@ -197,6 +197,7 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
             | CoreRequest::Queue(
                 QueueRequest::PauseFor { .. }
                 | QueueRequest::ReleaseKeys { .. }
+                | QueueRequest::ShowGlobal(_)
                 | QueueRequest::AskPages(_)
                 | QueueRequest::FindQueues(_)
                 | QueueRequest::CheckPurge(_)

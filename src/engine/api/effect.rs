@@ -21,6 +21,7 @@ use super::reply::Reply;
 use crate::aof::NewSegment;
 use crate::bus::internal::{Durability, End, Message};
 use crate::bus::{Features, NodesConf, Notice, Sibling};
+use crate::types::job_view::JobView;
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 
 /// One action for the driver to perform. Effects must be performed in the order of their list.
@@ -294,6 +295,17 @@ impl BodyRef<'_> {
 }
 
 impl Effects {
+    /// Returns the views in the SHOWN messages of this step, to which the driver adds the workers.
+    pub(crate) fn job_views_mut(&mut self) -> impl Iterator<Item = &mut JobView<'static>> {
+        self.list.iter_mut().flat_map(|effect| match effect {
+            Effect::Send { message: Outgoing::Other(message), .. } => match &mut **message {
+                Message::Shown { views, .. } => views.as_mut_slice(),
+                _ => &mut [],
+            },
+            _ => &mut [],
+        })
+    }
+
     /// An empty list.
     pub fn new() -> Effects {
         Effects::default()

@@ -8,6 +8,7 @@ use super::request::{PauseState, With};
 use super::schedule::definition::Schedule;
 use crate::bus::NodesConf;
 use crate::types::extras::ENDED;
+use crate::types::job_view::{JobStatus, WorkerFacts};
 use crate::types::{
     Body, Comings, Ctime, Ended, Extras, Holdups, JobId, Millis, NodeId, Piece, QueueFigures, UnixMillis,
 };
@@ -49,6 +50,8 @@ pub enum Reply {
     Job(Box<JobDetails>),
     /// SHOW … WORKER. The driver adds the connection that has the job.
     JobAndWorker(Box<JobDetails>),
+    /// SHOW … GLOBAL.
+    Status(Box<StatusReport>),
     /// QSTAT.
     Queue(Box<QueueDetails>),
     /// QSCAN.
@@ -158,6 +161,23 @@ impl NackState {
             NackState::Accepted => "accepted",
         }
     }
+}
+
+/// What has become of a job.
+#[derive(Clone, Debug)]
+pub struct StatusReport {
+    pub(crate) job: JobDetails,
+    pub(crate) status: JobStatus,
+    /// The number of the running attempt, or else of the last failed one.
+    pub(crate) attempt: u32,
+    /// The job's dead letter, while that waits for a redrive.
+    pub(crate) letter: Option<JobDetails>,
+    /// Whether the reply has the fields of WORKER.
+    pub(crate) with_worker: bool,
+    /// The worker, if it uses another node. The driver knows those of this node.
+    pub(crate) worker: Option<WorkerFacts>,
+    /// How many nodes that might know better have not answered.
+    pub(crate) silent: u32,
 }
 
 /// The fields of SHOW for one job, in the order of the reply.
@@ -481,6 +501,8 @@ pub enum Refusal {
     RetainedUnanswered(u32),
     /// A forwarded command has no answer, and may have taken effect.
     OwnerUnanswered,
+    /// SHOW … GLOBAL has not found the job, and a node that may know it has not answered.
+    JobUnanswered,
     /// GETJOB in a transaction would have to wait for another node's permit.
     PermitInTransaction,
     /// A member would ignore an option of the command.

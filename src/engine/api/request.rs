@@ -19,6 +19,7 @@ use super::policy::PolicyField;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
+pub(crate) use nested::ShowGlobal;
 pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;

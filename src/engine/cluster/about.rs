@@ -4,6 +4,7 @@
 //! not have known the sender yet, and because clocks drift.
 
 use super::{Cluster, StepContext};
+use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::bus::level::Level;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -20,8 +21,8 @@ pub(super) struct About {
     /// How many milliseconds its wall clock was ahead of the engine's time, in the last two messages. One message may
     /// have been delayed.
     clock_ahead: [Option<i64>; 2],
-    /// Its protocol level. It is reset with the link, since the member may come back as another version.
-    pub(super) level: Level,
+    /// Its protocol level, once announced. It is reset with the link, since the member may come back as another version.
+    pub(super) level: Option<Level>,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -68,7 +69,7 @@ impl Cluster {
     ) {
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
-            row.about.level = level;
+            row.about.level = Some(level);
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
@@ -79,7 +80,13 @@ impl Cluster {
 
     /// Returns the members that have announced at least this protocol level on their current link.
     pub(in crate::engine) fn members_at(&self, level: Level) -> NodeSet {
-        self.members().filter(|node| self.table[node].about.level >= level)
+        self.members().filter(|node| self.table[node].about.level >= Some(level))
+    }
+
+    /// Returns those, and the members with all of today's features whose level has yet to arrive.
+    pub(in crate::engine) fn members_possibly_at(&self, level: Level) -> NodeSet {
+        let unannounced = self.members_with(Features::OURS).filter(|node| self.table[node].about.level.is_none());
+        self.members_at(level).union(unannounced)
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

@@ -15,7 +15,6 @@ use super::gossip::{Heartbeat, without_address};
 use super::handshake::Origin;
 use super::node_table::{Address, Dial, Link};
 use super::{Cluster, StepContext};
-use crate::bus::level::Level;
 use crate::engine::api::Effect;
 use crate::engine::api::effect::SendTo;
 use crate::engine::api::input::LinkId;
@@ -244,7 +243,7 @@ impl Cluster {
             row.spoke_rc1 = row.speaks_rc1();
             row.link = None;
             row.features = None;
-            row.about.level = Level::default();
+            row.about.level = None;
             row.dial = dial;
         });
     }

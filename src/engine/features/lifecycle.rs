@@ -20,6 +20,7 @@ impl FeatureSet {
         match *event {
             Lifecycle::NodeForgotten(node) => {
                 self.global_queries.forget_node(node, local.store.now);
+                self.statuses.forget_node(node);
                 self.pages.forget_node(node, local.store.now);
                 self.readings.forget_node(node, local.store.now);
                 self.bulk.forget_node(node, local.store.now);
@@ -120,6 +121,7 @@ impl FeatureSet {
             self.shipments.next_deadline().filter(|_| windows.is_open(Bulk::Shipment)),
             self.readings.next_deadline(),
             self.global_queries.next_deadline(),
+            self.statuses.next_deadline(),
             self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.commands.forwarded_commits.next_deadline(local),
@@ -158,6 +160,7 @@ impl FeatureSet {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
         self.global_queries.continue_requests(local, out);
+        self.statuses.time_out_inquiries(local, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
         self.commands.forwarded_commits.continue_forwarding(local, out);

@@ -41,6 +41,7 @@ use qconf::deletions::Deletions;
 use qconf::transfers::Transfers;
 use query::global::GlobalQueries;
 use query::pages::Pages;
+use query::status::StatusQueries;
 use schedules::Schedules;
 use timers::Resumption;
 use topics::fan_out::MissedBindings;
@@ -65,6 +66,8 @@ pub(crate) struct FeatureSet {
     pub(crate) retirement: Retirement,
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     pub(crate) global_queries: GlobalQueries,
+    /// SHOW … GLOBAL.
+    pub(crate) statuses: StatusQueries,
     pub(crate) pages: Pages,
     pub(crate) bulk: BulkOperations,
     pub(crate) moves: Moves,

@@ -16,7 +16,7 @@ use crate::engine::delivery::limits;
 use crate::engine::features::history::read;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::gossip;
-use crate::engine::features::query::dashboard;
+use crate::engine::features::query::{dashboard, status};
 use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
 use crate::engine::replication::ends::collect;
@@ -139,6 +139,8 @@ impl Engine {
             | Message::NeedMatches { .. } => self.feature_message(sender, message, out),
             Message::AskFigures { .. }
             | Message::Figures { .. }
+            | Message::AskShow { .. }
+            | Message::Shown { .. }
             | Message::AskPiece { .. }
             | Message::Piece { .. } => self.query_message(sender, message, out),
             frames::any!() | short_entries::any!() | extensions::any!() => {
@@ -411,6 +413,12 @@ impl Engine {
             Message::AskPiece { question, cursor, search } => {
                 let request = PageRequest::from_wire(cursor, search.as_deref());
                 dashboard::answer_page(local, sender, question, &request, &Default::default(), out);
+            }
+            Message::AskShow { question, job, follows } => {
+                status::answer_show(local, sender, question, (job, follows), out)
+            }
+            Message::Shown { question, views } => {
+                features.statuses.shown_message(local, sender, question, views, out)
             }
             Message::Piece { question, piece } => {
                 features.pages.page_arrived(local, sender, question, &piece, out);

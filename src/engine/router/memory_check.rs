@@ -66,6 +66,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         )
         | Request::Queue(
             QueueRequest::Global(_)
+            | QueueRequest::ShowGlobal(_)
             | QueueRequest::ReadKept(_)
             | QueueRequest::AskPiece(_)
             | QueueRequest::AskPages(_)

@@ -406,6 +406,9 @@ impl Engine {
             QueueRequest::Global(request) => {
                 return features.global_queries.ask_all_nodes(local, client, request, out);
             }
+            QueueRequest::ShowGlobal(show) => {
+                return features.statuses.show_global(local, client, *show, out);
+            }
             QueueRequest::ReadKept(request) => {
                 return features.readings.read_kept(local, client, &request, out);
             }

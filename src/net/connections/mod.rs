@@ -50,7 +50,7 @@ use crate::admin::ClientFacts;
 use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
 use crate::config::Configuration;
-use crate::engine::internal::{Effects, Engine, Reply};
+use crate::engine::internal::{Effects, Engine, Reply, StatusReport};
 use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
@@ -331,8 +331,10 @@ impl Connections {
         cause: Cause,
         port: u16,
     ) {
-        if let Reply::JobAndWorker(job) = reply {
-            return self.reply_with_worker(id, job, effects, cause);
+        match reply {
+            Reply::JobAndWorker(job) => return self.reply_with_worker(id, job, effects, cause),
+            Reply::Status(report) => return self.reply_with_status(id, report, effects, cause),
+            _ => {}
         }
         self.answer(id, cause, |client| {
             let context = ReplyContext { protocol: client.protocol, local_ip: None, port };
@@ -354,6 +356,17 @@ impl Connections {
             move |output: &mut Output| {
                 reply::job_and_worker_with(job, worker.as_ref(), effects, protocol, output)
             }
+        });
+    }
+
+    /// Writes the reply to SHOW … GLOBAL, with the job's worker if that uses this node.
+    #[cold]
+    fn reply_with_status(&mut self, id: ClientId, report: &StatusReport, effects: &Effects, cause: Cause) {
+        let worker =
+            report.worker.clone().or_else(|| report.with_worker.then(|| self.worker_of(&report.job))?);
+        self.answer(id, cause, |client| {
+            let protocol = client.protocol;
+            move |output: &mut Output| reply::status_with(report, worker.as_ref(), effects, protocol, output)
         });
     }
 
@@ -381,9 +394,12 @@ impl Connections {
     /// Finds the connection to which an in-flight job was delivered.
     fn worker_of(&self, job: &JobDetails) -> Option<WorkerFacts> {
         let JobDetails { id, nacks, additional_deliveries, .. } = *job;
-        let delivered = HandedJob { id, nacks, additional_deliveries };
-        let mut clients = self.iter().filter(|_| job.in_flight);
-        clients.find_map(|(_, client)| {
+        job.in_flight.then(|| self.worker_with(HandedJob { id, nacks, additional_deliveries }))?
+    }
+
+    /// Finds the connection that has got this delivery of a job.
+    pub(in crate::net) fn worker_with(&self, delivered: HandedJob) -> Option<WorkerFacts> {
+        self.iter().find_map(|(_, client)| {
             let since = client.delivered.since(&delivered)?;
             let ClientDetails { peer, name, .. } = &*client.details;
             Some(WorkerFacts { address: peer.clone(), name: name.clone(), since })

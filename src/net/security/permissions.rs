@@ -212,6 +212,7 @@ impl Security {
             Request::Query(Query::Show { id, .. }) => {
                 *id = id.filter(|id| user.may_read(engine.queue_of(id).unwrap_or(b"*")))
             }
+            Request::Queue(QueueRequest::ShowGlobal(show)) => show.restriction = Some(user.restriction()),
             Request::WaitJob(wait, restriction) if !user.may_read(b"*") => {
                 let ids = wait.ids.iter().filter_map(|id| JobId::parse(id).ok());
                 let unknown = ids.filter(|id| self.lookups.queue_of(id, engine).is_none());

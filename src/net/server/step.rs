@@ -11,7 +11,7 @@ use crate::bus::internal::{Durability, Message};
 use crate::bus::{Header, Notice};
 use crate::config::Setting;
 use crate::engine::internal::{Control, Effect, Input, Outgoing, Reply, Request, SpillInput};
-use crate::engine::{ClientId, Persistence, Via};
+use crate::engine::{ClientId, HandedJob, Persistence, Via};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
 use crate::net::peers::LinkContext;
@@ -19,6 +19,8 @@ use crate::net::security::filter;
 use crate::net::storage::AofError;
 use crate::net::storage::{OutputHold, Stall};
 use crate::types::JobId;
+use crate::types::JobImage;
+use crate::types::job_view::JobStatus;
 use crate::types::pages::Report;
 use std::time::Duration;
 
@@ -438,6 +440,8 @@ impl Server {
                             request_id,
                             Input::Message { via, header: &header, message },
                         );
+                    } else if let Message::AskShow { .. } = message {
+                        self.answer_with_workers(Input::Message { via, header: &header, message });
                     } else {
                         self.step(Input::of_message(via, &header, message, (sent_at, self.reactor.now())));
                     }
@@ -481,6 +485,18 @@ impl Server {
             let Some(input) = self.peers.take_lost_link() else { return };
             self.step(input);
         }
+    }
+
+    /// Passes ASKSHOW to the engine, and adds the worker of a running job to its answer.
+    #[cold]
+    fn answer_with_workers(&mut self, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        for view in self.effects.job_views_mut().filter(|view| view.status == JobStatus::Running) {
+            let JobImage { id, nacks, additional_deliveries, .. } = view.job;
+            view.worker = self.connections.worker_with(HandedJob { id, nacks, additional_deliveries });
+        }
+        self.perform(None);
     }
 
     /// Answers another node's request for a report.

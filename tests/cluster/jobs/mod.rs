@@ -19,6 +19,7 @@ mod prepared;
 mod replay;
 mod replay_order;
 mod schedules;
+mod statuses;
 mod successors;
 mod topic_options;
 mod topics;

@@ -5,4 +5,5 @@ pub mod dead_letters;
 pub mod groups;
 pub mod prepared;
 pub mod progress;
+pub mod statuses;
 pub mod unique_keys;

@@ -71,7 +71,7 @@ pub fn push_out(client: &mut Connection, queue: &str) {
     wait_until("bodies spill", || info_number(client, "spill_bodies") >= before + count * 2 / 3);
 }
 
-fn field(shown: &Value, name: &str) -> Value {
+pub fn field(shown: &Value, name: &str) -> Value {
     let Value::Array(fields) = shown else { panic!("no job: {shown:?}") };
     fields[fields.iter().position(|value| *value == Value::bulk(name)).expect("the field exists") + 1].clone()
 }

@@ -1,4 +1,5 @@
-//! Converts between job details and job images, so that SHOW KEY works on a node that does not hold the job.
+//! Converts between job details and job images, so that SHOW KEY and SHOW … GLOBAL work on a node that does not hold
+//! the job.
 //!
 //! *Details* are the fields of the reply to SHOW. The node that has the job calls `image_for_show` for its
 //! answer to the key search, and the node of the client calls `details_of_image`. Of an ended job only the
@@ -14,14 +15,18 @@ use crate::types::{Body, BodyArg, JobId, JobImage, Span32};
 /// Builds the image of a job or its outcome, for a client of another node.
 pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Option<JobImage<'static>> {
     let Reply::Job(details) = local.show(Some(id)) else { return None };
-    // If the body is on disk, the message waits until it has been read.
-    local.store.jobs.request_body_for_details(&details, out);
-    Some(JobImage {
-        id,
+    Some(image_of_details(&local.store, *details, out))
+}
+
+/// Builds an image from this node's details of a job. If the body is on disk, the message waits until it has been read.
+pub(crate) fn image_of_details(store: &Store, details: JobDetails, out: &mut Effects) -> JobImage<'static> {
+    store.jobs.request_body_for_details(&details, out);
+    JobImage {
+        id: details.id,
         state: details.state as u8,
         flags: 0,
         replicate: details.replicate,
-        expires_at: local.store.now + details.ttl,
+        expires_at: store.now + details.ttl,
         ctime: details.ctime,
         delay: Span32::new(details.delay),
         retry: Span32::new(details.retry),
@@ -31,12 +36,12 @@ pub(super) fn image_for_show(local: &Local, id: JobId, out: &mut Effects) -> Opt
         body: BodyArg::Kept(details.body.unwrap_or_else(|| Body::copied(b""))),
         nodes: details.nodes_delivered.into(),
         extras: details.extras,
-    })
+    }
 }
 
 /// Builds the reply to SHOW from another node's image. The next requeue time is omitted, because only holders
 /// know it.
-pub(super) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetails {
+pub(crate) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetails {
     let is_over = image.extras.get(ENDED).is_some();
     JobDetails {
         id: image.id,

@@ -88,10 +88,11 @@ impl Effects {
         copy
     }
 
-    /// Returns the read for the job in a KEYIS, the answer to SHOW KEY. No other prebuilt message has one.
+    /// Returns the read for the job in a KEYIS or a SHOWN, which answer SHOW. No other prebuilt message has one.
     fn shown_in(&self, message: &Message<'_>) -> Option<&PendingBody> {
         match message {
             Message::KeyIs { job: Some(job), .. } => self.shown_body(&job.id),
+            Message::Shown { views, .. } => self.shown_body(&views.last()?.job.id),
             _ => None,
         }
     }

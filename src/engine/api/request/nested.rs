@@ -124,6 +124,8 @@ pub enum QueueRequest<'a> {
     },
     /// QLEN, QSTAT and QSCAN with GLOBAL: collects statistics from all nodes.
     Global(Global<'a>),
+    /// SHOW … GLOBAL: asks the node that knows best about a job.
+    ShowGlobal(Box<ShowGlobal>),
     /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
     AskPiece(Box<AskPiece>),
     /// Internal: requests a page from each of several nodes, for the dashboard.
@@ -147,6 +149,22 @@ impl<'a> super::Request<'a> {
             _ => None,
         }
     }
+}
+
+/// SHOW … GLOBAL.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct ShowGlobal {
+    /// The job, or `None` for a well-shaped ID that no job can have.
+    pub id: Option<JobId>,
+    /// Whether to include the worker that has the job.
+    pub worker: bool,
+    /// Whether to list its failed attempts.
+    pub history: bool,
+    /// Whether to report on the latest job that redrives have made of it.
+    pub follows: bool,
+    /// The user's ACL restriction, or `None` if the user may use all queues.
+    pub(crate) restriction: Option<Restriction>,
 }
 
 /// A command that only reads this node's state. `Engine::query` handles it.

@@ -5,15 +5,24 @@ use std::collections::BTreeSet;
 
 use crate::types::{JobId, glob};
 
-/// The user that starts a MOVE, a REPLAY or a bulk operation, and its permissions at that time.
+/// The user that starts a MOVE, a REPLAY, a bulk operation or a SHOW … GLOBAL, and its permissions at that time.
 #[derive(Clone, Debug)]
 pub struct Restriction {
     pub(crate) user: Box<[u8]>,
     /// The patterns of the queues that it may add jobs to.
     pub(crate) writable: Vec<Box<[u8]>>,
+    /// The patterns of the queues whose jobs it may see.
+    pub(crate) readable: Vec<Box<[u8]>>,
 }
 
 impl Restriction {
+    /// Whether the user may see the jobs of a queue. A job of an unknown queue may be any user's.
+    pub(crate) fn may_read(&self, queue: Option<&[u8]>) -> bool {
+        self.readable
+            .iter()
+            .any(|pattern| queue.map_or(**pattern == *b"*", |queue| glob::matches(pattern, queue)))
+    }
+
     pub(crate) fn may_write(&self, queue: &[u8]) -> bool {
         self.writable.iter().any(|pattern| glob::matches(pattern, queue))
     }

@@ -360,7 +360,7 @@ pub(super) fn reported_state(
 }
 
 /// Returns whether an active job is delayed, retrying or with a worker, on this node or on its owner.
-fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
+pub(super) fn part_of(store: &Store, job: &Job) -> Option<ActiveJob> {
     match job.stage() {
         _ if job.is_owned() || job.state() != JobState::Active => active_part(job),
         Stage::Leased => Some(ActiveJob::Working),

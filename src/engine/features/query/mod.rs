@@ -6,4 +6,5 @@ pub(crate) mod inspect;
 pub(crate) mod matcher;
 pub(crate) mod pages;
 pub(crate) mod scan;
+pub(crate) mod status;
 mod summaries;

@@ -74,6 +74,9 @@ impl JobTable {
     pub(crate) fn request_bodies_for_reply(&self, reply: &Reply, out: &mut Effects) {
         match reply {
             Reply::Job(job) | Reply::JobAndWorker(job) => self.request_body_for_details(job, out),
+            Reply::Status(report) => {
+                self.request_body_for_details(report.letter.as_ref().unwrap_or(&report.job), out)
+            }
             Reply::JobScanAll { jobs, .. } => {
                 jobs.iter().for_each(|job| self.request_body_for_details(job, out))
             }

@@ -272,6 +272,17 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
             with_text(words, "PROGRESS", progress.as_deref())
         }
+        Request::Queue(QueueRequest::ShowGlobal(show)) => {
+            let mut words = on_queue("SHOW", &id_text(show.id));
+            let flags = [
+                ("GLOBAL", true),
+                ("FOLLOW", show.follows),
+                ("WORKER", show.worker),
+                ("HISTORY", show.history),
+            ];
+            flags.into_iter().for_each(|(name, is_set)| words.option(name, is_set.then_some("")));
+            words
+        }
         Request::Query(Query::Show { id, worker, history }) => {
             let mut words = on_queue("SHOW", &id_text(*id));
             words.option("WORKER", worker.then_some(""));

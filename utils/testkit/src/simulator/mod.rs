@@ -26,6 +26,7 @@
 //! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
+//! | `statuses` | `SHOW … GLOBAL` in a healthy cluster |
 //! | `turns/` | a healthy cluster with busy workers, compared with one node |
 
 mod addresses;
@@ -36,6 +37,7 @@ mod client_driver;
 mod clock;
 pub mod coverage;
 mod faults;
+mod healthy;
 pub mod history;
 mod idle_traffic;
 mod log;
@@ -50,6 +52,7 @@ pub mod report;
 mod resp;
 pub mod shrink;
 mod spill;
+pub mod statuses;
 mod streams;
 pub mod strict;
 mod trace;

@@ -44,7 +44,7 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("WORKING", Working, "WORKING $job [working]"),
     ("SHOW", Working, "SHOW $job WORKER"),
     ("HISTORY", Working, "SHOW $job HISTORY"),
-    ("SHOW", AfterAdd, "SHOW $job"),
+    ("SHOW", AfterAdd, "SHOW $job {|GLOBAL|GLOBAL FOLLOW}"),
     ("CANCEL", AfterAdd, "CANCEL $job"),
     ("DELJOB", AfterAdd, "DELJOB $job"),
     ("ENQUEUE", AfterAdd, "ENQUEUE $job"),

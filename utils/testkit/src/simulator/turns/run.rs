@@ -6,8 +6,7 @@ use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use disque::engine::ClientId;
 use disque::internals::Input;
 
-use super::super::addresses::Addresses;
-use super::super::plan::{MS, Plan, SECOND};
+use super::super::plan::{MS, SECOND};
 use super::super::process::{FIRST_LOCAL_CLIENT, LocalReply};
 use super::super::resp::{self, Value};
 use super::super::rng::Rng;
@@ -124,7 +123,7 @@ struct Run<'a> {
 pub(super) fn run(workload: &Workload, nodes: usize, timing: Timing, (talk, from): (Talk, u64)) -> Record {
     let mut run = Run {
         workload,
-        world: start_nodes(workload, nodes, (talk, from)),
+        world: World::healthy(workload.seed, nodes, workload.latency, (talk, from)),
         timing,
         agenda: BinaryHeap::from([Reverse((CONFIGURE_AT, Action::Configure))]),
         jobs: workload.sources.iter().enumerate().flat_map(|source| jobs_of(workload, source)).collect(),
@@ -146,29 +145,6 @@ pub(super) fn run(workload: &Workload, nodes: usize, timing: Timing, (talk, from
     run.run_until(START + workload.duration);
     run.record.messages = run.world.messages - messages_before;
     run.finish()
-}
-
-fn start_nodes(workload: &Workload, nodes: usize, (talk, from): (Talk, u64)) -> World {
-    let plan = Plan {
-        nodes,
-        joiners: 0,
-        second_cluster: 0,
-        rc1: 0,
-        node_timeout_ms: 15_000,
-        addresses: Addresses::One,
-        latency: (workload.latency / 2, workload.latency),
-        loss_permille: 0,
-        drift_ppm: 0,
-        wall_skew: 0,
-        logs: vec![None; nodes],
-        faults: Vec::new(),
-        ..Plan::draw(workload.seed, 1)
-    };
-    let (mut world, _) = World::with_nodes(plan, talk, from);
-    for node in 0..nodes {
-        (0..node).for_each(|other| world.meet(other, node));
-    }
-    world
 }
 
 /// Draws the jobs of a source, which are the same in every run.

@@ -1,0 +1,138 @@
+//! Builds this node's views of a job and its successors, and converts views from and to their form on the bus.
+
+use super::super::dashboard::{part_of, shown_part};
+use super::super::inspect::show_with_history;
+use crate::engine::admission::unique::show::{details_of_image, image_of_details};
+use crate::engine::api::reply::JobDetails;
+use crate::engine::api::request::states::ActiveJob;
+use crate::engine::api::{Effects, Reply};
+use crate::engine::local::Local;
+use crate::engine::store::{Job, Phase, Store};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, REDRIVEN, SPILLED};
+use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
+use crate::types::ownership::Stage;
+use crate::types::{EndReason, JobId, NodeId};
+
+/// What one node knows about a job or its outcome.
+#[derive(Clone, Debug)]
+pub(super) struct View {
+    pub(super) node: NodeId,
+    pub(super) details: JobDetails,
+    pub(super) status: JobStatus,
+    pub(super) owner: Option<NodeId>,
+    term: u32,
+    pub(super) worker: Option<WorkerFacts>,
+}
+
+impl View {
+    pub(super) fn has_ended(&self) -> bool {
+        self.details.extras.get(ENDED).is_some()
+    }
+
+    pub(super) fn is_dead(&self) -> bool {
+        self.details.extras.get(ENDED) == Some(EndReason::Dead.word().as_bytes())
+    }
+
+    /// Whether a redrive can have made the job. The record of an end keeps no such mark, unless it is an outcome.
+    pub(super) fn may_be_redriven(&self) -> bool {
+        self.details.extras.get(REDRIVEN).is_some()
+            || self.has_ended() && self.details.extras.get(ENDED_AT).is_none()
+    }
+
+    /// Whether no other node can know better.
+    pub(super) fn is_conclusive(&self) -> bool {
+        self.has_ended() || self.owner == Some(self.node)
+    }
+
+    /// Returns a key by which the better of two views of a job is the greater. A dead job can still be completed by its worker.
+    pub(super) fn rank(&self) -> impl Ord {
+        (self.has_ended(), !self.is_dead(), self.term, self.is_conclusive(), self.queue().is_some())
+    }
+
+    pub(super) fn queue(&self) -> Option<&[u8]> {
+        self.details.queue.as_deref().or(self.details.extras.get(ENDED_IN))
+    }
+
+    /// Converts a view of this node. If its body is on disk, the message waits until that has been read.
+    pub(super) fn into_wire(self, store: &Store, out: &mut Effects) -> JobView<'static> {
+        let View { details, status, owner, term, worker, .. } = self;
+        let next_requeue = details.next_requeue;
+        JobView { job: image_of_details(store, details, out), status, owner, term, next_requeue, worker }
+    }
+
+    pub(super) fn from_wire(store: &Store, node: NodeId, view: JobView<'_>) -> View {
+        let JobView { job, status, owner, term, next_requeue, worker } = view;
+        let details = details_of_image(store, &job);
+        let details = JobDetails {
+            queue: Some(job.queue.into())
+                .filter(|queue: &Box<[u8]>| !queue.is_empty() || details.queue.is_some()),
+            next_requeue,
+            next_awake: Some(next_requeue.map_or(details.ttl, |requeue| requeue.min(details.ttl))),
+            in_flight: status == JobStatus::Running && owner == Some(node),
+            ..details
+        };
+        View { node, details, status, owner, term, worker }
+    }
+}
+
+/// Returns the IDs that are looked up together: the job's and its dead letter's, and with `follows` those of three redrives.
+/// Jobs and dead letters alternate.
+pub(super) fn chain(first: JobId, follows: bool) -> impl Iterator<Item = JobId> {
+    std::iter::once(first).chain(first.later_ids().take(if follows { usize::MAX } else { 1 }))
+}
+
+/// Returns this node's views of a chain, up to the first that is unfinished.
+pub(super) fn local_views(local: &Local, first: JobId, follows: bool) -> Vec<View> {
+    let mut views = Vec::new();
+    for view in chain(first, follows).filter_map(|id| local_view(local, id)) {
+        let is_last = !view.has_ended();
+        views.push(view);
+        if is_last {
+            break;
+        }
+    }
+    views
+}
+
+fn local_view(local: &Local, id: JobId) -> Option<View> {
+    let Reply::Job(mut details) = show_with_history(local, Some(id)) else { return None };
+    let (store, node) = (&local.store, local.nodes.me());
+    if details.extras.get(ENDED).is_none() {
+        // A record without a queue only passes on an ACKJOB or a CANCEL, of a job that may not exist.
+        let index = store.jobs.find(&id).filter(|_| details.queue.is_some())?;
+        let job = &store.jobs[index];
+        let Some(outcome) = store.jobs.implied_outcome(index) else {
+            let (status, owner) = (status_of(store, job), owner_of(local, job));
+            return Some(View { node, details: *details, status, owner, term: job.term(), worker: None });
+        };
+        details.extras.set(ENDED, outcome.get(ENDED)?);
+        details.body = None;
+    }
+    details.extras.remove(KEPT);
+    details.extras.remove(SPILLED);
+    let status = JobStatus::after_end(details.extras.get(ENDED)?);
+    Some(View { node, details: *details, status, owner: None, term: 0, worker: None })
+}
+
+/// Returns the status of an unfinished job. That of a replica may be out of date.
+fn status_of(store: &Store, job: &Job) -> JobStatus {
+    match shown_part(store, job, part_of(store, job)) {
+        _ if job.phase == Phase::Prepared => JobStatus::Prepared,
+        // An at-most-once job is in this phase on its way to the queue of another node.
+        _ if job.phase == Phase::Delayed && job.stage() == Stage::Waiting => JobStatus::Waiting,
+        Some(ActiveJob::Working) => JobStatus::Running,
+        Some(ActiveJob::Delayed) => JobStatus::Delayed,
+        Some(ActiveJob::Retrying) => JobStatus::Retrying,
+        None => JobStatus::Waiting,
+    }
+}
+
+/// Returns the node that knows the status of an unfinished job, if this one can tell. Legacy holders do not agree on an owner.
+fn owner_of(local: &Local, job: &Job) -> Option<NodeId> {
+    let has_legacy_holders = !job.holders().intersection(local.nodes.without_ownership()).is_empty();
+    match job.phase {
+        Phase::Queued | Phase::Leased | Phase::Replicating => Some(local.nodes.me()),
+        _ if has_legacy_holders || job.is_contested() => None,
+        _ => job.owner().map(|owner| local.nodes.id(owner)),
+    }
+}
