@@ -13,7 +13,7 @@ impl Level {
     pub(crate) const OFFERS_TO_ALL: Level = Level(1);
     /// Handles PULL and SUPPLY.
     pub(crate) const PULLS: Level = Level(2);
-    /// As a coordinator, notifies a node of a free permit after it has withdrawn a refused request.
+    /// As a coordinator, handles TRYPERMITS, and notifies a node of a free permit after it has withdrawn a refused request.
     pub(crate) const PERMIT_NOTICES: Level = Level(2);
     /// Handles ASKSHOW.
     pub(crate) const SHOW_GLOBAL: Level = Level(2);

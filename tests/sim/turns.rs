@@ -58,3 +58,17 @@ fn a_preferred_backlog_gets_its_share_wherever_it_is_and_however_it_is_fetched()
         }
     }
 }
+
+#[test]
+fn a_limit_is_reached_although_busy_workers_at_all_nodes_compete_over_slow_links() {
+    // In five seconds. With `in-flight`, each job needs a round trip of 3.75 ms for its permit.
+    for (policy, jobs) in [("rate 20/s", 100), ("rate 4/s", 20), ("in-flight 1", 600)] {
+        for (seed, nodes) in [(0, &[0][..]), (1, &[0]), (2, &[1]), (3, &[0, 1, 2])] {
+            let mut workload = beside_bulk(&[0, 1, 2], 4 * MS, Source::new("api", Supply::Backlog, nodes));
+            (workload.seed, workload.latency, workload.jitter_percent) = (seed, 2500, 10);
+            workload.policies = vec![format!("w.api {policy}")];
+            let delivered = compare(workload, None).cluster.waits[0].delivered;
+            assert!(delivered >= jobs * 9 / 10, "{policy}, jobs at {nodes:?}: {delivered}");
+        }
+    }
+}

@@ -105,6 +105,7 @@ impl<'a> Input<'a> {
             kind::REPORTS => self.queue_reports()?,
             kind::PULL => self.pull()?,
             kind::SUPPLY => self.supply()?,
+            kind::TRYPERMITS => self.try_permits()?,
             kind::ASKENDS => Message::AskEnds { jobs: self.job_ids() },
             kind::OPENJOBS => Message::OpenJobs { jobs: self.job_ids() },
             kind::GOTJOBS => Message::GotJobs { jobs: self.job_ids() },
@@ -249,6 +250,13 @@ impl<'a> Input<'a> {
         };
         let (queue, supply) = (self.name("queue name")?.into(), Supply { availability, priority, oldest });
         Ok(Message::Supply { queue, supply, is_answer: is_answer != 0, following })
+    }
+
+    /// Decodes TRYPERMITS.
+    fn try_permits(&mut self) -> Decoded<Message<'a>> {
+        let (round, received) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
+        let (used, wanted) = (self.number(u32::MAX.into())? as u32, self.number(u32::MAX.into())? as u32);
+        Ok(Message::TryPermits { queue: self.name("queue name")?.into(), round, received, used, wanted })
     }
 
     /// Decodes SHOWN.

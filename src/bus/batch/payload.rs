@@ -60,6 +60,9 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
             .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
             .bytes(&[supply.availability as u8, (*is_answer).into()])
             .name(queue),
+        Message::TryPermits { queue, round, received, used, wanted } => {
+            to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
+        }
         Message::AskShow { question, job, follows } => to.numbers(&[*question]).id(job).flag(*follows),
         Message::Shown { question, views } => to.numbers(&[*question]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),

@@ -406,4 +406,17 @@ with_carried_rows! {
         /// The jobs that the sender knows. Only the last can be unfinished.
         views: Vec<JobView<'a>>,
     } = SHOWN(86), SKIPS, Immediate;
+    /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once. Needs protocol level 2.
+    TryPermits {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// The series of requests.
+        round: u64,
+        /// The permits that the sender has received in this round.
+        received: u64,
+        /// Its leases and unused permits.
+        used: u32,
+        /// How many more permits it could use now.
+        wanted: u32,
+    } = TRYPERMITS(87), SKIPS, Immediate;
 }

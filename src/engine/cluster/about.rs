@@ -85,7 +85,8 @@ impl Cluster {
 
     /// Returns those, and the members with all of today's features whose level has yet to arrive.
     pub(in crate::engine) fn members_possibly_at(&self, level: Level) -> NodeSet {
-        let unannounced = self.members_with(Features::OURS).filter(|node| self.table[node].about.level.is_none());
+        let unannounced =
+            self.members_with(Features::OURS).filter(|node| self.table[node].about.level.is_none());
         self.members_at(level).union(unannounced)
     }
 

@@ -13,7 +13,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::Lifecycle;
 use crate::engine::store::Store;
-use crate::types::{Millis, NodeSet, UnixMillis};
+use crate::types::{Millis, UnixMillis};
 
 impl Delivery {
     /// Handles a change of the cluster or of this node. Work that visits all queues is only scheduled here.
@@ -44,7 +44,7 @@ impl Delivery {
         if event.may_follow_lost_messages() && !local.nodes.is_alone() {
             // Repeat the messages about permits for all queues, from the first slot of the queue table.
             self.limits_scan = Some(0);
-            self.routing.silent = NodeSet::EMPTY;
+            self.routing.forget_silence();
             self.grouping.expect_lost_messages(&mut local.store);
         }
         if self.routing.has_work() || self.limits_scan.is_some() {

@@ -26,6 +26,7 @@ mod pace;
 mod requests;
 
 use super::Delivery;
+use super::getjob::claims::intern_if_capacity;
 use super::routing::watching::repeat_supply_reports;
 use crate::bus::Matching;
 use crate::bus::level::Level;
@@ -75,7 +76,13 @@ impl Delivery {
     ) {
         match message {
             Matching::AskPermits { round, received, used, wanted } => {
-                self.on_permit_request(local, from, queue_id, Ask { round, received, used, wanted }, out);
+                self.on_permit_request(
+                    local,
+                    from,
+                    queue_id,
+                    Ask { round, received, used, wanted, is_try: false },
+                    out,
+                );
             }
             Matching::Permits { round, total } => {
                 let grant = Given { node: local.nodes.me(), round, total };
@@ -83,6 +90,20 @@ impl Delivery {
             }
             _ => {}
         }
+    }
+
+    /// Handles TRYPERMITS.
+    pub(crate) fn try_permits(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        name: &[u8],
+        request: Ask,
+        out: &mut Effects,
+    ) {
+        let Some(queue_id) = intern_if_capacity(&mut local.store, name) else { return };
+        local.store.queues.open(queue_id, local.store.now).touch(local.store.now);
+        self.on_permit_request(local, local.nodes.id(sender), queue_id, request, out);
     }
 
     /// Restarts the limits scan, because a coordinator may lack this node's requests and reports of leases. It ignores them
@@ -133,16 +154,22 @@ pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
         && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
 }
 
-/// Records that a worker which has waited for a permit of this queue has taken other jobs. An older coordinator would send no
-/// notice, so the request must go on standing there.
+/// Records that a worker which has waited for a permit of this queue has taken other jobs.
 pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
-    let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
-    let notifies = coordinator.is_none_or(|node| {
-        node == NodeIndex::MYSELF || local.nodes.members_at(Level::PERMIT_NOTICES).contains(node)
-    });
-    if let Some(limiter) =
-        local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut).filter(|_| notifies)
+    if may_withdraw(local, queue_id)
+        && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
     {
         limiter.note_worker_left();
     }
+}
+
+/// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). An older coordinator would send
+/// no notice. Under a rate, the requests of a pattern stand too, since its workers take whichever of many queues gets a permit.
+fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
+    let (queues, coordinator) =
+        (&local.store.queues, local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id)));
+    let notifies =
+        |node| node == NodeIndex::MYSELF || local.nodes.members_at(Level::PERMIT_NOTICES).contains(node);
+    coordinator.is_none_or(notifies)
+        && (queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queue_id).next().is_none())
 }

@@ -24,6 +24,7 @@ use crate::engine::replication::replica_receiver::Confirm;
 use crate::engine::replication::{
     body_reference, late_replicas, legacy, outcome, outcome_transfer, unreadable,
 };
+use crate::engine::store::queue::allocator::Ask;
 use crate::types::pages::PageRequest;
 use crate::types::search::Search;
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -119,6 +120,7 @@ impl Engine {
             | Message::Reports { .. }
             | Message::Pull { .. }
             | Message::Supply { .. }
+            | Message::TryPermits { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -370,6 +372,7 @@ impl Engine {
             | Message::Match { .. }
             | Message::PollMany { .. }
             | Message::Pull { .. }
+            | Message::TryPermits { .. }
             | Message::Reports { .. }
                 if features.joining.holds_jobs() =>
             {
@@ -382,6 +385,13 @@ impl Engine {
             Message::Supply { queue, supply, is_answer, following } => {
                 delivery.supply_message(local, sender, &queue, supply, is_answer.then_some(following))
             }
+            Message::TryPermits { queue, round, received, used, wanted } => delivery.try_permits(
+                local,
+                sender,
+                &queue,
+                Ask { round, received, used, wanted, is_try: true },
+                out,
+            ),
             Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)

@@ -280,3 +280,38 @@ fn backlogs_beside_their_workers_cost_few_messages_and_none_after_the_workers_ha
         assert_eq!(messages(&net, &routing), before);
     });
 }
+
+#[test]
+fn a_held_job_of_higher_priority_costs_the_other_nodes_workers_no_round_trip() {
+    let mut net = cluster(3);
+    (0..2).for_each(|_| _ = net.add_job(2, "ADDJOB q x 0 GROUP g PRIORITY 9"));
+    net.fetch(2, "FROM q");
+    fill(&mut net, 0, "q", 100);
+    for _ in 0..50 {
+        let start = net.now;
+        let job = net.fetch(0, "FROM q");
+        assert_eq!(net.now, start);
+        net.call_ok(0, &format!("ACKJOB {}", job.id));
+    }
+}
+
+#[test]
+fn a_node_that_stalls_again_and_again_seldom_delays_a_fetch_and_still_sends_its_jobs() {
+    let mut net = cluster(3);
+    [(0, "bulk"), (2, "urgent")].into_iter().for_each(|(place, queue)| fill(&mut net, place, queue, 1000));
+    let (mut urgent, mut delayed) = (0, 0);
+    for _ in 0..12 {
+        for fetch in 0..30 {
+            match fetch {
+                0 => net.stall(2),
+                28 => net.thaw(2),
+                _ => {}
+            }
+            let (queues, took) = timed_fetch(&mut net, "FROM urgent bulk");
+            (urgent, delayed) =
+                (urgent + u32::from(queues == ["urgent"]), delayed + u32::from(took > Millis(50)));
+            net.run(Millis(10));
+        }
+    }
+    assert!(urgent > 100 && delayed <= 3, "{urgent} urgent jobs, {delayed} delayed fetches");
+}

@@ -249,7 +249,7 @@ impl Delivery {
             if jobs {
                 // A later pull may still be answered in time.
                 let overdue = queue.traffic_mut(now).suppliers.give_up(now - Millis(ANSWER_TIMEOUT.0 / 2));
-                self.routing.silent = self.routing.silent.union(overdue);
+                self.routing.note_silence(overdue, now);
             }
             if vote {
                 self.gathering.skips_votes_until = now + VOTE_PAUSE;

@@ -96,9 +96,11 @@ impl Delivery {
 /// Returns what this node lacks of the next `count` jobs of a queue, if one of the nodes in `prompt` has it.
 fn shortage(store: &Store, queue: &Queue, count: u32, is_behind: bool, prompt: NodeSet) -> Option<Shortage> {
     let takes_any = is_behind || queue.candidate_count() < count;
+    // A held job displaces no local one, or every fetch after an acknowledgement would wait for a pull in vain.
     let comes_first = |supplier: &&Supplier| {
         takes_any
-            || supplier.yields_until <= store.now
+            || supplier.supply.availability == Availability::Ready
+                && supplier.yields_until <= store.now
                 && queue.candidates_from(supplier.supply.priority, count, &store.jobs) < count
     };
     let best = suppliers(queue, prompt).filter(comes_first).max_by_key(|Supplier { supply, .. }| {

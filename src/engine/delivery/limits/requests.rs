@@ -2,7 +2,7 @@
 //!
 //! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
 
-use super::{grants, pace};
+use super::{grants, may_withdraw, pace};
 use crate::bus::Matching;
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -33,6 +33,10 @@ impl Delivery {
         let (now, me) = (local.store.now, local.nodes.me());
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
+        let is_for_claims = |queue: &Queue| queue.claims() > 0 && queue.line.len() + extra_clients == 0;
+        let may_try = coordinator != me
+            && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
+            && may_withdraw(local, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         let (jobs, clients) =
             (queue.transferable_count() as u32, queue.line.len() + queue.claims() + extra_clients);
@@ -44,7 +48,7 @@ impl Delivery {
             job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
                 && !local.store.tombstones.removed.contains(id, now)
         });
-        let load = Load { jobs, clients, in_flight: in_flight + transferred };
+        let load = Load { jobs, clients, in_flight: in_flight + transferred, may_try };
         let Review { request, has_unused, wants_permits, rests_until } =
             limiter.review(coordinator, load, now);
         // A request to this node itself cannot be lost, so it is not repeated.
@@ -73,7 +77,7 @@ impl Delivery {
         }
     }
 
-    /// Sends ASKPERMITS, or handles the request at once if this node is the coordinator.
+    /// Sends ASKPERMITS or TRYPERMITS, or handles the request at once if this node is the coordinator.
     fn send_permit_request(
         &mut self,
         local: &mut Local,
@@ -87,7 +91,16 @@ impl Delivery {
         }
         let recipient = local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only);
         pace::resend(local, queue_id, recipient, out);
-        let Ask { round, received, used, wanted } = request;
+        let Ask { round, received, used, wanted, is_try } = request;
+        if is_try {
+            self.routing.totals.messages += 1;
+            let queue = local.store.queues.name(queue_id).to_vec().into();
+            return local.nodes.send_if_supported(
+                recipient,
+                &Message::TryPermits { queue, round, received, used, wanted },
+                out,
+            );
+        }
         self.send_match(
             local,
             coordinator,

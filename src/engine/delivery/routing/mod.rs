@@ -53,7 +53,9 @@ pub(crate) struct Routing {
     /// The moving average of the time from a PULL to its answer, in quarters of a millisecond.
     pull_quarters: u64,
     /// The nodes that have left a PULL unanswered. No worker waits for them until they report their supply.
-    pub(super) silent: NodeSet,
+    silent: NodeSet,
+    /// The nodes that have done so lately, and until when no worker waits for them even if they answer.
+    slow: (NodeSet, UnixMillis),
 }
 
 /// A message between this node and the coordinator of a queue, where the coordinator is this node.

@@ -4,8 +4,8 @@
 //! jobs of a node without workers could therefore starve. So the worker's node pulls periodically, and only nodes without workers
 //! answer with jobs. `store/queue/pulls.rs` decides when.
 //!
-//! Nodes before protocol level 2 do not report their supply. They are sent NEEDJOBS instead, also for the queues that workers pass
-//! over.
+//! No worker waits for a slow node, or for one before protocol level 2. Those are sent NEEDJOBS instead, also for the queues that
+//! workers pass over.
 
 use super::rules::{self, PeriodicPull};
 use super::watching::watchable_nodes;
@@ -32,7 +32,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let (now, watchable) = (local.store.now, watchable_nodes(local));
-        let Some(extra) = self.pull_from_older_nodes(local, queue_id, out) else { return };
+        let Some(extra) = self.pull_from_unawaited_nodes(local, queue_id, out) else { return };
         let suppliers = &mut local.store.queues.open(queue_id, now).traffic_mut(now).suppliers;
         let (nodes, is_first) = match suppliers.is_renewal_due(watchable, now) {
             true => (watchable, suppliers.renew(watchable, now)),
@@ -43,8 +43,8 @@ impl Delivery {
         self.send_pull(local, queue_id, nodes.intersection(awaited), Pull { is_awaited: true, ..pull }, out);
     }
 
-    /// Begins a periodic pull, and sends it to the nodes that do not handle PULL. Returns the result of [`begin_pull`].
-    fn pull_from_older_nodes(
+    /// Begins a periodic pull, and sends it to the nodes for which no worker waits. Returns the result of [`begin_pull`].
+    fn pull_from_unawaited_nodes(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
@@ -52,8 +52,9 @@ impl Delivery {
     ) -> Option<u32> {
         let peers = local.coordinators.peers();
         let count = begin_pull(local, queue_id, peers)?;
-        let older = peers.without(watchable_nodes(local)).intersection(local.nodes.with_ownership());
-        self.send_need_jobs(local, older, queue_id, count, out);
+        let unawaited =
+            peers.without(self.routing.prompt_nodes(local)).intersection(local.nodes.with_ownership());
+        self.send_need_jobs(local, unawaited, queue_id, count, out);
         Some(count)
     }
 
@@ -70,7 +71,7 @@ impl Delivery {
         }
     }
 
-    /// Pulls from older nodes and renews the watches, as far as that is due, for those queues of a request that have no job
+    /// Pulls from slow and older nodes and renews the watches, as far as that is due, for those queues of a request that have no job
     /// for a worker here. Call this after the worker has got a job from another of its queues, and so has not blocked.
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(
@@ -83,7 +84,7 @@ impl Delivery {
             let Some(queue_id) = dry_queue(&mut local.store, name) else { continue };
             let now = local.store.now;
             if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now)
-                && self.pull_from_older_nodes(local, queue_id, out).is_some()
+                && self.pull_from_unawaited_nodes(local, queue_id, out).is_some()
             {
                 self.keep_watching(local, queue_id, out);
             }

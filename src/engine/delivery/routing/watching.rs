@@ -28,6 +28,8 @@ use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 /// For how many round trips a pull brings jobs, so that quick workers spend little of their time waiting for pulls.
 const ROUND_TRIPS_PER_PULL: u64 = 8;
 const MAX_PULL_PERIOD: Millis = Millis(100);
+/// For how long no worker waits for a node that has answered too late. A node that has stalled once often stalls again.
+const SLOW_PERIOD: Millis = Millis(2000);
 
 impl Routing {
     /// Returns for how long a pull should keep the workers busy.
@@ -37,8 +39,25 @@ impl Routing {
 
     /// Returns the nodes whose answers a worker may wait for.
     pub(in crate::engine::delivery) fn prompt_nodes(&self, local: &Local) -> NodeSet {
-        let nodes = watchable_nodes(local).without(self.silent);
+        let nodes = watchable_nodes(local).without(self.silent).without(self.slow_nodes(local.store.now));
         nodes.without(local.nodes.with_late_ping(nodes, local.store.now))
+    }
+
+    fn slow_nodes(&self, now: UnixMillis) -> NodeSet {
+        if now < self.slow.1 { self.slow.0 } else { NodeSet::EMPTY }
+    }
+
+    /// Records that a worker has waited in vain for the answers of these nodes.
+    pub(in crate::engine::delivery) fn note_silence(&mut self, nodes: NodeSet, now: UnixMillis) {
+        if !nodes.is_empty() {
+            self.silent = self.silent.union(nodes);
+            self.slow = (self.slow_nodes(now).union(nodes), now + SLOW_PERIOD);
+        }
+    }
+
+    /// Lets workers try the silent nodes again, because their answers may have been lost.
+    pub(in crate::engine::delivery) fn forget_silence(&mut self) {
+        self.silent = NodeSet::EMPTY;
     }
 }
 

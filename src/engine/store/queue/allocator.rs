@@ -11,13 +11,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{NodeId, UnixMillis};
+use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How much earlier than its evenly spaced time a permit may be granted. It must exceed the delays of timers and
 /// messages, or the rate is never reached.
 pub(crate) const AHEAD_MILLIS: u64 = 100;
 const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
 const NANOS_PER_MS: u64 = 1_000_000;
+/// How long a permit must be free before refused nodes are notified. The worker that has freed it often asks for it at once.
+const NOTICE_DELAY: Millis = Millis(2);
 /// The maximum number of permits that one request can ask for. A node asks again when it has received them.
 const MAX_WANTED: u32 = 10_000;
 /// No node receives this many permits in one round. A larger number is an error, and could overflow the counters.
@@ -35,6 +37,8 @@ pub(crate) struct Ask {
     pub(crate) used: u32,
     /// How many more permits the node could use now.
     pub(crate) wanted: u32,
+    /// Whether the request is only a *try*, for workers that have other jobs to take. What cannot be granted at once is dropped.
+    pub(crate) is_try: bool,
 }
 
 impl Ask {
@@ -103,6 +107,8 @@ pub(crate) struct Allocator {
     /// The value of `next_due` before the last refund. [`Allocator::resume_pace`] ignores times up to this one as
     /// outdated.
     refunded: u64,
+    /// When the refused nodes are notified, unless a permit is granted before.
+    notice_at: Option<UnixMillis>,
 }
 
 impl Allocator {
@@ -189,18 +195,15 @@ impl Allocator {
         self.accounts.values().map(used).fold(0, u32::saturating_add)
     }
 
-    /// Grants as many permits as are wanted and allowed, round-robin among the nodes. If more are allowed, the nodes that were
-    /// refused under `in-flight` get a grant without permits as a notice.
-    pub(crate) fn give(&mut self, budget: Budget, now: UnixMillis) -> Vec<Given> {
-        let (mut used, now) = (self.used(), now.0 * NANOS_PER_MS);
+    /// Grants as many permits as are wanted and allowed, round-robin among the nodes. If more are allowed, notifies the nodes that
+    /// were refused.
+    pub(crate) fn give(&mut self, budget: Budget, time: UnixMillis) -> Vec<Given> {
+        let (mut used, now) = (self.used(), time.0 * NANOS_PER_MS);
         let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
         while used < budget.in_flight && (budget.nanos_apart == 0 || self.due(budget) <= now + AHEAD) {
             let Some(node) = self.next_round_robin() else {
-                for (&node, account) in self.accounts.iter_mut().filter(|(_, account)| account.is_refused) {
-                    account.is_refused = false;
-                    given.insert(node, Given { node, round: account.request.round, total: account.given });
-                }
-                break;
+                given.extend(self.take_notices(time).into_iter().map(|notice| (notice.node, notice)));
+                return given.into_values().collect();
             };
             if budget.nanos_apart > 0 {
                 self.next_due = self.due(budget).max(now) + (budget.nanos_apart - budget.extra_nanos);
@@ -212,13 +215,31 @@ impl Allocator {
             (self.last, self.last_cost, self.last_extra) =
                 (Some(node), budget.nanos_apart, budget.extra_nanos);
         }
+        self.notice_at = None;
         given.into_values().collect()
     }
 
-    /// Returns when the rate allows the next permit, if a node wants one and the in-flight limit allows it.
+    /// Returns the notices that are due while a permit is free. A notice is a grant without permits.
+    fn take_notices(&mut self, now: UnixMillis) -> Vec<Given> {
+        if !self.has_demand() || now < *self.notice_at.get_or_insert(now + NOTICE_DELAY) {
+            return Vec::new();
+        }
+        self.notice_at = None;
+        let notice = |(&node, account): (&NodeId, &mut Account)| {
+            std::mem::take(&mut account.is_refused).then_some(Given {
+                node,
+                round: account.request.round,
+                total: account.given,
+            })
+        };
+        self.accounts.iter_mut().filter_map(notice).collect()
+    }
+
+    /// Returns when the next permit or notice is due, if a node wants one and the in-flight limit allows it.
     pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
         let is_wanted = self.has_demand() && self.used() < budget.in_flight;
-        is_wanted.then(|| UnixMillis(self.due(budget).saturating_sub(AHEAD).div_ceil(NANOS_PER_MS)))
+        let permit_at = UnixMillis(self.due(budget).saturating_sub(AHEAD).div_ceil(NANOS_PER_MS));
+        is_wanted.then(|| self.notice_at.unwrap_or(permit_at))
     }
 
     /// When the next permit is due within this budget, in nanoseconds since 1970.
@@ -255,7 +276,11 @@ impl Allocator {
 
     /// Records that a node's request was not met, so that the node is notified of the next free permit.
     pub(crate) fn note_refused(&mut self, node: NodeId) {
-        self.accounts.entry(node).and_modify(|account| account.is_refused = true);
+        let Some(account) = self.accounts.get_mut(&node) else { return };
+        account.is_refused = true;
+        if account.request.is_try {
+            account.request.wanted = account.unconfirmed();
+        }
     }
 
     /// Counts permits that were granted earlier, or by another coordinator, against the rate until `until`.

@@ -30,6 +30,11 @@ impl Limits {
         self.in_flight.is_some()
     }
 
+    /// Whether a permit becomes free so often that a busy worker's request must not stand (`parking.rs`).
+    fn withdraws_requests(self) -> bool {
+        self.limits_in_flight() || self.rate.is_some_and(|rate| rate.jobs >= rate.per)
+    }
+
     /// Returns the share of the limits for `here` of `all` nodes. The sides of a network partition together never
     /// exceed the limits.
     pub(crate) fn share(self, here: u32, all: u32) -> Budget {
@@ -102,6 +107,8 @@ pub(crate) struct Load {
     pub(crate) clients: u32,
     /// The jobs that count against `in-flight`.
     pub(crate) in_flight: u32,
+    /// Whether all those clients have other jobs to take, and the coordinator is another node that handles tries.
+    pub(crate) may_try: bool,
 }
 
 impl Limiter {
@@ -195,6 +202,10 @@ impl Limiter {
         } else if self.permits > 0 {
             self.handle(Event::PartlyRefused);
         }
+        if self.last_request.is_try && self.finished_at_refusal == self.finished() {
+            // The coordinator has dropped the rest of the request.
+            self.last_request.wanted = self.received.saturating_sub(self.last_request.received) as u32;
+        }
     }
 
     /// How many permits were finished according to the last request.
@@ -208,11 +219,11 @@ impl Limiter {
             && self.finished_at_refusal < finished
     }
 
-    /// As the coordinator, returns true if a node wants permits that it has not been given. Under `in-flight` it may withdraw
+    /// As the coordinator, returns true if a node wants permits that it has not been given. It may withdraw
     /// that request, and then relies on a notice.
     pub(crate) fn refuse_unmet_request(&mut self, node: NodeId) -> bool {
         let is_unmet = self.allocator.has_demand_from(node);
-        if is_unmet && self.limits.limits_in_flight() {
+        if is_unmet && self.limits.withdraws_requests() {
             self.allocator.note_refused(node);
         }
         is_unmet
@@ -223,9 +234,9 @@ impl Limiter {
         self.parking == Parking::Withdrawn
     }
 
-    /// Withdraws the standing request under `in-flight`, because the refused worker has taken jobs of another queue.
+    /// Withdraws the standing request, because the refused worker has taken jobs of another queue.
     pub(crate) fn note_worker_left(&mut self) {
-        if self.limits.limits_in_flight() {
+        if self.limits.withdraws_requests() {
             self.handle(Event::WorkerLeft);
         }
     }
@@ -268,7 +279,7 @@ impl Limiter {
             || self.interval().0 > AHEAD_MILLIS;
         let has_unused = self.permits > usable && self.coordinator == Some(coordinator) && is_refunded;
         self.permits = self.permits.min(usable);
-        let request = self.next_ask(coordinator, usable, load.in_flight, now);
+        let request = self.next_ask(coordinator, usable, load, now);
         Review { request, has_unused, wants_permits: usable > 0, rests_until }
     }
 
@@ -288,9 +299,9 @@ impl Limiter {
         self.transferred.len() as u32
     }
 
-    /// Returns the request to send to the coordinator, if one is needed. Workers could take `usable` jobs now, and
-    /// already have `in_flight`.
-    fn next_ask(&mut self, coordinator: NodeId, usable: u32, in_flight: u32, now: UnixMillis) -> Option<Ask> {
+    /// Returns the request to send to the coordinator, if one is needed. Workers could take `usable` jobs now.
+    fn next_ask(&mut self, coordinator: NodeId, usable: u32, load: Load, now: UnixMillis) -> Option<Ask> {
+        let Load { in_flight, may_try, .. } = load;
         let is_new_coordinator = self.coordinator != Some(coordinator);
         let used = in_flight.saturating_add(self.permits);
         self.used = used;
@@ -303,13 +314,15 @@ impl Limiter {
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
-        let ask = Ask { round: self.last_request.round, received, used, wanted };
+        let is_try = may_try && wanted > 0 && self.limits.withdraws_requests();
+        let ask = Ask { round: self.last_request.round, received, used, wanted, is_try };
+        let begins_to_stand = self.last_request.is_try && !is_try && wanted > 0;
         // The permits requested so far, and the permits that are finished. A grant changes neither, so it causes no
         // new request.
         let totals = |ask: Ask| (ask.received.saturating_add(u64::from(ask.wanted)), ask.finished());
         let is_repeat_due = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
-        let is_repeated = totals(ask) == totals(self.last_request) && !is_new_coordinator;
+        let is_repeated = totals(ask) == totals(self.last_request) && !is_new_coordinator && !begins_to_stand;
         if is_repeated && !is_repeat_due {
             return None;
         }

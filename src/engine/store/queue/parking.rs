@@ -5,8 +5,9 @@
 //! coordinator has refused a permit, the request *stands*: it belongs to the queue, and stays when the workers leave. The
 //! permit then wakes the queue, and is refunded if no worker is free.
 //!
-//! Under `in-flight`, the request of a worker that has taken another job does not stand. It would take the permit that the next
-//! acknowledgement frees, just before the acknowledging worker asks for it. The coordinator only notifies the node instead.
+//! Under `in-flight`, or a rate of at least one job per second, the request of a worker that has taken another job does not stand. It
+//! would take the next permit to a node whose workers are busy, while a worker of another node asks for it. The coordinator only
+//! notifies the node instead.
 
 /// The state of a limited queue. `standing` permits stay requested without a worker. That number does not fall, so that workers
 /// that come and go cause no messages.
@@ -82,7 +83,9 @@ impl Parking {
     pub(super) fn next(self, event: Event) -> (Parking, Action) {
         let state = match (self, event) {
             (_, Event::LimitsChanged) | (Parking::Resting, Event::RestEnds) => Parking::Open,
-            (Parking::Refused { .. }, Event::WorkerLeft) => Parking::Withdrawn,
+            (Parking::Refused { .. }, Event::WorkerLeft) | (Parking::Withdrawn, Event::Refused { .. }) => {
+                Parking::Withdrawn
+            }
             (Parking::Withdrawn, Event::Notified | Event::LeaseEnded) => Parking::Open,
             (_, Event::RestBegins) => Parking::Resting,
             (Parking::Resting, Event::Demand { jobs: 1.., .. }) => return (self, Action::Request(0)),
@@ -185,7 +188,10 @@ mod tests {
                 Event::Demand { jobs: 9, clients: 2 },
                 [open, rest, refused, unanswered, refused, reopened, woken, short],
             ),
-            (Event::Refused { requested: 2 }, [refused; 8]),
+            (
+                Event::Refused { requested: 2 },
+                [refused, refused, refused, refused, withdrawn, refused, refused, refused],
+            ),
             (
                 Event::Unanswered { requested: 0 },
                 [silent, rest, refused, silent, withdrawn, silent, silent, silent],
