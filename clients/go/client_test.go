@@ -79,7 +79,7 @@ func TestBadInputIsAnErrorBeforeAnythingIsSent(t *testing.T) {
 	} {
 		checkContains(t, err, want)
 	}
-	check(t, "connections", s.client.master.PoolStats().Misses, 0)
+	check(t, "connections", s.connections(), 0)
 }
 
 func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
@@ -161,7 +161,7 @@ func TestTheRefusalsOfAllNodesTakeOneLine(t *testing.T) {
 	nodes := []string{"127.0.0.1:" + freePort(), "127.0.0.1:" + freePort()}
 	client := must(Open(strings.Join(nodes, ",")))
 	defer client.Close()
-	_, err := client.dialer.dial(t.Context(), "tcp", nodes[0])
+	_, err := client.dialer.dialMaster(nodes[0])
 	check(t, "the cause", errors.Is(err, syscall.ECONNREFUSED), true)
 	check(t, "line breaks", strings.Count(fmt.Sprint(err), "\n"), 0)
 	for _, node := range nodes {
@@ -198,7 +198,7 @@ func TestABurstOfCallsSharesFewConnections(t *testing.T) {
 	}
 	calls.Wait()
 	check(t, "jobs", s.server.ask("QLEN", "echo"), any(int64(1000)))
-	check(t, "few connections", s.client.master.PoolStats().TotalConns < 100, true)
+	check(t, "few connections", s.connections() <= cap(s.client.producers)+1, true)
 }
 
 func TestAWaitAtTheNodeEndsSoonAfterTheDeadlineOfResult(t *testing.T) {
@@ -218,17 +218,15 @@ func TestAWaitAtTheNodeEndsSoonAfterTheDeadlineOfResult(t *testing.T) {
 
 func TestTheConnectionsOfABurstAreClosedAfterIt(t *testing.T) {
 	s := newStage(t)
-	job := enqueue(s, echo, "a")
+	const count = maxIdle + 50
 	var calls sync.WaitGroup
-	for range 200 {
-		calls.Go(func() { job.Result(s.ctx) })
+	for range count {
+		calls.Go(func() { must(s.client.Do(s.ctx, "GETJOB", "FROM", "burst")) })
 	}
-	eventually(t, "the calls wait", func() bool { return s.client.master.PoolStats().TotalConns >= 200 })
-	must(job.Cancel(s.ctx))
+	eventually(t, "the calls wait", func() bool { return fieldsOf(s.server.ask("QSTAT", "burst")).number("blocked") == count })
+	must(NewTask[int, int]("burst").EnqueueMany(s.ctx, s.client, make([]int, count)))
 	calls.Wait()
-	idle := s.client.master.PoolStats().IdleConns
-	// go-redis checks its limit without a lock, so it may keep a few more.
-	check(t, fmt.Sprint(idle, " idle connections are fewer than 150"), idle < 150, true)
+	eventually(t, "the surplus is closed", func() bool { return s.connections() <= maxIdle })
 }
 
 func TestRefusalsEndCallsAndRun(t *testing.T) {

@@ -4,11 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"sync/atomic"
 	"time"
-
-	"github.com/redis/go-redis/v9"
 )
 
 const (
@@ -25,112 +21,104 @@ var errCallTimeout = errors.New("the call's timeout has passed")
 
 // A route says how a command is sent.
 type route struct {
-	via *redis.Client
-	// awaitsReply makes a command that is already written outlast its context, until the reply or the read timeout.
+	via *pool
+	// blocks is how long the node may take to reply, beyond silenceLimit.
+	blocks time.Duration
+	// awaitsReply makes a command that is already written outlast its context, until the reply or the node's silence.
 	awaitsReply bool
 }
 
 // send sends a command once. An error wraps ErrUnreachable, ErrReplyLost or ErrClosed, or is a *ServerError.
 func (c *Client) send(ctx context.Context, route route, command string, arguments ...any) (any, error) {
+	interruption := ctx
+	if route.awaitsReply {
+		interruption = context.Background()
+	}
 	for ctx.Err() == nil {
-		name := &gate{ctx: ctx, command: command}
-		reply, err := exchange(ctx, route, name, arguments)
-		if err == nil || err == redis.Nil {
+		if c.isClosed() {
+			return nil, ErrClosed
+		}
+		taken, isNew, err := route.via.get(ctx)
+		if err != nil && c.isClosed() {
+			return nil, ErrClosed
+		} else if err != nil {
+			return nil, err
+		}
+		if ctx.Err() != nil {
+			route.via.put(taken)
+			break
+		}
+		reply, err := taken.exchange(interruption, route.blocks+silenceLimit, command, arguments...)
+		if err == nil {
+			route.via.put(taken)
 			return reply, nil
 		}
-		if !errors.Is(err, errRetired) || c.dialer.open.Err() != nil {
-			return nil, c.classify(ctx, err, !name.shut())
+		// The node may have closed a connection while that was idle. The next one is tried at once.
+		if isReply(err) || taken.socket.isWritten || isNew {
+			return nil, c.settle(interruption, route.via, taken, err)
 		}
+		taken.close()
 	}
-	return nil, fmt.Errorf("%w: %w", ErrUnreachable, ctx.Err())
+	return nil, endedUnsent(ctx)
 }
 
-// exchange calls go-redis, which ignores a cancellation while it waits for a reply. So that wait takes a goroutine.
-func exchange(ctx context.Context, route route, name *gate, arguments []any) (any, error) {
-	words := append([]any{name}, arguments...)
-	if route.awaitsReply {
-		return route.via.Do(ctx, words...).Result()
-	}
-	done := make(chan *redis.Cmd, 1)
-	go func() { done <- route.via.Do(ctx, words...) }()
-	select {
-	case command := <-done:
-		return command.Result()
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
-func (c *Client) classify(ctx context.Context, err error, isWritten bool) error {
-	if reply, ok := errors.AsType[redis.Error](err); ok {
-		code, _, _ := strings.Cut(reply.Error(), " ")
-		err = &ServerError{code, reply.Error()}
+// settle disposes of the connection of a failed command, and returns the error of send.
+func (c *Client) settle(ctx context.Context, pool *pool, used *connection, err error) error {
+	if isReply(err) {
 		if hasCode(err, unfitNode...) {
-			c.dialer.retireAll()
+			pool.retire(used)
 		}
-		if code == "IOERR" {
+		pool.put(used)
+		if hasCode(err, "IOERR") {
 			return fmt.Errorf("%w: %w", ErrReplyLost, err)
 		}
 		return err
 	}
-	switch isClosed := c.dialer.open.Err() != nil; {
-	case isClosed && isWritten:
+	used.close()
+	switch isWritten := used.socket.isWritten; {
+	case c.isClosed() && isWritten:
 		return fmt.Errorf("%w: %w", ErrReplyLost, ErrClosed)
-	case isClosed:
+	case c.isClosed():
 		return ErrClosed
-	case !isWritten:
-		return fmt.Errorf("%w: %w", ErrUnreachable, err)
-	case ctx.Err() == nil:
-		c.dialer.retireAll()
+	case ctx.Err() != nil && isWritten:
+		pool.reviewSoon()
+		return &endedError{ErrReplyLost, ctx.Err()}
+	case ctx.Err() != nil:
+		return endedUnsent(ctx)
+	case isWritten:
+		pool.discard(used, err)
+		return fmt.Errorf("%w: %w", ErrReplyLost, err)
 	}
-	return fmt.Errorf("%w: %w", ErrReplyLost, err)
-}
-
-// A gate is the first word of a command. go-redis marshals it just before it writes the command, which shows whether a
-// failed command may have reached a node. Once it is shut or its context has ended, the command is not written.
-type gate struct {
-	ctx     context.Context
-	command string
-	state   atomic.Int32
-}
-
-const (
-	gateOpen = iota
-	gatePassed
-	gateShut
-)
-
-func (g *gate) String() string { return g.command }
-
-func (g *gate) MarshalBinary() ([]byte, error) {
-	if g.ctx.Err() != nil && g.shut() {
-		return nil, g.ctx.Err()
-	}
-	if g.state.CompareAndSwap(gateOpen, gatePassed); g.state.Load() == gateShut {
-		return nil, context.Canceled
-	}
-	return []byte(g.command), nil
-}
-
-// shut reports whether the command has not been written.
-func (g *gate) shut() bool {
-	g.state.CompareAndSwap(gateOpen, gateShut)
-	return g.state.Load() == gateShut
+	return fmt.Errorf("%w: %w", ErrUnreachable, err)
 }
 
 // sendUnrepeatable waits for the reply until the deadline of ctx. A PING first finds a connection that works, because
 // a command on a dead one would have to count as lost.
 func (c *Client) sendUnrepeatable(ctx context.Context, command string, arguments ...any) (any, error) {
-	if _, err := c.send(ctx, route{via: c.master}, "PING"); errors.Is(err, ErrReplyLost) {
-		return nil, fmt.Errorf("%w: PING: %v", ErrUnreachable, err)
-	} else if errors.Is(err, ErrUnreachable) {
-		return nil, err
+	if _, err := c.send(ctx, route{via: c.master}, "PING"); err != nil && !isReply(err) {
+		return nil, unsent(ctx, err)
 	}
 	return c.send(ctx, c.untilDeadline(ctx), command, arguments...)
 }
 
 func (c *Client) untilDeadline(ctx context.Context) route {
-	return route{via: c.master.WithTimeout(timeLeft(ctx))}
+	return route{via: c.master, blocks: timeLeft(ctx)}
+}
+
+// unsent turns the lost reply to a preliminary command into an error that says that the call has had no effect.
+func unsent(ctx context.Context, err error) error {
+	switch {
+	case errors.Is(err, ErrClosed):
+		return ErrClosed
+	case !errors.Is(err, ErrReplyLost):
+		return err
+	case ctx.Err() == context.Canceled:
+		return endedUnsent(ctx)
+	case ctx.Err() != nil:
+		return fmt.Errorf("%w: %w", ErrUnreachable, ctx.Err())
+	}
+	// The error is only quoted, so that the result is not ErrReplyLost too.
+	return fmt.Errorf("%w: %v", ErrUnreachable, err)
 }
 
 // timeLeft is the time until the deadline of ctx. One command never waits for more than a day.
@@ -181,13 +169,13 @@ func (c *Client) ask(ctx context.Context, command string, arguments ...any) (rep
 }
 
 // produce runs the commands of a producer's call under one deadline. The time begins once the call has its turn, so a
-// burst fails no call while the cluster answers. If it does not, the first timeout fails the waiting calls too.
+// burst fails no call while the cluster answers. Once a call has timed out and no node answers, the others fail at once.
 func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(context.Context) error) error {
 	if err := c.producers.enter(ctx); err != nil {
 		return err
 	}
 	defer c.producers.leave()
-	if c.isInOutage.Load() {
+	if c.isProbing.Load() && c.master.foundNoNode.Load() {
 		return fmt.Errorf("%w: an earlier call has timed out, and no node has answered since", ErrUnreachable)
 	}
 	if timeout > 0 {
@@ -197,14 +185,14 @@ func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(c
 	}
 	err := call(ctx)
 	hasNoAnswer := errors.Is(err, ErrUnreachable) || errors.Is(err, ErrReplyLost)
-	if hasNoAnswer && context.Cause(ctx) == errCallTimeout && c.isInOutage.CompareAndSwap(false, true) {
+	if hasNoAnswer && context.Cause(ctx) == errCallTimeout && c.isProbing.CompareAndSwap(false, true) {
 		go c.probe()
 	}
 	return err
 }
 
 func (c *Client) probe() {
-	defer c.isInOutage.Store(false)
+	defer c.isProbing.Store(false)
 	ctx, cancel := context.WithTimeout(c.dialer.open, probeLimit)
 	defer cancel()
 	c.ask(ctx, "PING")
@@ -228,7 +216,7 @@ func (l lane) enter(ctx context.Context) error {
 	case l <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", ErrUnreachable, ctx.Err())
+		return endedUnsent(ctx)
 	}
 }
 

@@ -1,110 +1,190 @@
 package disque
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
 	"net"
-	"os"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
 const (
-	// silenceLimit is how long a node may take to connect, or to answer a command that does not block.
-	silenceLimit = 1500 * time.Millisecond
-	// avoidFor is how long a node that has exceeded that limit is tried last.
+	masterName = "disque"
+	// dialLimit bounds the search for a node that answers.
+	dialLimit = 10 * time.Second
+	// avoidFor is how long a node is tried last after it has been silent, or has refused the login.
 	avoidFor = 30 * time.Second
-	// largeReply is the number of bytes from which a reply may take any time, as long as it keeps arriving.
-	largeReply = 64 << 10
+	// tlsAlert is the first byte of a TLS alert.
+	tlsAlert = 21
 )
 
-var errRetired = errors.New("the connection is retired")
+// A login has the credentials and the name of a client's connections.
+type login struct{ user, password, name string }
 
-// A dialer opens the connections that go-redis asks for.
+// A dialer finds nodes, and opens connections to them.
 //
-// Every node serves every command, so it takes another node if the requested one refuses or has been silent. By itself,
-// go-redis would wait for a frozen node four times in a row, and could not work behind a load balancer, where the
-// master's own address is unreachable.
+// Every node serves every command, so it takes another node if the preferred one fails. That also makes it work behind
+// a load balancer, where the nodes' own addresses are unreachable.
 type dialer struct {
 	seeds []string
+	login login
 	tls   *tls.Config
 	// open ends when the client is closed, and all connections end with it.
 	open context.Context
-	// generation counts the calls of retireAll.
-	generation atomic.Int64
 
-	mutex    sync.Mutex
-	members  []string
-	silentAt map[string]time.Time
+	mutex     sync.Mutex
+	members   []string
+	avoidedAt map[string]time.Time
 }
 
-func (d *dialer) dial(ctx context.Context, _, requested string) (net.Conn, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	defer context.AfterFunc(d.open, cancel)()
-	var failures error
-	candidates := d.candidates(requested)
-	for index, node := range candidates {
-		limited, cancel := context.WithTimeout(ctx, silenceLimit)
-		if index == len(candidates)-1 {
-			limited = ctx
+// dialMaster connects to the node that the preferred one names as the Sentinel master.
+func (d *dialer) dialMaster(preferred string) (*connection, error) {
+	return d.dialAny(preferred, func(ctx context.Context, address string) (*connection, error) {
+		asked, master, err := d.dialAndAsk(ctx, address)
+		if err != nil {
+			return nil, err
 		}
-		opened, err := d.dialNode(limited, node)
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return opened, err
+		if moved := d.moveTo(master, asked); moved != nil {
+			asked.close()
+			return moved, nil
 		}
-		if timeout, ok := errors.AsType[net.Error](err); ok && timeout.Timeout() {
-			d.avoid(node)
-		}
-		// go-redis logs this error for every try, and errors.Join would give each node a line.
-		if failures != nil {
-			err = fmt.Errorf("%w; %w", failures, err)
-		}
-		failures = err
+		return asked, nil
+	})
+}
+
+// moveTo connects to the master. It returns nil if the present connection goes there already, or if the master fails.
+func (d *dialer) moveTo(master string, present *connection) *connection {
+	if master == present.address || d.isAvoided(master) {
+		return nil
 	}
-	return nil, failures
+	ctx, cancel := context.WithTimeout(d.open, silenceLimit)
+	defer cancel()
+	moved, _, err := d.dialAndAsk(ctx, master)
+	d.noteFailure(master, err)
+	return moved
 }
 
-// candidates returns the requested node and then the others. Those that were silent come last, oldest silence first.
-func (d *dialer) candidates(requested string) (nodes []string) {
+// dialAndAsk connects to a node, and asks it for the master. A node that cannot name one is not fit for use.
+func (d *dialer) dialAndAsk(ctx context.Context, address string) (asked *connection, master string, err error) {
+	if asked, err = d.dialNode(ctx, address); err != nil {
+		return nil, "", err
+	}
+	if master, err = askForMaster(asked); err != nil {
+		asked.close()
+		return nil, "", err
+	}
+	return asked, master, nil
+}
+
+func askForMaster(asked *connection) (string, error) {
+	reply, err := asked.exchange(context.Background(), silenceLimit, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
+	return net.JoinHostPort(text(item(reply, 0)), text(item(reply, 1))), err
+}
+
+// dialAny tries the nodes in turn. If all fail, a refused login is the error only if each node that answers refuses it.
+func (d *dialer) dialAny(preferred string, dial func(context.Context, string) (*connection, error)) (*connection, error) {
+	ctx, cancel := context.WithTimeout(d.open, dialLimit)
+	defer cancel()
+	var temporary, refused, unanswered error
+	candidates := d.candidates(preferred)
+	for index, address := range candidates {
+		limit := silenceLimit
+		if index == len(candidates)-1 {
+			limit = dialLimit
+		}
+		limited, cancel := context.WithTimeout(ctx, limit)
+		opened, err := dial(limited, address)
+		cancel()
+		if err == nil {
+			return opened, nil
+		}
+		d.noteFailure(address, err)
+		switch {
+		case !isReply(err) && unanswered == nil:
+			unanswered = fmt.Errorf("%w: %w", ErrUnreachable, err)
+		case !isReply(err):
+			// errors.Join would give each node a line in the log.
+			unanswered = fmt.Errorf("%w; %w", unanswered, err)
+		case isTemporary(err):
+			temporary = err
+		default:
+			refused = err
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, cmp.Or(temporary, refused, unanswered)
+}
+
+// candidates returns the preferred node and then the others. Avoided ones come last, the oldest failure first.
+func (d *dialer) candidates(preferred string) (nodes []string) {
 	d.mutex.Lock()
 	defer d.mutex.Unlock()
-	for _, node := range slices.Concat([]string{requested}, d.seeds, d.members) {
+	for _, node := range slices.Concat([]string{preferred}, d.seeds, d.members) {
 		if !slices.Contains(nodes, node) {
 			nodes = append(nodes, node)
 		}
 	}
-	maps.DeleteFunc(d.silentAt, func(_ string, at time.Time) bool { return time.Since(at) > avoidFor })
-	slices.SortStableFunc(nodes, func(a, b string) int { return d.silentAt[a].Compare(d.silentAt[b]) })
+	maps.DeleteFunc(d.avoidedAt, func(_ string, at time.Time) bool { return time.Since(at) > avoidFor })
+	slices.SortStableFunc(nodes, func(a, b string) int { return d.avoidedAt[a].Compare(d.avoidedAt[b]) })
 	return nodes
 }
 
-func (d *dialer) dialNode(ctx context.Context, node string) (net.Conn, error) {
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", node)
+// dialNode connects to one node, logs in, and learns the other nodes from it.
+func (d *dialer) dialNode(ctx context.Context, address string) (*connection, error) {
+	socket, err := d.dialSocket(ctx, address)
 	if err != nil {
 		return nil, err
 	}
-	plain := &connection{TCPConn: socket.(*net.TCPConn), dialer: d, node: node, generation: d.generation.Load()}
-	plain.forget = context.AfterFunc(d.open, func() { socket.Close() })
-	if d.tls == nil {
-		return plain, nil
+	opened := newConnection(address, socket, d.login)
+	// go-redis logs in before the first command.
+	others, err := opened.exchange(context.Background(), silenceLimit, "SENTINEL", "SENTINELS", masterName)
+	if err == nil || hasCode(err, unfitNode...) {
+		d.learn(addressesOf(list(others)))
+		return opened, nil
 	}
-	config := d.tls.Clone()
-	if config.ServerName == "" {
-		config.ServerName, _, _ = net.SplitHostPort(node)
+	opened.close()
+	// A TLS port answers plain text with an alert, or just closes the connection.
+	if d.tls == nil && (socket.firstByte == tlsAlert || socket.firstByte == 0 && !isSilence(err)) {
+		return nil, fmt.Errorf("%s has closed the connection; if it expects TLS, use disques:// (%w)", address, err)
 	}
-	encrypted := tls.Client(plain, config)
-	if err := encrypted.HandshakeContext(ctx); err != nil {
-		plain.Close()
+	return nil, err
+}
+
+func (d *dialer) dialSocket(ctx context.Context, address string) (*socket, error) {
+	stream, err := new(net.Dialer).DialContext(ctx, "tcp", address)
+	if err != nil {
 		return nil, err
 	}
-	return encrypted, nil
+	tcp := stream.(*net.TCPConn)
+	if d.tls != nil {
+		config := d.tls.Clone()
+		if config.ServerName == "" {
+			config.ServerName, _, _ = net.SplitHostPort(address)
+		}
+		encrypted := tls.Client(tcp, config)
+		if err := encrypted.HandshakeContext(ctx); err != nil {
+			tcp.Close()
+			return nil, err
+		}
+		stream = encrypted
+	}
+	return &socket{Conn: stream, tcp: tcp, forget: context.AfterFunc(d.open, func() { tcp.Close() })}, nil
+}
+
+// addressesOf reads the records of SENTINEL SENTINELS.
+func addressesOf(records []any) (addresses []string) {
+	for _, record := range records {
+		node := fieldsOf(record)
+		addresses = append(addresses, net.JoinHostPort(node.text("ip"), node.text("port")))
+	}
+	return addresses
 }
 
 func (d *dialer) learn(members []string) {
@@ -115,55 +195,23 @@ func (d *dialer) learn(members []string) {
 	}
 }
 
-func (d *dialer) avoid(node string) {
+// noteFailure avoids a node that has been silent, or has refused the login. Other failures cost little to repeat.
+func (d *dialer) noteFailure(address string, err error) {
+	if isSilence(err) || isReply(err) && !isTemporary(err) {
+		d.mutex.Lock()
+		defer d.mutex.Unlock()
+		d.avoidedAt[address] = time.Now()
+	}
+}
+
+func (d *dialer) isAvoided(address string) bool {
 	d.mutex.Lock()
 	defer d.mutex.Unlock()
-	d.silentAt[node] = time.Now()
+	return time.Since(d.avoidedAt[address]) <= avoidFor
 }
 
-// retireAll makes go-redis ask for the master again: each open connection fails before it writes another command.
-// Replies that are under way still arrive.
-func (d *dialer) retireAll() { d.generation.Add(1) }
-
-// A connection tells its dialer when its node is silent.
-type connection struct {
-	*net.TCPConn
-	dialer     *dialer
-	node       string
-	generation int64
-	forget     func() bool
-	// received counts the bytes since the last command.
-	received atomic.Int64
-}
-
-func (c *connection) Write(data []byte) (int, error) {
-	if c.generation != c.dialer.generation.Load() {
-		return 0, errRetired
-	}
-	c.received.Store(0)
-	return c.TCPConn.Write(data)
-}
-
-func (c *connection) Read(buffer []byte) (int, error) {
-	began := time.Now()
-	count, err := c.TCPConn.Read(buffer)
-	if c.received.Add(int64(count)) > largeReply && err == nil {
-		err = c.SetReadDeadline(time.Now().Add(silenceLimit))
-	}
-	// go-redis also polls connections, with very short deadlines.
-	if errors.Is(err, os.ErrDeadlineExceeded) && time.Since(began) > silenceLimit/2 {
-		c.dialer.avoid(c.node)
-		c.dialer.retireAll()
-	}
-	return count, err
-}
-
-func (c *connection) Close() error {
-	c.forget()
-	// A reset keeps the kernel from delivering a command that the caller has given up. After a reply, it would make the
-	// node take back the jobs in that reply.
-	if c.received.Load() == 0 {
-		c.SetLinger(0)
-	}
-	return c.TCPConn.Close()
+// isReply reports whether err is an error reply of a node.
+func isReply(err error) bool {
+	_, ok := errors.AsType[*ServerError](err)
+	return ok
 }

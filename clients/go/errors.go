@@ -1,6 +1,7 @@
 package disque
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -10,7 +11,8 @@ import (
 
 // Calls fail with these errors, which [errors.Is] finds. A call whose context has ended also wraps that context's error.
 var (
-	// ErrUnreachable means that the command has reached no node. An enqueue has added no job.
+	// ErrUnreachable means that the command has reached no node, be it only because the context had ended.
+	// An enqueue has added no job.
 	ErrUnreachable = errors.New("disque: no node is reachable")
 	// ErrReplyLost means that the command may have taken effect. After an enqueue, the job may exist.
 	ErrReplyLost = errors.New("disque: the reply is lost")
@@ -106,4 +108,25 @@ func messageOr(err error, fallback string) string {
 		return fallback
 	}
 	return err.Error()
+}
+
+// An endedError says that the context of a call has ended first, which is no fault of the cluster.
+type endedError struct {
+	// effect is ErrUnreachable or ErrReplyLost, which tell callers whether the command may have taken effect.
+	effect, cause error
+}
+
+func endedUnsent(ctx context.Context) error { return &endedError{ErrUnreachable, ctx.Err()} }
+
+func (e *endedError) Unwrap() []error { return []error{e.effect, e.cause} }
+
+func (e *endedError) Error() string {
+	event := "has timed out"
+	if e.cause == context.Canceled {
+		event = "was cancelled"
+	}
+	if e.effect == ErrReplyLost {
+		return fmt.Sprintf("disque: the call %s, and may have taken effect: %v", event, e.cause)
+	}
+	return fmt.Sprintf("disque: the call %s before it had any effect: %v", event, e.cause)
 }

@@ -130,7 +130,7 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 // awaitEnd returns the row of WAITJOB once the job has ended, or is unknown.
 func (h *Handle[Result]) awaitEnd(ctx context.Context, id string) (row any, err error) {
 	client := h.client
-	route := route{via: client.master.WithTimeout(waitTimeout + silenceLimit)}
+	route := route{via: client.master, blocks: waitTimeout}
 	for row == nil || item(row, 1) == "open" {
 		err := client.retry(ctx, func() error {
 			// A wait that outlasts its caller keeps a connection, which the lane no longer counts.

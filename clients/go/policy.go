@@ -2,7 +2,6 @@ package disque
 
 import (
 	"context"
-	"errors"
 	"time"
 )
 
@@ -37,17 +36,6 @@ func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
 	}
 	c.policies.Store(queue, read)
 	return read, nil
-}
-
-// unsent turns the lost reply to a preliminary command into an error that says that the call has had no effect.
-func unsent(ctx context.Context, err error) error {
-	switch {
-	case errors.Is(err, ErrClosed):
-		return ErrClosed
-	case errors.Is(err, ErrReplyLost):
-		return errors.Join(ErrUnreachable, ctx.Err())
-	}
-	return err
 }
 
 // duration returns the option if it is given, or else the policy's field if that is set, or else the fallback.

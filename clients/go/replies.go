@@ -17,12 +17,6 @@ func fieldsOf(reply any) fields {
 		return nil
 	}
 	named := fields{}
-	// Sentinel connections speak RESP3, which has maps.
-	if pairs, isMap := reply.(map[any]any); isMap {
-		for name, value := range pairs {
-			named[text(name)] = value
-		}
-	}
 	for items := list(reply); len(items) >= 2; items = items[2:] {
 		named[text(items[0])] = items[1]
 	}

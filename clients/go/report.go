@@ -104,7 +104,7 @@ func (d *delivery) nack(ctx context.Context, reason string, options ...any) {
 func (d *delivery) persist(ctx context.Context, command string, options []any) (reply any, wasRepeated bool, err error) {
 	client, words := d.client, append([]any{d.job.ID}, options...)
 	err = client.retry(ctx, func() (err error) {
-		reply, err = client.sendIn(ctx, client.reports, route{client.master, true}, command, words...)
+		reply, err = client.sendIn(ctx, client.reports, route{via: client.master, awaitsReply: true}, command, words...)
 		wasRepeated = wasRepeated || errors.Is(err, ErrReplyLost) || hasText(err, "did not answer")
 		return err
 	}, isTemporary)

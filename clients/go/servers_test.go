@@ -21,7 +21,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/redis/go-redis/v9/logging"
 	"go.uber.org/goleak"
 )
 
@@ -32,7 +31,6 @@ var serverProgram = cmp.Or(os.Getenv("DISQUE_SERVER"), must(filepath.Abs("../../
 
 // TestMain starts the server of the examples, and checks that no goroutine has outlived Run and Close.
 func TestMain(m *testing.M) {
-	logging.Disable()
 	port, folder := freePort(), must(os.MkdirTemp("", "disque"))
 	examples := &server{process: exec.Command(serverProgram, "--port", port, "--bind", "127.0.0.1", "--dir", folder)}
 	if err := examples.process.Start(); err != nil {
@@ -166,7 +164,7 @@ func (s *server) freeze() {
 func (s *server) try(command string, arguments ...any) (any, error) {
 	client := must(Open(":" + s.password + "@" + s.address))
 	defer client.Close()
-	return client.send(context.Background(), route{via: client.node(s.address).WithTimeout(patience)}, command, arguments...)
+	return client.send(context.Background(), route{via: client.node(s.address), blocks: patience}, command, arguments...)
 }
 
 // ask sends a command to this node.
@@ -180,6 +178,11 @@ func (s *server) calls(command string) (count int) {
 	_, rest, _ := strings.Cut(text(s.ask("INFO", "commandstats")), "cmdstat_"+command+":calls=")
 	fmt.Sscan(strings.ReplaceAll(rest, ",", " "), &count)
 	return count
+}
+
+// connections counts those of the stage's client.
+func (s *stage) connections() int {
+	return strings.Count(text(s.server.ask("CLIENT", "LIST")), "name="+s.client.dialer.login.name)
 }
 
 func (s *server) awaitBlockedWorker(queue string) {

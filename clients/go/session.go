@@ -10,6 +10,9 @@ import (
 	"time"
 )
 
+// fetchTimeout is the TIMEOUT of GETJOB, and so the time that an idle worker takes to stop.
+const fetchTimeout = time.Second
+
 // A session is one call of Run. It fetches jobs for the free slots.
 //
 // Each open GETJOB reserves a slot for every job that it may return, so no job is leased that cannot start. A queue is
@@ -153,7 +156,7 @@ func (s *session) getJobs(request *request) (jobs []*Job, err error) {
 	// A node refuses a blocking GETJOB with FULL or OOM while a quota or its memory is used up.
 	isRepeatable := func(err error) bool { return isTemporary(err) || hasCode(err, "FULL", "OOM") }
 	err = s.client.retry(s.fetching, func() error {
-		rows, err := s.client.send(s.fetching, route{s.client.fetching, true}, "GETJOB", words...)
+		rows, err := s.client.send(s.fetching, route{via: s.client.master, blocks: fetchTimeout, awaitsReply: true}, "GETJOB", words...)
 		if s.fetching.Err() == nil && (err == nil || isRepeatable(err)) {
 			s.logOutage(err)
 		}

@@ -33,7 +33,7 @@ def python(worker_class, *features):
 
 ALL_BUT_GO = ("aborts", "deploy-window", "one-connection", "discard")
 SUPERVISED = ("supervisor", "schedules", "interpreted", *ALL_BUT_GO)
-SENTINEL_MODE = "go-redis needs two connections to a sentinel beside those for commands"
+OWN_CONNECTIONS = "concurrent commands each take a connection, and do not queue for an open one"
 KINDS = {
     "threads": python("threads", "prepared"),
     "asyncio": python("asyncio", "prepared", "gil", "event-loop"),
@@ -69,8 +69,8 @@ KINDS = {
             "supervisor": "signals, subprocesses and health are the application's",
             "aborts": "a goroutine cannot be killed, so a job that ignores its context keeps its slot",
             "deploy-window": "unknown fields are ignored",
-            "one-connection": SENTINEL_MODE,
-            "one-client": SENTINEL_MODE,
+            "one-connection": OWN_CONNECTIONS,
+            "one-client": OWN_CONNECTIONS,
             "schedules": "the package has no periodic tasks",
             "prepared": "the package has no prepared jobs",
             "keys": "the package has no option rerun",
