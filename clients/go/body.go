@@ -38,7 +38,7 @@ func encodeJSON(value any) (string, error) {
 
 // encodeBody wraps data that has a reserved shape, so that it arrives as data.
 func encodeBody(data, mark string) string {
-	if reservedShape.MatchString(data) {
+	if strings.HasPrefix(data, `{"$`) && reservedShape.MatchString(data) {
 		return `{"$after":[],"$body":` + data + mark + "}"
 	}
 	return data + mark

@@ -212,6 +212,12 @@ func sleep(ctx context.Context, duration time.Duration) bool {
 type lane chan struct{}
 
 func (l lane) enter(ctx context.Context) error {
+	// A select with a single channel costs far less.
+	select {
+	case l <- struct{}{}:
+		return nil
+	default:
+	}
 	select {
 	case l <- struct{}{}:
 		return nil

@@ -72,18 +72,23 @@ type settings struct {
 
 // with returns a copy that has these options too.
 func (s settings) with(place place, options []Option) (settings, error) {
+	err := s.apply(place, options)
+	return s, err
+}
+
+func (s *settings) apply(place place, options []Option) error {
 	for _, option := range options {
 		switch {
 		case option.apply == nil:
-			return s, errors.New("disque: an Option must come from one of this package's functions")
+			return errors.New("disque: an Option must come from one of this package's functions")
 		case option.places&place == 0:
-			return s, fmt.Errorf("disque: %s is no option of %s", option.name, placeNames[place])
+			return fmt.Errorf("disque: %s is no option of %s", option.name, placeNames[place])
 		case option.err != nil:
-			return s, fmt.Errorf("disque: %s: %w", option.name, option.err)
+			return fmt.Errorf("disque: %s: %w", option.name, option.err)
 		}
-		option.apply(&s)
+		option.apply(s)
 	}
-	return s, nil
+	return nil
 }
 
 func checkDuration(duration time.Duration) error {

@@ -79,21 +79,20 @@ func looksLikeDefault[T comparable](ofJob, ofTask *T, usual T) bool {
 	return ofJob != nil && *ofJob == usual && (ofTask == nil || *ofTask != usual)
 }
 
-// words returns the options of ADDJOB and ADDJOBS.
-func (s settings) words() (words []any) {
-	add := func(isSet bool, option ...any) {
-		if isSet {
-			words = append(words, option...)
-		}
+// usualWords is the capacity that an ADDJOB with the default options needs.
+const usualWords = 16
+
+// appendWords appends the options of ADDJOB and ADDJOBS.
+func (s *settings) appendWords(words []any) []any {
+	if s.lease != nil {
+		words = append(words, "RETRY", milliseconds(*s.lease))
 	}
-	addDuration := func(name string, duration *time.Duration) {
-		if duration != nil {
-			words = append(words, name, milliseconds(*duration))
-		}
+	if s.ttl != nil {
+		words = append(words, "TTL", milliseconds(*s.ttl))
 	}
-	addDuration("RETRY", s.lease)
-	addDuration("TTL", s.ttl)
-	addDuration("KEEP", s.keep)
+	if s.keep != nil {
+		words = append(words, "KEEP", milliseconds(*s.keep))
+	}
 	if s.maxAttempts != nil {
 		words = append(words, "MAXDELIVERIES", *s.maxAttempts)
 	}
@@ -103,14 +102,30 @@ func (s settings) words() (words []any) {
 	if !s.at.IsZero() {
 		words = append(words, "AT", s.at.UTC().Format("2006-01-02T15:04:05.000Z"))
 	}
-	add(s.delay > 0, "DELAY", milliseconds(s.delay))
-	add(s.priority != 0, "PRIORITY", s.priority)
-	add(s.replicas > 0, "REPLICATE", s.replicas)
-	add(s.group != "", "GROUP", s.group)
-	add(s.key != "", "DEDUP", s.key)
-	add(s.window > 0, "WINDOW", milliseconds(s.window))
-	add(s.replaces, "REPLACE")
-	add(s.isSynced, "SYNC")
+	if s.delay > 0 {
+		words = append(words, "DELAY", milliseconds(s.delay))
+	}
+	if s.priority != 0 {
+		words = append(words, "PRIORITY", s.priority)
+	}
+	if s.replicas > 0 {
+		words = append(words, "REPLICATE", s.replicas)
+	}
+	if s.group != "" {
+		words = append(words, "GROUP", s.group)
+	}
+	if s.key != "" {
+		words = append(words, "DEDUP", s.key)
+	}
+	if s.window > 0 {
+		words = append(words, "WINDOW", milliseconds(s.window))
+	}
+	if s.replaces {
+		words = append(words, "REPLACE")
+	}
+	if s.isSynced {
+		words = append(words, "SYNC")
+	}
 	for pair := s.attributes; len(pair) > 0; pair = pair[2:] {
 		words = append(words, "ATTR", pair[0], pair[1])
 	}

@@ -51,7 +51,8 @@ func item(reply any, index int) any {
 
 // milliseconds writes a duration as the server reads it.
 func milliseconds(duration time.Duration) string {
-	return strconv.FormatInt(duration.Milliseconds(), 10) + "ms"
+	digits := strconv.AppendInt(make([]byte, 0, 24), duration.Milliseconds(), 10)
+	return string(append(digits, "ms"...))
 }
 
 var (

@@ -77,8 +77,9 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if t.err != nil {
 		return nil, t.err
 	}
-	chosen, err := t.settings.with(forJob, options)
-	if err != nil {
+	add := &addition{settings: t.settings, client: client, queue: client.settings.queuePrefix + t.name}
+	chosen := &add.settings
+	if err := chosen.apply(forJob, options); err != nil {
 		return nil, err
 	}
 	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
@@ -86,9 +87,8 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	}
 	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, defaultAttempts) ||
 		looksLikeDefault(chosen.lease, t.settings.lease, serverLease) {
-		Attribute(ownOptions, "own").apply(&chosen)
+		Attribute(ownOptions, "own").apply(chosen)
 	}
-	add := &addition{settings: chosen, client: client, queue: client.settings.queuePrefix + t.name}
 	for _, each := range data {
 		encoded, err := encodeJSON(each)
 		if err != nil {
@@ -161,18 +161,18 @@ func (a *addition) sendOne(ctx context.Context) ([]any, error) {
 func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated bool) ([]any, error) {
 	var reply any
 	var losses int
-	began, options := time.Now(), a.words()
+	began := time.Now()
 	err := a.client.retry(ctx, func() (err error) {
 		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
 		route := route{via: a.client.master}
 		if losses > 0 {
 			route = a.client.untilDeadline(ctx)
 		}
-		words := []any{a.queue, body, replicationTimeout(ctx)}
+		words := append(make([]any, 0, usualWords), a.queue, body, replicationTimeout(ctx))
 		if !isKeyGenerated || losses > 0 {
 			words = append(words, "WITHSTATE")
 		}
-		if reply, err = a.client.send(ctx, route, "ADDJOB", append(words, options...)...); errors.Is(err, ErrReplyLost) {
+		if reply, err = a.client.send(ctx, route, "ADDJOB", a.appendWords(words)...); errors.Is(err, ErrReplyLost) {
 			losses++
 		}
 		return err
@@ -193,7 +193,7 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 }
 
 func (a *addition) sendMany(ctx context.Context) ([]any, error) {
-	words := append(a.words(), "BODIES")
+	words := append(a.appendWords(nil), "BODIES")
 	for _, data := range a.data {
 		words = append(words, encodeBody(data, typedMark))
 	}
