@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -56,7 +57,7 @@ func TestBadInputIsAnErrorBeforeAnythingIsSent(t *testing.T) {
 	for want, err := range map[string]error{
 		"the name of a task is empty":         add(NewTask[any, any](""), 1),
 		"Lease: -1s is negative":              add(NewTask[any, any]("task", Lease(-time.Second)), 1),
-		"Delay: 60ns is below a millisecond":  add(task, 1, Delay(60)),
+		"TTL: 60ns is below a millisecond":    add(task, 1, TTL(60)),
 		"Backoff: 1m0s exceeds 1s":            add(task, 1, Backoff(time.Minute, time.Second)),
 		"Key: it is empty":                    add(task, 1, Key("")),
 		"need a Key":                          add(task, 1, Replace()),
@@ -408,4 +409,11 @@ func TestTheFirstLineOfAFailureNamesItsCause(t *testing.T) {
 	}
 	long := describe(errors.New(strings.Repeat("✓", 5000)))
 	check(t, "limits", len(long) <= maxReasonBytes && strings.Index(long, "\n") <= maxLineBytes, true)
+}
+
+func TestAnyDelayWorks(t *testing.T) {
+	s := newStage(t)
+	for _, delay := range []time.Duration{-time.Hour, -1, 0, 1 + rand.N(time.Millisecond-1)} {
+		check(t, delay.String(), must(enqueue(s, echo, "a", Delay(delay)).Status(s.ctx)).State, Waiting)
+	}
 }

@@ -177,9 +177,11 @@ func EnqueueTimeout(timeout time.Duration) Option {
 	return Option{"EnqueueTimeout", forJobs, checkDuration(timeout), func(s *settings) { s.enqueueTimeout = timeout }}
 }
 
-// Delay makes a job due after this time. It replaces an earlier [At].
+// Delay makes a job due after this time, or at once if that is below a millisecond or negative.
+// It replaces an earlier [At].
 func Delay(delay time.Duration) Option {
-	return Option{"Delay", forJobs, checkDuration(delay), func(s *settings) { s.delay, s.at = delay, time.Time{} }}
+	delay = max(0, delay.Truncate(time.Millisecond))
+	return Option{"Delay", forJobs, nil, func(s *settings) { s.delay, s.at = delay, time.Time{} }}
 }
 
 // At makes a job due at this time. It replaces an earlier [Delay].
