@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -78,7 +79,13 @@ func decodeData(data []byte, target any) error {
 		}
 		data = []byte(encoded)
 	}
-	return decodeJSON(data, target)
+	err := decodeJSON(data, target)
+	if _, hasField := errors.AsType[*json.UnmarshalTypeError](err); err != nil && !hasField {
+		if path := failingField(data, reflect.TypeOf(target).Elem(), err); path != "" {
+			return fmt.Errorf("the field %s: %w", path, err)
+		}
+	}
+	return err
 }
 
 // decodeJSON keeps the numbers in an `any` exact, as json.Number.

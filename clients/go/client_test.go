@@ -417,3 +417,28 @@ func TestAnyDelayWorks(t *testing.T) {
 		check(t, delay.String(), must(enqueue(s, echo, "a", Delay(delay)).Status(s.ctx)).State, Waiting)
 	}
 }
+
+func TestADeadLetterNamesTheFieldThatDoesNotFit(t *testing.T) {
+	s := newStage(t)
+	type stop struct {
+		Name string    `json:"name"`
+		At   time.Time `json:"at"`
+	}
+	type trip struct {
+		Start time.Time `json:"start"`
+		Stops []stop    `json:"stops"`
+		Photo []byte    `json:"photo"`
+	}
+	task := NewTask[trip, string]("trip")
+	serve(s, task, func(context.Context, trip) (string, error) { return "fits", nil })
+	const zoned, naive = `"2027-03-01T08:00:00Z"`, `"2027-03-01T08:00:00"`
+	for body, want := range map[string]string{
+		`{"start":` + zoned + `}`:                "fits",
+		`{"photo":"AA==","start":` + naive + `}`: "the field start: parsing time",
+		`{"start":` + zoned + `,"stops":[{"at":` + zoned + `},{"name":"b","at":` + naive + `}]}`: "the field stops.1.at: parsing time",
+		`{"photo":"not base64"}`: "the field photo: illegal base64",
+	} {
+		result, err := task.Find(s.client, text(s.server.ask("ADDJOB", "trip", body, 0, "KEEP", 60))).Result(s.ctx)
+		checkContains(t, fmt.Sprint(result, err), want)
+	}
+}
