@@ -3,17 +3,12 @@ package disque
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"time"
 )
 
-const (
-	// waitTimeout is the TIMEOUT of WAITJOB. A cluster needs most of a second to find that no node knows a job.
-	waitTimeout = 2 * time.Second
-	// maxHistory is the number of failed attempts that the server remembers of a job.
-	maxHistory = 5
-)
+// waitTimeout is the TIMEOUT of WAITJOB. A cluster needs most of a second to find that no node knows a job.
+const waitTimeout = 2 * time.Second
 
 // A State says where a job is in its life.
 type State string
@@ -43,6 +38,17 @@ type Status struct {
 	Error string
 }
 
+// A finding is what the cluster knows about a job, or about the latest job that redrives have made of it.
+type finding struct {
+	id     string
+	status Status
+	// isKnown says that a node has the job or its outcome, and not just its dead letter.
+	isKnown      bool
+	isUnfinished bool
+	// result is what is stored as the job's result.
+	result string
+}
+
 // A Handle refers to one job of a task. After a redrive of the job's dead letter, it refers to the new job.
 type Handle[Result any] struct {
 	client  *Client
@@ -59,7 +65,7 @@ func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return latest.status(), nil
+	return latest.status, nil
 }
 
 // Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed.
@@ -74,9 +80,9 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 			return err
 		}
 		// A node without a replica passes the command on, and counts nothing.
-		latest, err := h.client.follow(ctx, h.id)
-		if err != nil || latest.job == nil || hasEnded(latest.job) {
-			isCancelled = err == nil && latest.status().State == Cancelled
+		latest, err := h.client.lookUp(ctx, h.id)
+		if err != nil || !latest.isUnfinished {
+			isCancelled = err == nil && latest.status.State == Cancelled
 			return err
 		}
 		_, err = h.client.ask(ctx, "CANCEL", latest.id)
@@ -112,10 +118,10 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 			return result, &FailedError{ID: h.id, State: finalState(reason)}
 		}
 		latest, err := h.latest(ctx, id)
-		switch status := latest.status(); {
+		switch status := latest.status; {
 		case err != nil && !isTemporary(err):
 			return result, err
-		case err != nil || latest.id == id && latest.job != nil && status.State != Failed:
+		case err != nil || latest.id == id && latest.isKnown && status.State != Failed:
 			sleep(ctx, longestPause)
 		case latest.id != id && status.State != Failed:
 			id = latest.id
@@ -150,54 +156,21 @@ func (h *Handle[Result]) awaitEnd(ctx context.Context, id string) (row any, err 
 
 func (h *Handle[Result]) explainMissingResult(ctx context.Context, id string) error {
 	latest, _ := h.latest(ctx, id)
-	if reason, isMarker := strings.CutPrefix(latest.job.text("result"), noResult); isMarker {
+	if reason, isMarker := strings.CutPrefix(latest.result, noResult); isMarker {
 		return fmt.Errorf("%w: %s", ErrNoResult, reason)
 	}
 	return fmt.Errorf("%w, or was evicted at maxmemory", ErrNoResult)
 }
 
-func (h *Handle[Result]) latest(ctx context.Context, id string) (latest record, err error) {
+func (h *Handle[Result]) latest(ctx context.Context, id string) (latest finding, err error) {
 	if !jobID.MatchString(id) {
-		return record{id: id}, nil
+		return finding{id: id, status: Status{State: Unknown}}, nil
 	}
 	err = h.client.produce(ctx, h.timeout, func(ctx context.Context) (err error) {
-		latest, err = h.client.follow(ctx, id)
+		latest, err = h.client.lookUp(ctx, id)
 		return err
 	})
 	return latest, err
-}
-
-func (r record) status() Status {
-	history := list(r.job["history"])
-	switch {
-	case r.letter != nil:
-		attempts, _ := strconv.Atoi(fieldsOf(r.letter["dead-letter"]).text("deliveries"))
-		if history = list(r.letter["history"]); fieldsOf(item(history, len(history)-1)).text("cause") == "timeout" {
-			return Status{State: Failed, Attempt: attempts, Error: leaseExpired}
-		}
-		return Status{State: Failed, Attempt: attempts, Error: r.letter.text("last-error")}
-	case r.job.has("ended"):
-		return Status{State: finalState(r.job.text("ended"))}
-	case r.job == nil || hasEnded(r.job):
-		return Status{State: Unknown}
-	}
-	status := Status{Waiting, len(history), r.job.text("progress"), r.job.text("last-error")}
-	// The numbers in a history include snoozes, so they are used only once it may have dropped entries.
-	if len(history) >= maxHistory {
-		status.Attempt = int(fieldsOf(history[len(history)-1]).number("attempt"))
-	}
-	switch isActive := r.job.text("state") == "active"; {
-	case r.job.number("in-flight") == 1:
-		status.State = Running
-		status.Attempt++
-	case r.job.has("prepared"):
-		status.State = Prepared
-	case isActive && len(history) > 0:
-		status.State = Retrying
-	case isActive && (r.job.has("after") || r.job.number("delay") > 0 || r.job.number("additional-deliveries") > 0):
-		status.State = Delayed
-	}
-	return status
 }
 
 // finalState translates the reason for which a job has ended.

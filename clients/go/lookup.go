@@ -1,23 +1,29 @@
 package disque
 
+// This file searches the cluster for a job's status. The rest of the package calls only Client.lookUp.
+//
+// A failed job continues as its dead letter, and a redrive turns that into a new job. The server derives the IDs of
+// both from the first one, so the search computes them, and asks for each with SHOW.
+
 import (
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/hex"
-	"regexp"
 	"slices"
-	"strings"
+	"strconv"
 	"time"
 )
 
-// maxUnknownRedrives ends the search for a job's redrives, once no node knows so many in a row.
-const maxUnknownRedrives = 3
+const (
+	// maxUnknownRedrives ends the search for a job's redrives, once no node knows so many in a row.
+	maxUnknownRedrives = 3
+	// maxHistory is the number of failed attempts that the server remembers of a job.
+	maxHistory = 5
+)
 
 // A dead letter is added just after its job has ended, so a look for it is repeated after these pauses.
 var deadLetterPauses = []time.Duration{20 * time.Millisecond, 200 * time.Millisecond}
-
-var jobID = regexp.MustCompile(`^D-[0-9a-f]{8}-[\w+/-]{24}-[0-9a-f]{4}$`)
 
 // A record has the replies to SHOW for a job, and for its dead letter while that waits. Either may be nil.
 type record struct {
@@ -25,84 +31,206 @@ type record struct {
 	job, letter fields
 }
 
-// follow returns the record of a job, or of the latest job that redrives have made of it.
-func (c *Client) follow(ctx context.Context, id string) (record, error) {
-	latest := record{id: id}
-	for unknown := 0; unknown <= maxUnknownRedrives; unknown++ {
-		job, err := c.show(ctx, id)
-		if err != nil || job != nil && job.text("ended") != "dead" && job.text("state") != "acked" {
-			return record{id: id, job: job}, err
-		}
-		if job != nil {
-			latest, unknown = record{id: id, job: job}, 0
-		}
-		letter, err := c.showLetter(ctx, id, job != nil)
-		if err != nil || letter != nil && !hasEnded(letter) {
-			return record{id, job, letter}, err
-		}
-		id = deriveID(deriveID(id, "dead-letter"), "move")
+// lookUp finds a job, or the latest job that redrives have made of it.
+func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
+	latest, err := c.followRedrives(ctx, id)
+	if err != nil {
+		return finding{}, err
 	}
-	// `acked` does not say how a job has ended, and lasts only until its holders have confirmed that.
-	if latest.job.text("state") == "acked" && !latest.job.has("ended") && sleep(ctx, firstPause) {
-		job, err := c.show(ctx, latest.id)
-		return record{id: latest.id, job: job}, err
-	}
-	return latest, nil
+	return finding{
+		id:           latest.id,
+		status:       latest.status(),
+		isKnown:      latest.job != nil,
+		isUnfinished: latest.job != nil && !hasEnded(latest.job),
+		result:       latest.job.text("result"),
+	}, nil
 }
 
-// showLetter returns the dead letter of a job. A user who may not read that still learns of the failure.
-func (c *Client) showLetter(ctx context.Context, id string, isExpected bool) (fields, error) {
-	for pauses := deadLetterPauses; ; pauses = pauses[1:] {
-		letter, err := c.show(ctx, deriveID(id, "dead-letter"))
-		if hasCode(err, "NOPERM") {
-			return nil, nil
+func (c *Client) followRedrives(ctx context.Context, id string) (record, error) {
+	latest := record{id: id}
+	for {
+		next, err := c.firstKnown(ctx, id)
+		if err != nil {
+			return record{}, err
 		}
-		if letter != nil || err != nil || !isExpected || len(pauses) == 0 {
-			return letter, err
+		if next == nil {
+			return c.awaitOutcome(ctx, latest)
 		}
-		sleep(ctx, pauses[0])
+		if next.letter != nil || !mayHaveFailed(next.job) {
+			return *next, nil
+		}
+		// The job has no waiting dead letter, so it may have been redriven.
+		latest = *next
+		id = redrivenID(next.id)
 	}
+}
+
+// firstKnown returns the record of the job, or else of the first of its redrives that a node knows, or else nil.
+// Outcomes expire, so a later redrive may be known although an earlier one is not.
+func (c *Client) firstKnown(ctx context.Context, id string) (*record, error) {
+	for range 1 + maxUnknownRedrives {
+		found, err := c.read(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		if found.job != nil || found.letter != nil {
+			return &found, nil
+		}
+		id = redrivenID(id)
+	}
+	return nil, nil
+}
+
+// read returns the record of one job.
+func (c *Client) read(ctx context.Context, id string) (record, error) {
+	job, err := c.show(ctx, id)
+	if err != nil {
+		return record{}, err
+	}
+	found := record{id: id, job: job}
+	if job != nil && !mayHaveFailed(job) {
+		return found, nil
+	}
+
+	letter, err := c.showLetter(ctx, id)
+	for _, pause := range deadLetterPauses {
+		if letter != nil || err != nil || job == nil {
+			break
+		}
+		sleep(ctx, pause)
+		letter, err = c.showLetter(ctx, id)
+	}
+	// A user who may not read the dead letter still learns of the failure.
+	if err != nil && !hasCode(err, "NOPERM") {
+		return record{}, err
+	}
+	if !hasEnded(letter) {
+		found.letter = letter
+	}
+	return found, nil
+}
+
+// awaitOutcome reads a job again if it is `acked`. That state does not say how the job has ended, and lasts only until
+// its holders have confirmed that.
+func (c *Client) awaitOutcome(ctx context.Context, latest record) (record, error) {
+	if latest.job.text("state") != "acked" || latest.job.has("ended") || !sleep(ctx, firstPause) {
+		return latest, nil
+	}
+	job, err := c.show(ctx, latest.id)
+	return record{id: latest.id, job: job}, err
+}
+
+func (c *Client) showLetter(ctx context.Context, id string) (fields, error) {
+	return c.show(ctx, deriveID(id, "dead-letter"))
 }
 
 // show asks the master for a job, and then all nodes. Only one node knows that a job is queued or running.
 func (c *Client) show(ctx context.Context, id string) (fields, error) {
 	reply, err := c.ask(ctx, "SHOW", id, "WORKER", "HISTORY")
-	job := fieldsOf(reply)
-	if err != nil || isConclusive(job) {
-		return job, err
+	if err != nil {
+		return nil, err
 	}
+	best := fieldsOf(reply)
+	if isConclusive(best) {
+		return best, nil
+	}
+
 	others, err := c.ask(ctx, "SENTINEL", "SENTINELS", masterName)
 	if err != nil {
 		return nil, err
 	}
 	nodes := addressesOf(list(others))
 	answers := make(chan fields, len(nodes))
+	// The commands outlast the call, because ending them would close their connections.
+	unbounded := context.WithoutCancel(ctx)
 	for _, node := range nodes {
 		go func() {
 			// Another holder answers for a node that fails.
-			reply, _ := c.send(ctx, route{via: c.node(node)}, "SHOW", id, "WORKER", "HISTORY")
+			reply, _ := c.send(unbounded, route{via: c.node(node)}, "SHOW", id, "WORKER", "HISTORY")
 			answers <- fieldsOf(reply)
 		}()
 	}
 	for range nodes {
-		if answer := <-answers; isConclusive(answer) {
-			return answer, nil
-		} else if !job.has("queue") && answer.has("queue") {
-			job = answer
+		select {
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case answer := <-answers:
+			if isConclusive(answer) {
+				return answer, nil
+			}
+			if !isReplica(best) {
+				best = answer
+			}
 		}
 	}
-	// A node that only passes on an ACKJOB or a CANCEL shows the job without a queue.
-	if !job.has("queue") {
-		job = nil
+	if !isReplica(best) {
+		return nil, nil
 	}
-	return job, ctx.Err()
+	return best, nil
 }
 
 func isConclusive(job fields) bool {
 	return job.has("ended") || job.text("state") == "queued" || job.number("in-flight") == 1
 }
 
+// isReplica reports false for a node that only passes on an ACKJOB or a CANCEL, which shows the job without a queue.
+func isReplica(job fields) bool { return job.has("queue") }
+
+func mayHaveFailed(job fields) bool {
+	return job.text("ended") == "dead" || job.text("state") == "acked"
+}
+
 func hasEnded(job fields) bool { return job.text("state") == "done" || job.text("state") == "acked" }
+
+func (r record) status() Status {
+	switch {
+	case r.letter != nil:
+		return statusOfLetter(r.letter)
+	case r.job.has("ended"):
+		return Status{State: finalState(r.job.text("ended"))}
+	case r.job == nil || hasEnded(r.job):
+		return Status{State: Unknown}
+	}
+	return statusOfUnfinished(r.job)
+}
+
+func statusOfLetter(letter fields) Status {
+	attempts, _ := strconv.Atoi(fieldsOf(letter["dead-letter"]).text("deliveries"))
+	status := Status{State: Failed, Attempt: attempts, Error: letter.text("last-error")}
+	if lastFailure(letter).text("cause") == "timeout" {
+		status.Error = leaseExpired
+	}
+	return status
+}
+
+func statusOfUnfinished(job fields) Status {
+	failures := len(list(job["history"]))
+	status := Status{State: Waiting, Attempt: failures, Progress: job.text("progress"), Error: job.text("last-error")}
+	// The numbers in a history include snoozes, so they are used only once it may have dropped entries.
+	if failures >= maxHistory {
+		status.Attempt = int(lastFailure(job).number("attempt"))
+	}
+	isActive := job.text("state") == "active"
+	switch {
+	case job.number("in-flight") == 1:
+		status.State = Running
+		status.Attempt++
+	case job.has("prepared"):
+		status.State = Prepared
+	case isActive && failures > 0:
+		status.State = Retrying
+	case isActive && (job.has("after") || job.number("delay") > 0 || job.number("additional-deliveries") > 0):
+		status.State = Delayed
+	}
+	return status
+}
+
+func lastFailure(job fields) fields {
+	history := list(job["history"])
+	return fieldsOf(item(history, len(history)-1))
+}
+
+func redrivenID(id string) string { return deriveID(deriveID(id, "dead-letter"), "move") }
 
 // deriveID computes the ID that the server gives to a job's dead letter, or to a job that is moved or redriven.
 func deriveID(id, cause string) string {
@@ -116,6 +244,3 @@ func deriveID(id, cause string) string {
 	}
 	return id[:11] + base64.StdEncoding.EncodeToString(hash[:18]) + suffix
 }
-
-// runsAtMostOnce reads the lowest bit of a job's ID.
-func runsAtMostOnce(id string) bool { return strings.Contains("02468ace", id[len(id)-1:]) }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -116,9 +115,6 @@ func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition, send fu
 	})
 	return handles, err
 }
-
-// urlSafe gives a job ID the other spelling that the server accepts.
-var urlSafe = strings.NewReplacer("+", "-", "/", "_")
 
 // An addition is one call of Enqueue or EnqueueMany.
 type addition struct {
