@@ -48,8 +48,9 @@ func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
 
 func (c *Client) followRedrives(ctx context.Context, id string) (record, error) {
 	latest := record{id: id}
+	candidates := append([]string{id}, redrivesOf(id)...)
 	for {
-		next, err := c.firstKnown(ctx, id)
+		next, err := c.firstKnown(ctx, candidates)
 		if err != nil {
 			return record{}, err
 		}
@@ -61,14 +62,14 @@ func (c *Client) followRedrives(ctx context.Context, id string) (record, error) 
 		}
 		// The job has no waiting dead letter, so it may have been redriven.
 		latest = *next
-		id = redrivenID(next.id)
+		candidates = redrivesOf(next.id)
 	}
 }
 
-// firstKnown returns the record of the job, or else of the first of its redrives that a node knows, or else nil.
-// Outcomes expire, so a later redrive may be known although an earlier one is not.
-func (c *Client) firstKnown(ctx context.Context, id string) (*record, error) {
-	for range 1 + maxUnknownRedrives {
+// firstKnown returns the record of the first of these jobs that a node knows, or else nil. Outcomes expire, so a later
+// redrive may be known although an earlier one is not.
+func (c *Client) firstKnown(ctx context.Context, ids []string) (*record, error) {
+	for _, id := range ids {
 		found, err := c.read(ctx, id)
 		if err != nil {
 			return nil, err
@@ -76,7 +77,6 @@ func (c *Client) firstKnown(ctx context.Context, id string) (*record, error) {
 		if found.job != nil || found.letter != nil {
 			return &found, nil
 		}
-		id = redrivenID(id)
 	}
 	return nil, nil
 }
@@ -141,12 +141,10 @@ func (c *Client) show(ctx context.Context, id string) (fields, error) {
 	}
 	nodes := addressesOf(list(others))
 	answers := make(chan fields, len(nodes))
-	// The commands outlast the call, because ending them would close their connections.
-	unbounded := context.WithoutCancel(ctx)
 	for _, node := range nodes {
 		go func() {
-			// Another holder answers for a node that fails.
-			reply, _ := c.send(unbounded, route{via: c.node(node)}, "SHOW", id, "WORKER", "HISTORY")
+			// Another holder answers for a node that fails. A late reply is awaited, which keeps its connection open.
+			reply, _ := c.send(ctx, route{via: c.node(node), awaitsReply: true}, "SHOW", id, "WORKER", "HISTORY")
 			answers <- fieldsOf(reply)
 		}()
 	}
@@ -230,7 +228,14 @@ func lastFailure(job fields) fields {
 	return fieldsOf(item(history, len(history)-1))
 }
 
-func redrivenID(id string) string { return deriveID(deriveID(id, "dead-letter"), "move") }
+// redrivesOf returns the IDs that the next redrives of a job get.
+func redrivesOf(id string) (ids []string) {
+	for range maxUnknownRedrives {
+		id = deriveID(deriveID(id, "dead-letter"), "move")
+		ids = append(ids, id)
+	}
+	return ids
+}
 
 // deriveID computes the ID that the server gives to a job's dead letter, or to a job that is moved or redriven.
 func deriveID(id, cause string) string {
