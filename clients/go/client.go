@@ -22,7 +22,8 @@ type Client struct {
 	close    context.CancelFunc
 	master   *pool
 	// Each kind of command has its own share of the connections, so that none waits for another kind.
-	producers, waits, renewals, reports lane
+	producers, loneWaits, renewals, reports lane
+	waits                                   *waits
 	// isProbing says that a producer's call has timed out, and that no node has answered since.
 	isProbing atomic.Bool
 	// policies has a policy for each queue name, and warned a key for each warning that is logged only once.
@@ -51,7 +52,7 @@ func Open(address string, options ...Option) (*Client, error) {
 	}
 	c := &Client{
 		settings: chosen, nodes: map[string]*pool{},
-		producers: make(lane, 32), waits: make(lane, 256), renewals: make(lane, 16), reports: make(lane, 32),
+		producers: make(lane, 32), loneWaits: make(lane, 256), renewals: make(lane, 16), reports: make(lane, 32),
 	}
 	c.dialer = &dialer{
 		seeds: parsed.seeds, login: login{parsed.user, parsed.password, connectionName()}, tls: chosen.tls,
@@ -60,6 +61,7 @@ func Open(address string, options ...Option) (*Client, error) {
 	c.dialer.open, c.close = context.WithCancel(context.Background())
 	c.master = newPool(c.dialer, parsed.seeds[0])
 	c.master.followsMaster = true
+	c.waits = newWaits(c)
 	return c, nil
 }
 

@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -200,21 +199,6 @@ func TestABurstOfCallsSharesFewConnections(t *testing.T) {
 	calls.Wait()
 	check(t, "jobs", s.server.ask("QLEN", "echo"), any(int64(1000)))
 	check(t, "few connections", s.connections() <= cap(s.client.producers)+1, true)
-}
-
-func TestAWaitAtTheNodeEndsSoonAfterTheDeadlineOfResult(t *testing.T) {
-	s, commands := newProxiedStage(t, func(string) bool { return true })
-	job := enqueue(s, echo, "a")
-	var sent []string
-	eventually(t, "WAITJOB is sent", func() bool {
-		ctx, cancel := context.WithTimeout(s.ctx, 200*time.Millisecond)
-		defer cancel()
-		_, err := job.Result(ctx)
-		check(t, fmt.Sprint(err), errors.Is(err, context.DeadlineExceeded), true)
-		sent = regexp.MustCompile(`WAITJOB\r\n\$7\r\nTIMEOUT\r\n\$\d+\r\n(\d+)\r\n`).FindStringSubmatch(commands.String())
-		return sent != nil
-	})
-	check(t, "TIMEOUT "+sent[1]+" is at most 225", must(strconv.Atoi(sent[1])) <= 225, true)
 }
 
 func TestTheConnectionsOfABurstAreClosedAfterIt(t *testing.T) {

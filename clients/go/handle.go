@@ -7,9 +7,6 @@ import (
 	"time"
 )
 
-// waitTimeout is the TIMEOUT of WAITJOB. A cluster needs most of a second to find that no node knows a job.
-const waitTimeout = 2 * time.Second
-
 // A State says where a job is in its life.
 type State string
 
@@ -135,23 +132,11 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 
 // awaitEnd returns the row of WAITJOB once the job has ended, or is unknown.
 func (h *Handle[Result]) awaitEnd(ctx context.Context, id string) (row any, err error) {
-	client := h.client
-	route := route{via: client.master, blocks: waitTimeout}
-	for row == nil || item(row, 1) == "open" {
-		err := client.retry(ctx, func() error {
-			// A wait that outlasts its caller keeps a connection, which the lane no longer counts.
-			timeout := min(waitTimeout, timeLeft(ctx)+firstPause)
-			rows, err := client.sendIn(ctx, client.waits, route, "WAITJOB", "TIMEOUT", timeout.Milliseconds(), id)
-			row = item(rows, 0)
-			return err
-		}, isTemporary)
-		if err != nil && ctx.Err() != nil {
-			return nil, fmt.Errorf("disque: waiting for job %s: %w", h.id, ctx.Err())
-		} else if err != nil {
-			return nil, err
-		}
+	row, err = h.client.waits.await(ctx, id)
+	if err != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("disque: waiting for job %s: %w", h.id, ctx.Err())
 	}
-	return row, nil
+	return row, err
 }
 
 func (h *Handle[Result]) explainMissingResult(ctx context.Context, id string) error {

@@ -390,7 +390,7 @@ func TestNoKindOfCommandWaitsForTheConnectionsOfAnother(t *testing.T) {
 	s := newStage(t)
 	release := make(chan struct{})
 	job := enqueue(s, echo, "a")
-	for _, lane := range []lane{s.client.producers, s.client.waits} {
+	for _, lane := range []lane{s.client.producers, s.client.loneWaits} {
 		for range cap(lane) {
 			lane.enter(s.ctx)
 		}
