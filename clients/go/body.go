@@ -45,6 +45,18 @@ func encodeBody(data, mark string) string {
 	return data + mark
 }
 
+// dataOf decodes the body of a task's job. A barrier has no data.
+func dataOf[Data any](task string, body []byte) (data Data, isBarrier bool, err error) {
+	encoded, isBarrier, err := openBody(body)
+	if isBarrier || err != nil {
+		return data, isBarrier, err
+	}
+	if err := decodeData(encoded, &data); err != nil {
+		return data, false, fmt.Errorf("the body does not fit the task %s: %w", task, err)
+	}
+	return data, false, nil
+}
+
 // openBody returns the JSON of a job's data, or reports that the job is a barrier, which runs no function.
 func openBody(body []byte) (data []byte, isBarrier bool, err error) {
 	if !bytes.Contains(body, []byte(`"$after"`)) && !bytes.Contains(body, []byte(`"$barrier"`)) {

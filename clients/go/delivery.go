@@ -55,7 +55,7 @@ func (d *delivery) run() {
 		d.giveBack(0)
 		return
 	}
-	ctx, abort := context.WithCancelCause(context.WithValue(d.jobs, jobKey{}, d.job))
+	ctx, abort := context.WithCancelCause(withJob(d.jobs, d.job))
 	defer abort(nil)
 	stopRenewing := d.keepLease(abort)
 	hasAttemptLeft := d.hasAttemptLeft()

@@ -20,6 +20,7 @@ const (
 // A failure is what the worker needs to know of a function's error. Reading an error runs the application's code,
 // which may panic, so that is done once, while a panic still fails only the attempt.
 type failure struct {
+	err error
 	// reason is the text that is stored with the job.
 	reason string
 	// cause is that of the job's context, if that has ended.
@@ -30,7 +31,7 @@ type failure struct {
 }
 
 func failureOf(err, cause error) *failure {
-	f := &failure{cause: cause}
+	f := &failure{err: err, cause: cause}
 	errors.As(err, &f.giveUp)
 	errors.As(err, &f.tryAgain)
 	errors.As(err, &f.snooze)

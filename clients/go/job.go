@@ -23,6 +23,10 @@ type Job struct {
 	isGrouped    bool
 	hasLostLease bool
 	progress     atomic.Pointer[string]
+	// delivery is nil outside a worker.
+	delivery *delivery
+	// maxAttempts is nil until it is known.
+	maxAttempts atomic.Pointer[int]
 }
 
 type jobKey struct{}
@@ -34,6 +38,26 @@ func JobFrom(ctx context.Context) *Job {
 		return job
 	}
 	return &Job{}
+}
+
+func withJob(ctx context.Context, job *Job) context.Context {
+	return context.WithValue(ctx, jobKey{}, job)
+}
+
+// MaxAttempts returns the attempt whose failure dead-letters the job, or 0 if there is no limit. It goes by the job, the
+// task and the queue's policy. The first call asks the server, for which the user needs +@inspect.
+func (j *Job) MaxAttempts(ctx context.Context) (int, error) {
+	if known := j.maxAttempts.Load(); known != nil {
+		return *known, nil
+	}
+	if j.delivery == nil {
+		return 0, nil
+	}
+	attempts, err := j.delivery.askForMaxAttempts(ctx)
+	if err == nil {
+		j.maxAttempts.Store(&attempts)
+	}
+	return attempts, err
 }
 
 // Progress sets a text of up to 1,024 bytes, which [Handle.Status] and the dashboard show until the attempt ends.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
-	"strconv"
+	"slices"
 	"strings"
 	"time"
 )
@@ -24,7 +24,21 @@ func (d *delivery) report(result []byte, failed *failure) {
 		return
 	}
 	d.refuseTakeOver()
-	d.nack(ctx, failed.reason, d.judge(ctx, failed)...)
+	options := d.judge(ctx, failed)
+	hook := d.finalHooks[d.queue.name]
+	// This must precede the NACK, after which the server no longer shows the job's limit to the hook either.
+	seemsFinal := hook != nil && d.seemsFinal(ctx, options)
+	verdict := d.nack(ctx, failed.reason, options...)
+	if hook != nil && (verdict == deadLettered || verdict == unconfirmed && seemsFinal) {
+		hook.run(ctx, d.logger, d.job, failed.err)
+	}
+}
+
+// seemsFinal predicts whether a NACK with these options dead-letters the job.
+func (d *delivery) seemsFinal(ctx context.Context, options []any) bool {
+	limit, _ := d.job.MaxAttempts(ctx)
+	isCounted := !slices.Contains(options, "NOCOUNT")
+	return slices.Contains(options, "DEAD") || isCounted && limit > 0 && d.job.Attempt >= limit
 }
 
 // giveBack returns a job that has not started, and uses up no attempt.
@@ -85,7 +99,17 @@ func (d *delivery) judge(ctx context.Context, failed *failure) []any {
 	return nil
 }
 
-func (d *delivery) nack(ctx context.Context, reason string, options ...any) {
+// A verdict says whether a NACK has dead-lettered its job.
+type verdict int
+
+const (
+	notDeadLettered verdict = iota
+	deadLettered
+	// unconfirmed is the answer for a job whose node is older than 0.10.0.
+	unconfirmed
+)
+
+func (d *delivery) nack(ctx context.Context, reason string, options ...any) verdict {
 	words := append([]any{"TOKEN", d.currentToken(), "WITHSTATE"}, options...)
 	if reason != "" {
 		words = append(words, "REASON", reason)
@@ -94,10 +118,15 @@ func (d *delivery) nack(ctx context.Context, reason string, options ...any) {
 	if state == "dead" || state == "already-dead" && wasRepeated {
 		line, _, _ := strings.Cut(reason, "\n")
 		d.logger.Error("job is dead-lettered", "id", d.job.ID, "queue", d.job.Queue, "error", line)
+		return deadLettered
 	}
 	if err != nil && (isTemporary(err) || !hasCode(err, "STALE", "CANCELLED")) {
 		d.logger.Error("cannot return the job, so it waits for its lease to end", "id", d.job.ID, "queue", d.job.Queue, "error", err)
 	}
+	if state == "accepted" {
+		return unconfirmed
+	}
+	return notDeadLettered
 }
 
 // persist sends a command for the job through an outage, because the job would otherwise run again, or late.
@@ -110,76 +139,3 @@ func (d *delivery) persist(ctx context.Context, command string, options []any) (
 	}, isTemporary)
 	return reply, wasRepeated, err
 }
-
-// limits returns the task's attempts and backoff where the server would not apply them, as for a job from another
-// producer. They are 0 and nil otherwise, or if this user may not inspect the job.
-func (d *delivery) limits(ctx context.Context) (attempts int, backoff *[2]time.Duration) {
-	if !d.followsTask() {
-		return 0, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
-	defer cancel()
-	reply, _, _ := d.persist(ctx, "SHOW", nil)
-	return d.limitsOf(ctx, fieldsOf(reply))
-}
-
-func (d *delivery) followsTask() bool { return d.queue.isTask && !d.hasOwnOptions() }
-
-// limitsOf returns the limits for this reply of SHOW.
-func (d *delivery) limitsOf(ctx context.Context, job fields) (attempts int, backoff *[2]time.Duration) {
-	// A dead letter is never dead-lettered again.
-	if !d.followsTask() || job == nil || job.has("dead-letter") {
-		return 0, nil
-	}
-	if !job.has("backoff") {
-		backoff = d.queue.settings.backoff
-	}
-	attempts, isDeclared := d.declaredAttempts()
-	switch {
-	case job.has("max-deliveries") && (!isDeclared || job.number("max-deliveries") != defaultAttempts):
-		return 0, backoff
-	case !isDeclared:
-		if policy, err := d.client.policy(ctx, d.job.Queue); err != nil || policy.has("max-deliveries") {
-			return 0, backoff
-		}
-	}
-	return attempts, backoff
-}
-
-func (d *delivery) declaredAttempts() (attempts int, isDeclared bool) {
-	switch task := d.queue.settings; {
-	case task.lease != nil && *task.lease == 0:
-		return 1, true
-	case task.maxAttempts != nil:
-		return *task.maxAttempts, true
-	}
-	return defaultAttempts, false
-}
-
-// hasAttemptLeft reports false for a job from another producer whose last attempt has ended with its worker.
-func (d *delivery) hasAttemptLeft() bool {
-	if declared, _ := d.declaredAttempts(); declared == 0 || d.job.Attempt <= declared {
-		return true
-	}
-	attempts, _ := d.limits(d.reporting)
-	return attempts == 0 || d.job.Attempt <= attempts
-}
-
-// isLastAttempt reports whether the server or a worker would dead-letter the job after one more failure.
-func (d *delivery) isLastAttempt(ctx context.Context, job fields) bool {
-	isReached := func(limit int) bool { return limit > 0 && d.job.Attempt >= limit }
-	switch ofWorker, _ := d.limitsOf(ctx, job); {
-	case job.has("dead-letter"):
-		return false
-	case isReached(ofWorker):
-		return true
-	case job.has("max-deliveries"):
-		return isReached(int(job.number("max-deliveries")))
-	}
-	policy, _ := d.client.policy(ctx, d.job.Queue)
-	ofQueue, _ := strconv.Atoi(policy.text("max-deliveries"))
-	return isReached(ofQueue)
-}
-
-// hasOwnOptions reports whether the job's producer has chosen its options, even if they look like defaults.
-func (d *delivery) hasOwnOptions() bool { return d.job.Attributes[ownOptions] == "own" }

@@ -18,6 +18,7 @@ type session struct {
 	settings   settings
 	logger     *slog.Logger
 	middleware []Middleware
+	finalHooks map[string]finalHook
 
 	// fetching ends when the worker stops.
 	fetching     context.Context
@@ -53,6 +54,7 @@ func newSession(ctx context.Context, w *Worker) *session {
 		settings:   w.settings,
 		logger:     w.settings.logger,
 		middleware: w.middleware,
+		finalHooks: w.finalHooks,
 		idle:       make(chan struct{}),
 		sources:    sourcesOf(w.queues),
 		planner:    newJointPlanner(),
@@ -110,6 +112,7 @@ func (s *session) start(source *source, job *Job) {
 		s.moveToEnd(source)
 	}
 	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token, began: time.Now()}
+	job.delivery = started
 	s.deliveries[job.ID] = started
 	s.free--
 	source.running++

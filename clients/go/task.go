@@ -72,11 +72,15 @@ func (t *Task[Data, Result]) Find(client *Client, id string) *Handle[Result] {
 	return &Handle[Result]{client, id, t.settings.enqueueTimeout}
 }
 
+func (t *Task[Data, Result]) queueAt(client *Client) string {
+	return client.settings.queuePrefix + t.name
+}
+
 func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Option) (*addition, error) {
 	if t.err != nil {
 		return nil, t.err
 	}
-	add := &addition{settings: t.settings, client: client, queue: client.settings.queuePrefix + t.name}
+	add := &addition{settings: t.settings, client: client, queue: t.queueAt(client)}
 	chosen := &add.settings
 	if err := chosen.apply(forJob, options); err != nil {
 		return nil, err

@@ -20,6 +20,8 @@ type Worker struct {
 	mutex      sync.Mutex
 	queues     []*queue
 	middleware []Middleware
+	// finalHooks has the hooks of OnFinalFailure, by the name of the queue.
+	finalHooks map[string]finalHook
 	// err collects the mistakes in the setup, which Run returns.
 	err       error
 	isRunning bool
@@ -41,12 +43,14 @@ type queue struct {
 // NewWorker returns a worker that uses the client's connections.
 // It takes the options [Concurrency], [Grace], [TimeLimit] and [Logger].
 func NewWorker(client *Client, options ...Option) *Worker {
+	w := &Worker{client: client, finalHooks: map[string]finalHook{}}
 	if client == nil {
-		return &Worker{client: &Client{}, err: errors.New("disque: the client of a worker is nil")}
+		w.client, w.err = &Client{}, errors.New("disque: the client of a worker is nil")
+		return w
 	}
-	defaults := settings{concurrency: defaultConcurrency, grace: defaultGrace, logger: client.settings.logger}
-	chosen, err := defaults.with(forWorker, options)
-	return &Worker{client: client, settings: chosen, err: err}
+	w.settings = settings{concurrency: defaultConcurrency, grace: defaultGrace, logger: client.settings.logger}
+	w.err = w.settings.apply(forWorker, options)
+	return w
 }
 
 // Handle makes the worker run the task's jobs with this function. Returning nil acknowledges the job, even after its
@@ -54,17 +58,13 @@ func NewWorker(client *Client, options ...Option) *Worker {
 //
 // A job whose data does not fit is dead-lettered. Unknown fields are ignored, and missing ones keep their zero values.
 func (t *Task[Data, Result]) Handle(worker *Worker, function func(context.Context, Data) (Result, error)) {
-	name := worker.client.settings.queuePrefix + t.name
+	name := t.queueAt(worker.client)
 	perform := func(ctx context.Context, job *Job) ([]byte, error) {
-		encoded, isBarrier, err := openBody(job.Body)
+		data, isBarrier, err := dataOf[Data](name, job.Body)
 		if isBarrier {
 			return nil, nil
 		} else if err != nil {
 			return nil, GiveUp(err)
-		}
-		var data Data
-		if err := decodeData(encoded, &data); err != nil {
-			return nil, GiveUp(fmt.Errorf("the body does not fit the task %s: %w", name, err))
 		}
 		result, err := function(ctx, data)
 		if err != nil {
@@ -121,7 +121,7 @@ func (w *Worker) change(alter func() error) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
 	if w.isRunning {
-		panic("disque: Handle, HandleRaw and Use must be called before Run")
+		panic("disque: a worker must be set up before Run is called")
 	}
 	w.err = errors.Join(w.err, alter())
 }
@@ -173,14 +173,38 @@ func (w *Worker) Run(ctx context.Context) error {
 func (w *Worker) begin() error {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	switch {
-	case w.err != nil:
-		return w.err
-	case len(w.queues) == 0:
-		return errors.New("disque: the worker has no function; call Handle or HandleRaw before Run")
-	case w.isRunning:
+	if err := w.checkSetup(); err != nil {
+		return err
+	}
+	if w.isRunning {
 		return errors.New("disque: the worker is running already")
 	}
 	w.isRunning = true
+	return nil
+}
+
+// checkSetup needs the lock.
+func (w *Worker) checkSetup() error {
+	if w.err != nil {
+		return w.err
+	}
+	if len(w.queues) == 0 {
+		return errors.New("disque: the worker has no function; call Handle or HandleRaw before Run")
+	}
+	for name := range w.finalHooks {
+		if w.task(name) == nil {
+			return fmt.Errorf("disque: %s has a hook, but no function; call Handle too", name)
+		}
+	}
+	return nil
+}
+
+// task returns the task with this queue, or nil.
+func (w *Worker) task(name string) *queue {
+	for _, queue := range w.queues {
+		if queue.isTask && queue.name == name {
+			return queue
+		}
+	}
 	return nil
 }

@@ -32,7 +32,7 @@ def python(worker_class, *features):
 
 
 ALL_BUT_GO = ("aborts", "deploy-window", "one-connection", "discard")
-SUPERVISED = ("supervisor", "schedules", "interpreted", *ALL_BUT_GO)
+SUPERVISED = ("supervisor", "schedules", "interpreted", "final-hook", *ALL_BUT_GO)
 OWN_CONNECTIONS = "concurrent commands each take a connection, and do not queue for an open one"
 KINDS = {
     "threads": python("threads", "prepared"),
@@ -63,7 +63,7 @@ KINDS = {
     "go": Kind(
         [GO_PROGRAMS / "scenarios", "produce"],
         [GO_PROGRAMS / "scenarios"],
-        {"results", "sentinel", "in-place"},
+        {"results", "sentinel", "in-place", "final-hook"},
         {},
         {
             "supervisor": "signals, subprocesses and health are the application's",

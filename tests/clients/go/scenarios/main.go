@@ -30,6 +30,7 @@ var app struct {
 	Grace          *float64
 	QueuePrefix    string   `json:"queue_prefix"`
 	EnqueueTimeout *float64 `json:"enqueue_timeout"`
+	HasFinalHook   bool     `json:"has_final_hook"`
 	Tasks          map[string]map[string]any
 }
 
@@ -120,6 +121,12 @@ func work(client *disque.Client) {
 	worker := disque.NewWorker(client, options...)
 	for name, options := range app.Tasks {
 		task(name).Handle(worker, func(ctx context.Context, order order) (any, error) { return nil, run(ctx, order, options) })
+		if app.HasFinalHook {
+			task(name).OnFinalFailure(worker, func(_ context.Context, order order, _ error) error {
+				report("final", order.Name, "-")
+				return nil
+			})
+		}
 	}
 	report("starting", "worker", "-")
 	report("ready", "worker", "-")

@@ -1,0 +1,107 @@
+package disque
+
+// This file finds the attempts and the backoff that apply to a job.
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"time"
+)
+
+// limits returns the task's attempts and backoff where the server would not apply them, as for a job from another
+// producer. They are 0 and nil otherwise, or if this user may not inspect the job.
+func (d *delivery) limits(ctx context.Context) (attempts int, backoff *[2]time.Duration) {
+	if !d.followsTask() {
+		return 0, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
+	defer cancel()
+	reply, _, _ := d.persist(ctx, "SHOW", nil)
+	return d.limitsOf(ctx, fieldsOf(reply))
+}
+
+func (d *delivery) followsTask() bool { return d.queue.isTask && !d.hasOwnOptions() }
+
+// limitsOf returns the limits for this reply of SHOW.
+func (d *delivery) limitsOf(ctx context.Context, job fields) (attempts int, backoff *[2]time.Duration) {
+	// A dead letter is never dead-lettered again.
+	if !d.followsTask() || job == nil || job.has("dead-letter") {
+		return 0, nil
+	}
+	if !job.has("backoff") {
+		backoff = d.queue.settings.backoff
+	}
+	attempts, isDeclared := d.queue.declaredAttempts()
+	switch {
+	case job.has("max-deliveries") && (!isDeclared || job.number("max-deliveries") != defaultAttempts):
+		return 0, backoff
+	case !isDeclared:
+		if policy, err := d.client.policy(ctx, d.job.Queue); err != nil || policy.has("max-deliveries") {
+			return 0, backoff
+		}
+	}
+	return attempts, backoff
+}
+
+func (q *queue) declaredAttempts() (attempts int, isDeclared bool) {
+	switch task := &q.settings; {
+	case task.lease != nil && *task.lease == 0:
+		return 1, true
+	case task.maxAttempts != nil:
+		return *task.maxAttempts, true
+	}
+	return defaultAttempts, false
+}
+
+// hasAttemptLeft reports false for a job from another producer whose last attempt has ended with its worker.
+func (d *delivery) hasAttemptLeft() bool {
+	if declared, _ := d.queue.declaredAttempts(); declared == 0 || d.job.Attempt <= declared {
+		return true
+	}
+	attempts, _ := d.limits(d.reporting)
+	return attempts == 0 || d.job.Attempt <= attempts
+}
+
+// isLastAttempt reports whether the job with this reply of SHOW is dead-lettered after one more failure.
+func (d *delivery) isLastAttempt(ctx context.Context, job fields) bool {
+	limit, _ := d.maxAttemptsOf(ctx, job)
+	return limit > 0 && d.job.Attempt >= limit
+}
+
+func (d *delivery) askForMaxAttempts(ctx context.Context) (int, error) {
+	if runsAtMostOnce(d.job.ID) {
+		return 1, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
+	defer cancel()
+	reply, _, err := d.persist(ctx, "SHOW", nil)
+	if err != nil {
+		return 0, err
+	}
+	if job := fieldsOf(reply); job != nil && !hasEnded(job) {
+		return d.maxAttemptsOf(ctx, job)
+	}
+	return 0, fmt.Errorf("disque: job %s: %w", d.job.ID, ErrLeaseLost)
+}
+
+// maxAttemptsOf returns the lower of the limits that the server and the worker apply, or 0 if neither has one.
+func (d *delivery) maxAttemptsOf(ctx context.Context, job fields) (attempts int, err error) {
+	if job.has("dead-letter") {
+		return 0, nil
+	}
+	ofWorker, _ := d.limitsOf(ctx, job)
+	ofServer := int(job.number("max-deliveries"))
+	if !job.has("max-deliveries") {
+		var policy policy
+		policy, err = d.client.policy(ctx, d.job.Queue)
+		ofServer, _ = strconv.Atoi(policy.text("max-deliveries"))
+	}
+	if ofWorker == 0 || ofServer == 0 {
+		return max(ofWorker, ofServer), err
+	}
+	return min(ofWorker, ofServer), err
+}
+
+// hasOwnOptions reports whether the job's producer has chosen its options, even if they look like defaults.
+func (d *delivery) hasOwnOptions() bool { return d.job.Attributes[ownOptions] == "own" }
