@@ -37,7 +37,7 @@ type Client struct {
 // Open returns a client for an address such as "localhost" or "disque://user:password@queue-1:7711,queue-2".
 // The scheme disques:// turns TLS on. The client connects when it is first used, and discovers the other nodes.
 //
-// It takes the options [TLS], [QueuePrefix] and [Logger].
+// It takes the options [TLS], [QueuePrefix], [WrapEnqueue] and [Logger].
 func Open(address string, options ...Option) (*Client, error) {
 	parsed, err := parseAddress(address)
 	if err != nil {

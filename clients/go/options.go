@@ -50,9 +50,10 @@ var placeNames = map[place]string{
 
 // settings holds the options. A nil pointer leaves a value to the queue's policy or to the default.
 type settings struct {
-	tls         *tls.Config
-	logger      *slog.Logger
-	queuePrefix string
+	tls               *tls.Config
+	logger            *slog.Logger
+	queuePrefix       string
+	enqueueMiddleware []EnqueueMiddleware
 
 	concurrency      int
 	grace, timeLimit time.Duration

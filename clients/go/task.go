@@ -2,21 +2,8 @@ package disque
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
-	"time"
-)
-
-const (
-	// resendPrefix begins a generated key. The server looks such a key up only if ADDJOB has WITHSTATE.
-	resendPrefix = "disque-resend:"
-	// resendWindow is how long a generated key outlasts its job. No resend begins in its last resendMargin.
-	resendWindow, resendMargin = time.Minute, 5 * time.Second
-	maxSendings                = 3
-	// cancelTime is the end of a call's time, in which it receives NOREPL and cancels the job.
-	cancelTime = 500 * time.Millisecond
 )
 
 // A Task is a kind of job with a queue of its own. Use struct{} for a task without data or without a result.
@@ -46,7 +33,7 @@ func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data D
 	if err != nil {
 		return nil, err
 	}
-	handles, err := t.enqueue(ctx, add, add.sendOne)
+	handles, err := t.enqueue(ctx, add)
 	if err != nil {
 		return nil, err
 	}
@@ -64,7 +51,8 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 	case len(data) == 0:
 		return nil, nil
 	}
-	return t.enqueue(ctx, add, add.sendMany)
+	add.isBatch = true
+	return t.enqueue(ctx, add)
 }
 
 // Find returns the handle of the job with this ID, as in another process than the one that has added it.
@@ -105,120 +93,10 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	return add, nil
 }
 
-func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition, send func(context.Context) ([]any, error)) (handles []*Handle[Result], err error) {
-	err = add.client.produce(ctx, add.enqueueTimeout, func(ctx context.Context) (err error) {
-		if add.policy, err = add.client.policy(ctx, add.queue); err != nil {
-			return err
-		}
-		add.settings = add.withDefaults(add.policy)
-		ids, err := send(ctx)
-		for _, id := range ids {
-			handles = append(handles, &Handle[Result]{add.client, urlSafe.Replace(text(id)), add.enqueueTimeout})
-		}
-		return err
-	})
+func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition) (handles []*Handle[Result], err error) {
+	ids, err := add.sendWrapped(ctx)
+	for _, id := range ids {
+		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout})
+	}
 	return handles, err
 }
-
-// An addition is one call of Enqueue or EnqueueMany.
-type addition struct {
-	settings
-	client *Client
-	queue  string
-	policy policy
-	// data has the JSON of each job.
-	data []string
-}
-
-// sendOne follows the rules for resending in docs/internals/workers.md.
-func (a *addition) sendOne(ctx context.Context) ([]any, error) {
-	// An outcome lasts as long as its window, which must therefore not exceed Keep.
-	window := resendWindow
-	if keep := a.policy.duration(a.keep, "keep", 0); keep > 0 {
-		window = min(window, keep)
-	}
-	switch {
-	case a.key != "":
-		return a.sendWithKey(ctx, encodeBody(a.data[0], typedMark), false)
-	// The only replica of a job that runs at most once may be on the silent node.
-	case window <= resendMargin || a.policy.duration(a.lease, "retry", defaultLease) == 0:
-		return a.sendMany(ctx)
-	}
-	a.key, a.window = resendPrefix+rand.Text()[:16], window
-	ids, err := a.sendWithKey(ctx, encodeBody(a.data[0], ""), true)
-	// NOREPL must mean that the job was not added, but a server may keep one that has a key.
-	if wasAdmitted(err) {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTime)
-		defer cancel()
-		if _, failure := a.client.ask(ctx, "CANCEL", "KEY", a.queue, a.key); failure != nil && !hasCode(failure, "PARTIAL") {
-			return nil, fmt.Errorf("%w: %w", ErrReplyLost, err)
-		}
-	}
-	return ids, err
-}
-
-// sendWithKey sends the job until a node answers, or until a resend could add a second job.
-func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated bool) ([]any, error) {
-	var reply any
-	var losses int
-	began := time.Now()
-	err := a.client.retry(ctx, func() (err error) {
-		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
-		route := route{via: a.client.master}
-		if losses > 0 {
-			route = a.client.untilDeadline(ctx)
-		}
-		words := append(make([]any, 0, usualWords), a.queue, body, replicationTimeout(ctx))
-		if !isKeyGenerated || losses > 0 {
-			words = append(words, "WITHSTATE")
-		}
-		if reply, err = a.client.send(ctx, route, "ADDJOB", a.appendWords(words)...); errors.Is(err, ErrReplyLost) {
-			losses++
-		}
-		return err
-	}, func(err error) bool {
-		isKeyHeld := !isKeyGenerated || time.Since(began)+longestPause < a.window-resendMargin
-		return isWorthResending(ctx, err) && (losses == 0 || losses < maxSendings && isKeyHeld)
-	})
-	switch {
-	case err == nil && list(reply) != nil:
-		return list(reply)[:1], nil
-	case err == nil:
-		return []any{reply}, nil
-	case losses > 0 && !errors.Is(err, ErrReplyLost):
-		// The later failure is only quoted, so that the error is not ErrUnreachable too.
-		return nil, errors.Join(fmt.Errorf("%w, and the resend has failed: %v", ErrReplyLost, err), ctx.Err())
-	}
-	return nil, err
-}
-
-func (a *addition) sendMany(ctx context.Context) ([]any, error) {
-	words := append(a.appendWords(nil), "BODIES")
-	for _, data := range a.data {
-		words = append(words, encodeBody(data, typedMark))
-	}
-	var reply any
-	err := a.client.retry(ctx, func() (err error) {
-		reply, err = a.client.sendUnrepeatable(ctx, "ADDJOBS", slices.Concat([]any{a.queue, replicationTimeout(ctx)}, words)...)
-		return err
-	}, func(err error) bool { return isWorthResending(ctx, err) && !errors.Is(err, ErrReplyLost) })
-	return list(reply), err
-}
-
-// isWorthResending reports whether another node, or a later try, may accept the job. Shortly before the deadline, a
-// clear refusal is better than a resend whose reply may be lost.
-func isWorthResending(ctx context.Context, err error) bool {
-	if _, isRefusal := err.(*ServerError); isRefusal && timeLeft(ctx) < longestPause+cancelTime {
-		return false
-	}
-	return isTemporary(err) && !wasAdmitted(err)
-}
-
-// replicationTimeout is the timeout of ADDJOB in milliseconds. It ends before the call does, so that NOREPL arrives.
-func replicationTimeout(ctx context.Context) int64 {
-	left := timeLeft(ctx)
-	return max(1, max(left-cancelTime, left/2).Milliseconds())
-}
-
-// wasAdmitted reports whether NOREPL came after the node had created the job, instead of at once.
-func wasAdmitted(err error) bool { return hasText(err, "NOREPL Timeout", "NOREPL job removed") }
