@@ -26,8 +26,9 @@ type Client struct {
 	waits                                   *waits
 	// isProbing says that a producer's call has timed out, and that no node has answered since.
 	isProbing atomic.Bool
-	// policies has a policy for each queue name, and warned a key for each warning that is logged only once.
-	policies, warned sync.Map
+	policies  policyCache
+	// warned has a key for each warning that is logged only once.
+	warned sync.Map
 
 	mutex sync.Mutex
 	// nodes has the pools for single nodes, by address.

@@ -60,6 +60,9 @@ func (r *request) words() []any {
 		words = []any{"TIMEOUT", r.timeout.Milliseconds()}
 	}
 	words = append(words, "COUNT", r.count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "FROM")
+	if r.isPattern {
+		return append(words, "PATTERN", r.sources[0].name+"/*")
+	}
 	for _, source := range r.sources {
 		words = append(words, source.name)
 	}
@@ -71,6 +74,9 @@ func (r *request) words() []any {
 }
 
 func (r *request) sourceOf(job *Job) *source {
+	if r.isPattern {
+		return r.sources[0]
+	}
 	at := slices.IndexFunc(r.sources, func(source *source) bool { return source.name == job.Queue })
 	return r.sources[at]
 }

@@ -12,6 +12,8 @@ type Job struct {
 	// ID is the same in every attempt, so it can serve to make a function idempotent.
 	ID    string
 	Queue string
+	// Partition is the key of the job's [Partition], or "" if it has none.
+	Partition string
 	// Body is the job's payload. For a task, that is the JSON of its data.
 	Body []byte
 	// Attempt is 1 plus the number of failed attempts.

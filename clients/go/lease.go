@@ -68,7 +68,7 @@ func (l *lease) keep(ctx context.Context) {
 			}
 		}
 		if time.Since(began) > longRun && l.timeLimit() == 0 {
-			l.client.warnOnce(l.logger, "a job has run for five minutes, and keeps its slot if it hangs: set a TimeLimit", l.job.Queue)
+			l.client.warnOnce(l.logger, "a job has run for five minutes, and keeps its slot if it hangs: set a TimeLimit", l.queue.name)
 		}
 		if !sleep(ctx, min(renewalStep, l.length/3)) {
 			return

@@ -66,7 +66,9 @@ type settings struct {
 	at                    time.Time
 	key, group            string
 	priority, replicas    int
+	partition             string
 	replaces, isSynced    bool
+	isPartitioned         bool
 	// attributes has names and values in turn.
 	attributes []string
 }

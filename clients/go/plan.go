@@ -11,10 +11,12 @@ type source struct {
 	running int
 }
 
+func (s *source) isLimited() bool { return s.settings.concurrency > 0 }
+
 // room returns how many of the free slots the queue's jobs may take.
 func (s *source) room(free int) int {
-	if limit := s.settings.concurrency; limit > 0 {
-		return min(free, limit-s.running)
+	if s.isLimited() {
+		return min(free, s.settings.concurrency-s.running)
 	}
 	return free
 }
@@ -22,7 +24,9 @@ func (s *source) room(free int) int {
 // A request is one GETJOB.
 type request struct {
 	sources []*source
-	count   int
+	// isPattern says that the request is for the partitions of its only source.
+	isPattern bool
+	count     int
 	// timeout is 0 for a request that does not block.
 	timeout time.Duration
 }
@@ -35,6 +39,15 @@ type planner interface {
 	finish(finished *request, received int)
 }
 
+func newPlanner(sources []*source, slots int) planner {
+	for _, source := range sources {
+		if source.settings.isPartitioned {
+			return newTurnPlanner(sources, slots)
+		}
+	}
+	return &jointPlanner{requested: map[*source]bool{}, limited: map[*request]bool{}}
+}
+
 // A jointPlanner asks for all queues in one GETJOB. A queue is in at most one open request, so there are several only
 // if a queue was at its concurrency limit when the first was sent.
 type jointPlanner struct {
@@ -44,10 +57,6 @@ type jointPlanner struct {
 	// skipsLimited is set after such a request has come back full. A queue with a low limit would make the worker fetch
 	// all jobs one by one, so the next request leaves it out.
 	skipsLimited bool
-}
-
-func newJointPlanner() *jointPlanner {
-	return &jointPlanner{requested: map[*source]bool{}, limited: map[*request]bool{}}
 }
 
 func (p *jointPlanner) next(sources []*source, free int) *request {

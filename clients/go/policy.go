@@ -2,6 +2,7 @@ package disque
 
 import (
 	"context"
+	"sync"
 	"time"
 )
 
@@ -14,27 +15,45 @@ const (
 )
 
 // A policy has those fields of a queue's policy that are set.
-type policy struct {
-	fields
-	readAt time.Time
+type policy struct{ fields }
+
+// A policyCache forgets all policies at intervals, so that it does not grow with the partitions that were ever used.
+type policyCache struct {
+	mutex   sync.Mutex
+	byQueue map[string]policy
+	began   time.Time
+}
+
+// current returns the policies of the present interval. The caller has the lock.
+func (c *policyCache) current() map[string]policy {
+	if time.Since(c.began) >= policyLifetime {
+		c.byQueue, c.began = map[string]policy{}, time.Now()
+	}
+	return c.byQueue
 }
 
 func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
-	if cached, ok := c.policies.Load(queue); ok && time.Since(cached.(policy).readAt) < policyLifetime {
-		return cached.(policy), nil
+	c.policies.mutex.Lock()
+	policies := c.policies.current()
+	cached, isCached := policies[queue]
+	c.policies.mutex.Unlock()
+	if isCached {
+		return cached, nil
 	}
 	// A user who may not read policies gets the defaults of tasks.
 	rows, err := c.ask(ctx, "QCONF", "GET", queue)
 	if err != nil && !hasCode(err, "NOPERM") {
 		return policy{}, unsent(ctx, err)
 	}
-	read := policy{fields{}, time.Now()}
+	read := policy{fields{}}
 	for _, row := range list(rows) {
 		if item(row, 2) != "default" && item(row, 1) != "default" {
 			read.fields[text(item(row, 0))] = item(row, 1)
 		}
 	}
-	c.policies.Store(queue, read)
+	c.policies.mutex.Lock()
+	defer c.policies.mutex.Unlock()
+	policies[queue] = read
 	return read, nil
 }
 

@@ -57,10 +57,10 @@ func newSession(ctx context.Context, w *Worker) *session {
 		finalHooks: w.finalHooks,
 		idle:       make(chan struct{}),
 		sources:    sourcesOf(w.queues),
-		planner:    newJointPlanner(),
 		free:       w.settings.concurrency,
 		deliveries: map[string]*delivery{},
 	}
+	s.planner = newPlanner(s.sources, s.free)
 	s.fetching, s.stopFetching = context.WithCancel(ctx)
 	s.reporting, s.end = context.WithCancel(context.WithoutCancel(ctx))
 	s.jobs, s.stopJobs = context.WithCancelCause(s.reporting)
@@ -113,6 +113,7 @@ func (s *session) start(source *source, job *Job) {
 	}
 	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token, began: time.Now()}
 	job.delivery = started
+	job.Partition = partitionOf(source.name, job.Queue)
 	s.deliveries[job.ID] = started
 	s.free--
 	source.running++

@@ -21,6 +21,8 @@ func NewTask[Data, Result any](name string, options ...Option) *Task[Data, Resul
 	chosen, err := settings{enqueueTimeout: defaultEnqueueTimeout, timeLimit: -1}.with(forTask, options)
 	if name == "" {
 		err = errors.New("disque: the name of a task is empty")
+	} else if chosen.isPartitioned && foreignWildcard.MatchString(name) {
+		err = fmt.Errorf("disque: the name of the partitioned task %s contains a wildcard", name)
 	}
 	return &Task[Data, Result]{name, chosen, err}
 }
@@ -68,9 +70,13 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if t.err != nil {
 		return nil, t.err
 	}
-	add := &addition{settings: t.settings, client: client, queue: t.queueAt(client)}
+	add := &addition{settings: t.settings, client: client}
 	chosen := &add.settings
 	if err := chosen.apply(forJob, options); err != nil {
+		return nil, err
+	}
+	var err error
+	if add.queue, err = queueOfPartition(t.queueAt(client), chosen); err != nil {
 		return nil, err
 	}
 	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
@@ -88,7 +94,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		add.data = append(add.data, encoded)
 	}
 	if ttl := chosen.ttl; ttl != nil && *ttl/2 < chosen.delay && chosen.delay < *ttl {
-		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", add.queue)
+		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", t.queueAt(client))
 	}
 	return add, nil
 }

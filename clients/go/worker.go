@@ -196,7 +196,7 @@ func (w *Worker) checkSetup() error {
 			return fmt.Errorf("disque: %s has a hook, but no function; call Handle too", name)
 		}
 	}
-	return nil
+	return checkPartitions(w.queues)
 }
 
 // task returns the task with this queue, or nil.
