@@ -20,7 +20,8 @@ const (
 	defaultTTL            = 30 * day
 )
 
-// An Option configures a client, a worker, a task or a job. A task takes the options of jobs too, as their defaults.
+// An Option configures a client, a worker, a task, a job or a schedule.
+// A task takes the options of jobs too, as their defaults.
 // An option that you give wins over the queue's policy, and the policy over the defaults named here.
 //
 // An invalid or misplaced option is an error of [Open], [Task.Enqueue] or [Worker.Run], before anything is sent.
@@ -40,12 +41,14 @@ const (
 	forTask
 	forJob
 	forRaw
+	forSchedule
 
 	forJobs = forTask | forJob
 )
 
 var placeNames = map[place]string{
 	forClient: "a client", forWorker: "a worker", forTask: "a task", forJob: "one job", forRaw: "a plain queue",
+	forSchedule: "a schedule",
 }
 
 // settings holds the options. A nil pointer leaves a value to the queue's policy or to the default.
@@ -71,6 +74,8 @@ type settings struct {
 	isPartitioned         bool
 	// attributes has names and values in turn.
 	attributes []string
+
+	timing *timing
 }
 
 // with returns a copy that has these options too.

@@ -20,6 +20,7 @@ type Worker struct {
 	mutex      sync.Mutex
 	queues     []*queue
 	middleware []Middleware
+	schedules  []*schedule
 	// finalHooks has the hooks of OnFinalFailure, by the name of the queue.
 	finalHooks map[string]finalHook
 	// err collects the mistakes in the setup, which Run returns.
@@ -137,7 +138,7 @@ func (w *Worker) logDiscardedResult(job *Job, err error) {
 // Run installs no signal handler, so pass it the context of [os/signal.NotifyContext].
 //
 // It returns nil after such a stop, and keeps trying through an outage. It returns an error for a mistake in the setup,
-// a wrong password, a missing permission or a closed client, and [ErrStuck] if jobs do not stop.
+// a refused schedule, a wrong password, a missing permission or a closed client, and [ErrStuck] if jobs do not stop.
 func (w *Worker) Run(ctx context.Context) error {
 	if err := w.begin(); err != nil {
 		return err
@@ -150,6 +151,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	s := newSession(ctx, w)
 	defer s.end()
 	s.update(func() {})
+	s.keepSchedules(newReconcilers(w))
 	<-s.fetching.Done()
 	s.update(func() {})
 
@@ -194,6 +196,11 @@ func (w *Worker) checkSetup() error {
 	for name := range w.finalHooks {
 		if w.task(name) == nil {
 			return fmt.Errorf("disque: %s has a hook, but no function; call Handle too", name)
+		}
+	}
+	for _, declared := range w.schedules {
+		if w.task(declared.queue) == nil {
+			return fmt.Errorf("disque: %s has a schedule, but no function; call Handle too", declared.queue)
 		}
 	}
 	return checkPartitions(w.queues)

@@ -63,7 +63,7 @@ KINDS = {
     "go": Kind(
         [GO_PROGRAMS / "scenarios", "produce"],
         [GO_PROGRAMS / "scenarios"],
-        {"results", "sentinel", "in-place", "final-hook"},
+        {"results", "sentinel", "in-place", "final-hook", "schedules"},
         {},
         {
             "supervisor": "signals, subprocesses and health are the application's",
@@ -71,7 +71,6 @@ KINDS = {
             "deploy-window": "unknown fields are ignored",
             "one-connection": OWN_CONNECTIONS,
             "one-client": OWN_CONNECTIONS,
-            "schedules": "the package has no periodic tasks",
             "prepared": "the package has no prepared jobs",
             "keys": "the package has no option rerun",
             "gil": "Go has no global interpreter lock",

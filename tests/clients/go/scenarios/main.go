@@ -32,6 +32,10 @@ var app struct {
 	EnqueueTimeout *float64 `json:"enqueue_timeout"`
 	HasFinalHook   bool     `json:"has_final_hook"`
 	Tasks          map[string]map[string]any
+	Schedules      []struct {
+		Task, Name, Steps string
+		Every             float64
+	}
 }
 
 func must[T any](value T, err error) T {
@@ -127,6 +131,10 @@ func work(client *disque.Client) {
 				return nil
 			})
 		}
+	}
+	for _, each := range app.Schedules {
+		timing := []disque.Option{disque.ScheduleName(each.Name), disque.Every(seconds(each.Every))}
+		task(each.Task).Schedule(worker, order{each.Name, each.Steps}, timing...)
 	}
 	report("starting", "worker", "-")
 	report("ready", "worker", "-")
