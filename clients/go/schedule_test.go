@@ -109,7 +109,7 @@ func TestAWorkerWithoutSchedulesCleansUpOnlyAfterGo(t *testing.T) {
 func TestAUserWithoutTheRecordSetsSchedulesAtTheStart(t *testing.T) {
 	t.Parallel()
 	node := startCluster(t, 1, "", nil)[0]
-	node.ask("ACL", "SETUSER", "app", "on", ">pw", "~echo", "+@all")
+	node.ask("ACL", "SETUSER", "app", "on", ">pw", "~echo", "~disque-task:echo*", "+@all")
 	s := stageAt(t, node, "app:pw@"+node.address)
 	s.reconcile(s.version("a"))
 	check(t, "schedule", s.schedule("echo:a") != nil, true)
