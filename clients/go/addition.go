@@ -23,8 +23,9 @@ const (
 type addition struct {
 	settings
 	client *Client
-	queue  string
-	policy policy
+	// task is the queue of the task, and queue may be a partition of that.
+	task, queue string
+	policy      policy
 	// data has the JSON of each job.
 	data    []string
 	isBatch bool
@@ -32,6 +33,9 @@ type addition struct {
 
 // send adds the jobs, and returns their IDs.
 func (a *addition) send(ctx context.Context) (ids []string, err error) {
+	if capture := a.client.capture; capture != nil {
+		return capture.record(ctx, a)
+	}
 	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) (err error) {
 		if a.policy, err = a.client.policy(ctx, a.queue); err != nil {
 			return err

@@ -21,6 +21,8 @@ type Client struct {
 	dialer   *dialer
 	close    context.CancelFunc
 	master   *pool
+	// capture is nil unless the client records its jobs for a test.
+	capture *Capture
 	// Each kind of command has its own share of the connections, so that none waits for another kind.
 	producers, loneWaits, renewals, reports lane
 	waits                                   *waits

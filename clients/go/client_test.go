@@ -76,6 +76,31 @@ func TestBadInputIsAnErrorBeforeAnythingIsSent(t *testing.T) {
 		"Grace: 30ns is below a millisecond":  run(one, Grace(30)),
 		"MaxAttempts: -1 is negative":         run(func(w *Worker) { NewTask[string, string]("a", MaxAttempts(-1)).Handle(w, repeat) }),
 		"MaxAttempts is no option of a worke": run(one, MaxAttempts(1)),
+		"Partition needs a task with":         add(task, 1, Partition("a")),
+		"has 0 bytes, not 1 to 128":           add(task, 1, Partition("")),
+		"has 129 bytes":                       add(task, 1, Partition(strings.Repeat(".", 43))),
+		"contains a wildcard":                 add(NewTask[any, any]("a.*", Partitioned()), 1),
+		"Cron is no option of one job":        add(task, 1, Cron("@daily")),
+		"a/b is a partition of the task a": run(func(w *Worker) {
+			NewTask[string, string]("a", Partitioned()).Handle(w, repeat)
+			NewTask[string, string]("a/b").Handle(w, repeat)
+		}),
+		"needs either Cron or Every":     run(func(w *Worker) { one(w); echo.Schedule(w, "") }),
+		"either Cron or Every":           run(func(w *Worker) { one(w); echo.Schedule(w, "", Cron("@daily"), Every(time.Hour)) }),
+		"Every: 60ns is below":           run(func(w *Worker) { one(w); echo.Schedule(w, "", Every(60)) }),
+		"is not one, all or skip":        run(func(w *Worker) { one(w); echo.Schedule(w, "", Missed("none")) }),
+		"Key is no option of a schedule": run(func(w *Worker) { one(w); echo.Schedule(w, "", Key("k")) }),
+		"a different ScheduleName": run(func(w *Worker) {
+			one(w)
+			echo.Schedule(w, "a", Cron("@daily"))
+			echo.Schedule(w, "b", Cron("@hourly"))
+		}),
+		"task has a schedule, but no function": run(func(w *Worker) { one(w); task.Schedule(w, 1, Cron("@daily")) }),
+		"the hook for echo is nil":             run(func(w *Worker) { one(w); echo.OnFinalFailure(w, nil) }),
+		"task has a hook, but no function": run(func(w *Worker) {
+			one(w)
+			task.OnFinalFailure(w, func(context.Context, any, error) error { return nil })
+		}),
 	} {
 		checkContains(t, err, want)
 	}

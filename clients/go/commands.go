@@ -30,6 +30,9 @@ type route struct {
 
 // send sends a command once. An error wraps ErrUnreachable, ErrReplyLost or ErrClosed, or is a *ServerError.
 func (c *Client) send(ctx context.Context, route route, command string, arguments ...any) (any, error) {
+	if c.capture != nil {
+		return nil, errNoServer
+	}
 	interruption := ctx
 	if route.awaitsReply {
 		interruption = context.Background()

@@ -66,7 +66,7 @@ func (d *delivery) run() {
 			return
 		}
 	}
-	if limit := d.timeLimit(); limit > 0 {
+	if limit := d.queue.timeLimit(&d.settings); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, ErrTimeLimit)
 		defer cancel()
@@ -87,30 +87,31 @@ func (d *delivery) run() {
 	}()
 	if !hasAttemptLeft {
 		failed = failureOf(GiveUp(errors.New(leaseExpired)), nil)
-	} else if err := d.perform(ctx, d.middleware, &result); err != nil {
+	} else if err := d.queue.run(ctx, d.job, d.middleware, &result); err != nil {
 		failed = failureOf(err, context.Cause(ctx))
 	}
 	hasReturned = true
 }
 
-func (d *delivery) timeLimit() time.Duration {
-	if limit := d.queue.settings.timeLimit; limit >= 0 {
+// timeLimit returns the limit of the queue, or else that of its worker.
+func (q *queue) timeLimit(worker *settings) time.Duration {
+	if limit := q.settings.timeLimit; limit >= 0 {
 		return limit
 	}
-	return d.settings.timeLimit
+	return worker.timeLimit
 }
 
-// perform runs the job's function inside these middlewares.
-func (d *delivery) perform(ctx context.Context, middleware []Middleware, result *[]byte) (err error) {
+// run runs the job's function inside these middlewares.
+func (q *queue) run(ctx context.Context, job *Job, middleware []Middleware, result *[]byte) (err error) {
 	if len(middleware) > 0 {
-		return middleware[0](ctx, d.job, func(ctx context.Context) error { return d.perform(ctx, middleware[1:], result) })
+		return middleware[0](ctx, job, func(ctx context.Context) error { return q.run(ctx, job, middleware[1:], result) })
 	}
 	defer func() {
 		if value := recover(); value != nil {
 			err = panicOf(value)
 		}
 	}()
-	*result, err = d.queue.perform(ctx, d.job)
+	*result, err = q.perform(ctx, job)
 	return err
 }
 

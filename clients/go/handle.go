@@ -58,6 +58,9 @@ func (h *Handle[Result]) ID() string { return h.id }
 
 // Status returns the job's present state. That of a text that is no job ID is [Unknown].
 func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
+	if capture := h.client.capture; capture != nil {
+		return Status{State: capture.state(h.id)}, capture.check(ctx)
+	}
 	latest, err := h.latest(ctx, h.id)
 	if err != nil {
 		return Status{}, err
@@ -68,6 +71,9 @@ func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 // Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed.
 // The context of a running job ends with [ErrCancelled].
 func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err error) {
+	if capture := h.client.capture; capture != nil {
+		return capture.cancel(ctx, h.id)
+	}
 	if !jobID.MatchString(h.id) {
 		return false, nil
 	}

@@ -67,7 +67,7 @@ func (l *lease) keep(ctx context.Context) {
 				due, sent = now.Add(min(renewalInterval, l.length/3)), progress
 			}
 		}
-		if time.Since(began) > longRun && l.timeLimit() == 0 {
+		if time.Since(began) > longRun && l.queue.timeLimit(&l.settings) == 0 {
 			l.client.warnOnce(l.logger, "a job has run for five minutes, and keeps its slot if it hangs: set a TimeLimit", l.queue.name)
 		}
 		if !sleep(ctx, min(renewalStep, l.length/3)) {

@@ -70,13 +70,13 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if t.err != nil {
 		return nil, t.err
 	}
-	add := &addition{settings: t.settings, client: client}
+	add := &addition{settings: t.settings, client: client, task: t.queueAt(client)}
 	chosen := &add.settings
 	if err := chosen.apply(forJob, options); err != nil {
 		return nil, err
 	}
 	var err error
-	if add.queue, err = queueOfPartition(t.queueAt(client), chosen); err != nil {
+	if add.queue, err = queueOfPartition(add.task, chosen); err != nil {
 		return nil, err
 	}
 	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
@@ -94,7 +94,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		add.data = append(add.data, encoded)
 	}
 	if ttl := chosen.ttl; ttl != nil && *ttl/2 < chosen.delay && chosen.delay < *ttl {
-		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", t.queueAt(client))
+		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", add.task)
 	}
 	return add, nil
 }

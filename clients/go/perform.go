@@ -1,0 +1,79 @@
+package disque
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"strings"
+)
+
+// Perform runs one attempt of the task in a test, without a server, and returns what the function has returned. As in
+// [Worker.Run], the data and the result go through JSON, the middlewares and the time limit apply, and a panic of the
+// function becomes an error. If the failure would dead-letter the job, the hook of [Task.OnFinalFailure] runs too.
+//
+// job chooses what [JobFrom] returns: the ID, the Attempt, the Token, the Partition and the Attributes. It may be nil.
+// The default is the first attempt of a new ID. [Job.MaxAttempts] goes by the task's options.
+func (t *Task[Data, Result]) Perform(ctx context.Context, worker *Worker, data Data, job *Job) (result Result, err error) {
+	worker.mutex.Lock()
+	name := t.queueAt(worker.client)
+	err = worker.checkSetup()
+	task, middleware, hook := worker.task(name), worker.middleware, worker.finalHooks[name]
+	worker.mutex.Unlock()
+	if err := cmp.Or(err, require(task != nil, "disque: the worker has no function for %s", name)); err != nil {
+		return result, err
+	}
+	encoded, err := encodeJSON(data)
+	if err != nil {
+		return result, fmt.Errorf("disque: the data of %s: %w", t.name, err)
+	}
+	if job, err = completeJob(cmp.Or(job, &Job{}), task, encoded); err != nil {
+		return result, err
+	}
+
+	attempt := withJob(ctx, job)
+	if limit := task.timeLimit(&worker.settings); limit > 0 {
+		var cancel context.CancelFunc
+		attempt, cancel = context.WithTimeoutCause(attempt, limit, ErrTimeLimit)
+		defer cancel()
+	}
+	var stored []byte
+	if err := task.run(attempt, job, middleware, &stored); err != nil {
+		if hook != nil && wouldDeadLetter(job, task, failureOf(err, nil)) {
+			hook.run(ctx, worker.settings.logger, job, err)
+		}
+		return result, err
+	}
+	return decodeResult[Result](stored)
+}
+
+// completeJob returns a copy of a test's job that has all the fields that a worker would give it.
+func completeJob(chosen *Job, task *queue, data string) (*Job, error) {
+	options := task.settings
+	options.partition = chosen.Partition
+	queue, err := queueOfPartition(task.name, &options)
+	job := &Job{
+		ID: cmp.Or(chosen.ID, madeUpID()), Queue: queue, Partition: chosen.Partition, Body: []byte(encodeBody(data, "")),
+		Attempt: max(chosen.Attempt, 1), Token: max(chosen.Token, 1), Attributes: maps.Clone(chosen.Attributes),
+	}
+	attempts, _ := task.declaredAttempts()
+	job.maxAttempts.Store(&attempts)
+	return job, err
+}
+
+func wouldDeadLetter(job *Job, task *queue, failed *failure) bool {
+	attempts, _ := task.declaredAttempts()
+	isAtMostOnce := task.settings.lease != nil && *task.settings.lease == 0
+	return failed.giveUp != nil || isAtMostOnce || failed.snooze == nil && attempts > 0 && job.Attempt >= attempts
+}
+
+// decodeResult reads what a worker would have stored. That is nothing if a middleware has skipped the function.
+func decodeResult[Result any](stored []byte) (result Result, err error) {
+	if reason, isMarker := strings.CutPrefix(string(stored), noResult); isMarker {
+		return result, fmt.Errorf("%w: %s", ErrNoResult, reason)
+	}
+	if stored != nil {
+		err = decodeData(stored, &result)
+	}
+	return result, err
+}
