@@ -88,14 +88,14 @@ func TestAnUnknownJobIsFoundOutWhileOthersKeepEnding(t *testing.T) {
 
 func TestCallersWaitAloneIfTheSharedCommandIsRefused(t *testing.T) {
 	s := newStage(t)
-	jobs := must(echo.EnqueueMany(s.ctx, s.client, make([]string, 100)))
+	jobs := must(echo.EnqueueMany(s.ctx, s.client, make([]string, 300)))
 	large := strings.Repeat("x", maxResultBytes-2)
 	var named []any
 	for _, job := range jobs {
 		s.server.ask("ACKJOB", job.ID(), "RESULT", `"`+large+`"`)
 		named = append(named, job.ID())
 	}
-	s.server.ask("CONFIG", "SET", "maxmemory-clients", "1mb")
+	s.server.ask("CONFIG", "SET", "maxmemory-clients", "16mb")
 	_, err := s.server.try("WAITJOB", named...)
 	check(t, fmt.Sprint("one command for all: ", err), isReply(err), true)
 	// No level opens until all calls have joined.
