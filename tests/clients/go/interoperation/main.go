@@ -1,4 +1,5 @@
-// The Go program of ../../interoperation/test_interoperation.py, which describes it.
+// The Go program of ../../interoperation/test_interoperation.py, which describes it. test_partitions.py and
+// test_schedules.py beside that use the roles `partitions` and `schedule`.
 package main
 
 import (
@@ -7,6 +8,7 @@ import (
 	"errors"
 	"log"
 	"os"
+	"time"
 
 	"disque"
 )
@@ -21,6 +23,7 @@ var (
 	ping    = disque.NewTask[struct{}, string]("ping")
 	nothing = disque.NewTask[struct{}, struct{}]("nothing")
 	report  = disque.NewTask[struct{ Title string }, []string]("report")
+	perKey  = disque.NewTask[struct{}, []string]("sync", disque.Partitioned())
 )
 
 func must[T any](value T, err error) T {
@@ -32,8 +35,19 @@ func must[T any](value T, err error) T {
 
 func main() {
 	ctx, client := context.Background(), must(disque.Open(os.Args[2]))
-	if os.Args[1] == "work" {
+	switch os.Args[1] {
+	case "work":
 		must(0, newWorker(client).Run(ctx))
+	case "schedule":
+		worker := newWorker(client)
+		ping.Schedule(worker, struct{}{}, disque.ScheduleName("go"), disque.Every(time.Second))
+		must(0, worker.Run(ctx))
+	case "partitions":
+		for _, key := range os.Args[3:] {
+			seen := must(must(perKey.Enqueue(ctx, client, struct{}{}, disque.Partition(key))).Result(ctx))
+			must(0, json.NewEncoder(os.Stdout).Encode(seen))
+		}
+		return
 	}
 	good, bad := must(divide.Enqueue(ctx, client, division{1, 10})), must(divide.Enqueue(ctx, client, division{1, 0}))
 	_, err := bad.Result(ctx)
@@ -61,6 +75,9 @@ func newWorker(client *disque.Client) *disque.Worker {
 	nothing.Handle(worker, func(context.Context, struct{}) (struct{}, error) { return struct{}{}, nil })
 	report.Handle(worker, func(_ context.Context, data struct{ Title string }) ([]string, error) {
 		return []string{data.Title}, nil
+	})
+	perKey.Handle(worker, func(ctx context.Context, _ struct{}) ([]string, error) {
+		return []string{disque.JobFrom(ctx).Partition, disque.JobFrom(ctx).Queue}, nil
 	})
 	return worker
 }
