@@ -4,6 +4,8 @@
 // A [Worker] runs the functions that [Task.Handle] has given it. Data and results travel as JSON, so the packages
 // for Python, Node.js and Rust can add and run the same tasks.
 //
+// [Task.Schedule] makes a task periodic. A [Capture] and [Task.Perform] test an application without a server.
+//
 // A job runs again if its worker dies before it has acknowledged the job, so make functions safe to repeat.
 //
 // The manual's page docs/guides/go.md is the guide to this package.
