@@ -194,10 +194,12 @@ func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(c
 	return err
 }
 
+// probe ends once a node answers, or after its limit.
 func (c *Client) probe() {
 	defer c.isProbing.Store(false)
 	ctx, cancel := context.WithTimeout(c.dialer.open, probeLimit)
 	defer cancel()
+	c.master.foundNoNode.Store(!c.dialer.isAnyNodeUp())
 	c.ask(ctx, "PING")
 }
 

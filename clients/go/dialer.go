@@ -122,6 +122,30 @@ func (d *dialer) dialAny(preferred string, dial func(context.Context, string) (*
 	return nil, cmp.Or(temporary, refused, unanswered)
 }
 
+// isAnyNodeUp tries all nodes at once. If they are all silent, dialAny takes much longer to find that out.
+func (d *dialer) isAnyNodeUp() bool {
+	nodes := d.candidates(d.seeds[0])
+	answers := make(chan bool, len(nodes))
+	for _, address := range nodes {
+		go func() {
+			ctx, cancel := context.WithTimeout(d.open, silenceLimit)
+			defer cancel()
+			opened, err := d.dialNode(ctx, address)
+			if err == nil {
+				opened.close()
+			}
+			d.noteFailure(address, err)
+			answers <- err == nil || isReply(err)
+		}()
+	}
+	for range nodes {
+		if <-answers {
+			return true
+		}
+	}
+	return false
+}
+
 // candidates returns the preferred node and then the others. Avoided ones come last, the oldest failure first.
 func (d *dialer) candidates(preferred string) (nodes []string) {
 	d.mutex.Lock()
