@@ -29,6 +29,8 @@ type addition struct {
 	// data has the JSON of each job.
 	data    []string
 	isBatch bool
+	// isCancellable says that the context of the caller can end.
+	isCancellable bool
 }
 
 // send adds the jobs, and returns their IDs.
@@ -36,6 +38,7 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 	if capture := a.client.capture; capture != nil {
 		return capture.record(ctx, a)
 	}
+	a.isCancellable = ctx.Done() != nil
 	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) (err error) {
 		if a.policy, err = a.client.policy(ctx, a.queue); err != nil {
 			return err
@@ -88,8 +91,9 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 	var losses int
 	began := time.Now()
 	err := a.client.retry(ctx, func() (err error) {
+		// A large body is written in parts, each of which gets more time.
+		route := route{via: a.client.master, endsOnlyAtDeadline: !a.isCancellable && len(body) < largeReply}
 		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
-		route := route{via: a.client.master}
 		if losses > 0 {
 			route = a.client.untilDeadline(ctx)
 		}

@@ -26,16 +26,23 @@ type route struct {
 	blocks time.Duration
 	// awaitsReply makes a command that is already written outlast its context, until the reply or the node's silence.
 	awaitsReply bool
+	// endsOnlyAtDeadline says that nothing can cancel the context earlier.
+	endsOnlyAtDeadline bool
+}
+
+// interruption returns the context that ends the wait for a reply.
+func (r route) interruption(ctx context.Context) context.Context {
+	// Watching a context takes a tenth of an enqueue's CPU time, and is needless if the node's silence would show first.
+	if r.awaitsReply || r.endsOnlyAtDeadline && timeLeft(ctx) > r.blocks+2*silenceLimit {
+		return context.Background()
+	}
+	return ctx
 }
 
 // send sends a command once. An error wraps ErrUnreachable, ErrReplyLost or ErrClosed, or is a *ServerError.
 func (c *Client) send(ctx context.Context, route route, command string, arguments ...any) (any, error) {
 	if c.capture != nil {
 		return nil, errNoServer
-	}
-	interruption := ctx
-	if route.awaitsReply {
-		interruption = context.Background()
 	}
 	for ctx.Err() == nil {
 		if c.isClosed() {
@@ -51,6 +58,7 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 			route.via.put(taken)
 			break
 		}
+		interruption := route.interruption(ctx)
 		reply, err := taken.exchange(interruption, route.blocks+silenceLimit, command, arguments...)
 		if err == nil {
 			route.via.put(taken)

@@ -161,3 +161,11 @@ func TestACancellationReturnsNoJobThatItsConnectionHasDelivered(t *testing.T) {
 	eventually(t, "the node has closed the connection", func() bool { return s.connections() == 0 })
 	check(t, "waiting jobs", s.server.ask("QLEN", "running"), any(int64(0)))
 }
+
+func TestTheTimeoutEndsACallThatNothingCanCancel(t *testing.T) {
+	s := newStage(t)
+	enqueue(s, echo, "a")
+	s.server.freeze()
+	_, err := echo.Enqueue(context.WithoutCancel(s.ctx), s.client, "b", EnqueueTimeout(silenceLimit/2))
+	check(t, "text", fmt.Sprint(err), "disque: the call has timed out, and may have taken effect: context deadline exceeded")
+}
