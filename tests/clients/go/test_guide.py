@@ -5,17 +5,17 @@ import re
 import shutil
 import subprocess
 import sys
+from base64 import b64encode
 from datetime import UTC, datetime, timedelta
 
 import disque
-import pydantic
 import pytest
 from installations import ENVIRONMENT, ROOT
 from processes import PATIENCE, start_cluster, wait_until
 
 GUIDE = (ROOT / "docs/guides/go.md").read_text()
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[1]
-PYTHON_NAMES = {"UTC": UTC, "datetime": datetime, "timedelta": timedelta, "pydantic": pydantic}
+PYTHON_NAMES = {"UTC": UTC, "datetime": datetime, "timedelta": timedelta, "b64encode": b64encode}
 NODE_WORKER = """
 const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
 const worker = new Worker(process.argv[1]);
