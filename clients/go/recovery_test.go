@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -145,19 +146,22 @@ func TestACancellationEndsTheWaitForAReply(t *testing.T) {
 	check(t, "the next call", must(s.client.Do(s.ctx, "PING")), any("PONG"))
 }
 
+type lossyConn struct{ net.Conn }
+
+func (lossyConn) Write(data []byte) (int, error) { return len(data), nil }
+
 func TestACancellationReturnsNoJobThatItsConnectionHasDelivered(t *testing.T) {
 	s := newStage(t)
 	s.server.ask("ADDJOB", "running", "body", 0)
 	must(s.client.Do(s.ctx, "GETJOB", "FROM", "running"))
 	fetcher, _, _ := s.client.master.get(s.ctx)
 	check(t, "the connection", fetcher.hasFetched, true)
-	// The node is to see the command and the end of the connection at once.
-	s.server.freeze()
+	// The node takes a further command as a sign that the job has arrived, so this one is lost on its way.
+	fetcher.socket.Conn = lossyConn{fetcher.socket.Conn}
 	ctx, cancel := context.WithTimeout(s.ctx, 10*time.Millisecond)
 	defer cancel()
 	fetcher.exchange(ctx, patience, "PING")
 	fetcher.close()
-	s.server.process.Process.Signal(syscall.SIGCONT)
 	eventually(t, "the node has closed the connection", func() bool { return s.connections() == 0 })
 	check(t, "waiting jobs", s.server.ask("QLEN", "running"), any(int64(0)))
 }
