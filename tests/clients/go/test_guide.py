@@ -143,7 +143,12 @@ def test_the_tables_of_types_are_true(environment, cleanup, tmp_path):
 
         task.__annotations__ = {"value": eval(kind, PYTHON_NAMES), "return": str}
         try:
-            return disque.Worker(node.url).task(queue=f"go-{index}")(task).enqueue(eval(value, PYTHON_NAMES)).result(PATIENCE)
+            return (
+                disque.Worker(node.url)
+                .task(queue=f"go-{index}")(task)
+                .enqueue(eval(value, PYTHON_NAMES))
+                .result(PATIENCE)
+            )
         except disque.JobFailed as failure:
             assert "value" in failure.error.partition(": ")[2], "the dead letter lacks the name of the field"
             return "a dead letter"
