@@ -14,6 +14,10 @@ const IDLE_TURN = 250;
 const REST = 9;
 /** How long a source counts as active after its last job. */
 const ACTIVE = 5000;
+/** A fetch that gets a job within this time has found it waiting, and is followed by no rest. */
+const PROMPT = BUSY_TURN / 2;
+/** The most slot time that a source must make up for, so that one long job does not hold it back for long. */
+const LONGEST_LEAD = 5000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
 
@@ -28,6 +32,8 @@ const BATCH = 100;
  * @property {number} places The most of its jobs that can run at once.
  * @property {number} due
  * @property {number} activeUntil
+ * @property {number} running The slots that its jobs take now.
+ * @property {number} used Its virtual time, as in start-time fair queuing: how long its jobs have taken slots.
  * @property {Turn} [open]
  *
  * @typedef {{ source: Source, count: number, wait: number, beganAt: number }} Turn A fetch, which blocks for `wait`.
@@ -52,7 +58,17 @@ class Sources {
     /** @type {(queues: string[], isPattern: boolean) => Source} */
     const source = (queues, isPattern) => {
       const [limits, places] = [[null, ...queues.filter(isLimited)], Math.min(slots, ...queues.map(placesOf))];
-      return { queues, limits, isPattern, places, batch: 1, due: -Infinity, activeUntil: -Infinity };
+      return {
+        queues,
+        limits,
+        isPattern,
+        places,
+        batch: 1,
+        due: -Infinity,
+        activeUntil: -Infinity,
+        running: 0,
+        used: 0,
+      };
     };
     const named = [queues.filter((queue) => !isLimited(queue)), ...queues.filter(isLimited).map((queue) => [queue])];
     this.#all = [
@@ -77,17 +93,23 @@ class Sources {
         limit === null ? free : this.#placesOf(limit),
       );
     if (room(null) < 1) return undefined;
-    const isResting = (/** @type {Source} */ { batch, due }) => batch === 1 && now < due;
-    const closed = this.#all.filter(({ open }) => !open);
-    for (const source of closed.sort((a, b) => Number(isResting(a)) - Number(isResting(b)) || a.due - b.due || 0)) {
-      const count = Math.min(source.batch, ...source.limits.map(room));
-      if (count < 1) continue;
+    const ready = this.#all
+      .filter(({ open, limits }) => !open && limits.every((limit) => room(limit) > 0))
+      .map((source) => {
+        const rest = this.#restLeft(source, now);
+        return { source, rest, isResting: source.batch === 1 && rest > 0 };
+      })
+      .sort((a, b) => Number(a.isResting) - Number(b.isResting) || a.rest - b.rest || byShare(a.source, b.source));
+    for (const { source, isResting } of ready) {
+      const rival = ready.find((other) => other.source !== source && other.source.batch > 1)?.source;
+      const share = rival ? Math.max(1, Math.ceil((room(null) + rival.running - source.running) / 2)) : Infinity;
+      const count = Math.min(source.batch, share, ...source.limits.map(room));
       const exhausted = source.limits.filter((limit) => this.#scarceUntil.has(limit) && room(limit) === count);
       const scarce = source.limits.filter(
         (each) => exhausted.includes(each) || now < (this.#scarceUntil.get(each) ?? 0),
       );
       const isRival = (/** @type {Source} */ other) => other.limits.some((limit) => scarce.includes(limit));
-      if (isResting(source) && this.#all.some((other) => isFetchingBacklog(other) && isRival(other))) continue;
+      if (isResting && this.#all.some((other) => isFetchingBacklog(other) && isRival(other))) continue;
       const isBusy = now < this.#busyUntil || this.#all.some(({ batch }) => batch > 1);
       const turn = isBusy ? BUSY_TURN : IDLE_TURN;
       for (const limit of exhausted) this.#scarceUntil.set(limit, now + WAIT);
@@ -104,8 +126,38 @@ class Sources {
   end({ source, beganAt }, { asked, got }, now) {
     source.open = undefined;
     source.batch = got > 0 && got >= asked ? Math.min(2 * source.batch, BATCH) : 1;
+    const waited = Math.min(now - beganAt, BUSY_TURN);
     if (got > 0) [this.#busyUntil, source.activeUntil] = [now + WAIT, now + ACTIVE];
-    source.due = now + this.#rest(source, now) * Math.min(now - beganAt, BUSY_TURN);
+    // A source saves up no time while it has no jobs.
+    source.used = got > 0 ? source.used + waited : Math.max(...this.#all.map(({ used }) => used));
+    source.due = got > 0 && waited < PROMPT ? now : now + this.#rest(source, now) * waited;
+  }
+
+  /**
+   * Gives a slot to a job of the source. Returns the function that releases it.
+   *
+   * @param {Source} source
+   * @param {number} since
+   */
+  occupy(source, since) {
+    source.running++;
+    return (/** @type {number} */ now) => {
+      source.running--;
+      source.used += now - since;
+      for (const each of this.#all) each.used = Math.max(each.used, source.used - LONGEST_LEAD);
+    };
+  }
+
+  /**
+   * Active sources keep a tenth of the places even while all of them rest, or a long job would take those.
+   *
+   * @param {Source} source
+   * @param {number} now
+   */
+  #restLeft(source, now) {
+    if (now >= source.due) return 0;
+    const waiting = this.#all.filter(({ open, activeUntil }) => open && now < activeUntil).length;
+    return now < source.activeUntil && waiting < Math.floor(source.places / (REST + 1)) ? 0 : source.due - now;
   }
 
   /**
@@ -121,6 +173,9 @@ class Sources {
     return Math.min(Math.max(((REST + 1) * (rivals + 1)) / source.places - 1, 0), REST);
   }
 }
+
+/** @type {(a: Source, b: Source) => number} */
+const byShare = (a, b) => a.running - b.running || a.used - b.used || a.due - b.due || 0;
 
 /** @param {Source} source */
 const isFetchingBacklog = ({ batch, open }) => batch > 2 && open !== undefined && open.wait < WAIT;

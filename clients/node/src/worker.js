@@ -358,7 +358,7 @@ class Worker extends EventEmitter {
     const [{ source }, counts] = [turn, { asked: 0, got: 0 }];
     const ask = async (queues, count, mode) => {
       counts.asked += count;
-      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal);
+      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, () => sources.occupy(source, performance.now()));
       counts.got += jobs.length;
       return jobs;
     };
@@ -410,8 +410,8 @@ class Worker extends EventEmitter {
     return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
   }
 
-  /** Fetches and starts up to `count` jobs, and resolves to them. */
-  async #fetch(queues, count, timeout, signal) {
+  /** Fetches and starts up to `count` jobs, and resolves to them. `occupy` tells the `Sources` of each slot that they take. */
+  async #fetch(queues, count, timeout, signal, occupy) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const { keeper } = this.#context;
     const { blocks } = keeper;
@@ -422,7 +422,7 @@ class Worker extends EventEmitter {
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     if (this.#supervisor) await this.#supervisor.hold(timely.map((job) => this.#held(job)));
-    for (const job of timely) this.#start(job);
+    for (const job of timely) this.#start(job, occupy);
     if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
@@ -440,15 +440,15 @@ class Worker extends EventEmitter {
     return jobs.filter((_, at) => areKept[at]);
   }
 
-  #start(job) {
+  #start(job, occupy) {
     if (this.#slots.latest(job.id)?.absorb(job)) return;
     const queue = this.#identify(job);
     const delivery = new Delivery(job, this.#context, this.#tasks.get(queue));
     this.#capacity.countRunning(queue, 1);
-    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot));
+    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, occupy?.()));
   }
 
-  async #work(job, queue, delivery, slot) {
+  async #work(job, queue, delivery, slot, release) {
     const hasSucceeded = await delivery.run(() => this.#prepare(job, queue, delivery));
     this.#fetcher.record(queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
@@ -456,6 +456,7 @@ class Worker extends EventEmitter {
     this.#slots.free(slot);
     this.#capacity.countRunning(queue, -1);
     this.#isolation.release(job);
+    release?.(performance.now());
     this.#wake();
   }
 

@@ -92,32 +92,37 @@ test('a capture runs partitions, and keys count within each', async (t) => {
 
 /**
  * Counts the jobs and the fetches of each source in 20 simulated seconds.
- * The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second.
+ * The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second for each
+ * of their `customers`. `lengths` has the sources whose jobs do not take `length`.
  */
-function simulate(slots, busy, length, { concurrency = Infinity, roundTrip = 1, rates = {} } = {}) {
-  const running = { all: 0, plain: 0, sync: 0 };
+function simulate(slots, busy, length, options = {}) {
+  const { concurrency = Infinity, roundTrip = 1, rates = {}, customers = 1, lengths = {} } = options;
+  const running = { all: 0, plain: 0, sync: 0, mail: 0 };
   const placesOf = (queue) => (queue === 'sync' ? concurrency - running.sync : Infinity);
-  const sources = new Sources(['plain', 'sync'], ['sync'], placesOf, slots);
-  const [jobs, fetches, allowedAt] = [0, 0, 0].map(() => ({ plain: 0, sync: 0, 'sync/*': 0 }));
+  const sources = new Sources(['plain', 'sync'], 'mail/*' in rates ? ['sync', 'mail'] : ['sync'], placesOf, slots);
+  const [jobs, fetches] = [0, 0].map(() => ({ plain: 0, sync: 0, 'sync/*': 0, 'mail/*': 0 }));
+  const allowedAt = Object.fromEntries(Object.keys(rates).map((name) => [name, Array(customers).fill(0)]));
   const events = [];
   for (let now = 0; now < 20_000;) {
     for (let turn; (turn = sources.begin(slots - running.all, now));) {
-      const name = turn.source.isPattern ? 'sync/*' : turn.source.queues[0];
+      const name = turn.source.queues[0] + (turn.source.isPattern ? '/*' : '');
       let [got, at] = busy.includes(name) ? [turn.count, now + roundTrip] : [0, now + turn.wait];
-      if (name in rates && allowedAt[name] < at) {
-        [got, at] = [1, Math.max(now + roundTrip, allowedAt[name])];
-        allowedAt[name] = at + 1000 / rates[name];
+      if (name in rates && allowedAt[name][0] < at) {
+        [got, at] = [1, Math.max(now + roundTrip, allowedAt[name].shift())];
+        allowedAt[name].push(at + 1000 / rates[name]);
       }
       fetches[name]++;
       jobs[name] += got;
-      events.push({ at, turn, got });
+      events.push({ at, turn, got, name });
     }
-    const { at, turn, got, isJobEnd } = events.sort((a, b) => b.at - a.at).pop();
+    const { at, turn, got, name, releases } = events.sort((a, b) => b.at - a.at).pop();
     now = at;
-    for (const each of ['all', turn.source.queues[0]]) running[each] += isJobEnd ? -got : got;
-    if (isJobEnd) continue;
+    for (const each of ['all', turn.source.queues[0]]) running[each] += releases ? -got : got;
+    for (const release of releases ?? []) release(now);
+    if (releases) continue;
     sources.end(turn, { asked: turn.count, got }, now);
-    if (got > 0) events.push({ at: now + length, turn, got, isJobEnd: true });
+    const occupied = times(got).map(() => sources.occupy(turn.source, now));
+    if (got > 0) events.push({ at: now + (lengths[name] ?? length), turn, got, releases: occupied });
   }
   return { jobs, fetches };
 }
@@ -148,6 +153,29 @@ test('a source with a rate gets it beside a busy one', () => {
       const about = JSON.stringify({ rate, ten, one });
       assert.ok(ten[limited] > 0.9 * 20 * rate, about);
       assert.ok(ten[busy] > (0.75 * 10 * 20_000) / 21 && one[busy] + one[limited] > (0.75 * 20_000) / 21, about);
+    }
+  }
+});
+
+test('customers get their rate beside long jobs', () => {
+  for (const rates of [{ 'sync/*': 1 }, { 'sync/*': 1, 'mail/*': 1 }]) {
+    const options = { rates, customers: 10, lengths: { plain: 3000 } };
+    const [ten, one] = [10, 1].map((slots) => simulate(slots, ['plain'], 1, options).jobs);
+    const about = JSON.stringify({ ten, one });
+    // With one slot, each customer has a job between two long ones.
+    for (const name in rates) assert.ok(ten[name] > 0.9 * 10 * 20 && one[name] >= 10 * (one.plain - 1), about);
+    assert.ok(ten.plain >= (0.8 * 10 * 20) / 3 && one.plain >= 6, about);
+  }
+});
+
+test('busy sources share the time of the slots, and not the jobs', () => {
+  for (const slots of [1, 2, 10]) {
+    for (const [slow, quick] of [
+      ['plain', 'sync/*'],
+      ['sync/*', 'plain'],
+    ]) {
+      const { jobs } = simulate(slots, [slow, quick], 20, { lengths: { [slow]: 2000 } });
+      assert.ok(Math.min(2000 * jobs[slow], 21 * jobs[quick]) > 0.35 * slots * 20_000, JSON.stringify({ slots, jobs }));
     }
   }
 });

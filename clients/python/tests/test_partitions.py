@@ -3,6 +3,7 @@
 import collections
 import gc
 import heapq
+import itertools
 import math
 import re
 import tempfile
@@ -106,32 +107,43 @@ class Declarations(unittest.TestCase):
         self.assertEqual(len(captured.calls(self.sync)), 4)
 
 
-def simulate(slots, busy, length, concurrency=None, round_trip=0.001, rates=None):
+def simulate(slots, busy, length, concurrency=None, round_trip=0.001, rates=None, customers=1, lengths=None):
     """Count the jobs and the fetches of each source in 20 simulated seconds.
 
-    The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second.
+    The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second for each
+    of their `customers`. `lengths` has the sources whose jobs do not take `length`.
     """
     limits, rates = {"sync": [Limit("sync", concurrency)] if concurrency else []}, rates or {}
-    sources = Sources(["plain", "sync"], ["sync"], lambda queue: limits.get(queue, []), slots)
+    sources = Sources(
+        ["plain", "sync"],
+        ["sync", "mail"] if "mail/*" in rates else ["sync"],
+        lambda queue: limits.get(queue, []),
+        slots,
+    )
     taken, jobs, fetches = collections.Counter(), collections.Counter(), collections.Counter()
-    events, now, allowed_at = [], 0.0, dict.fromkeys(rates, 0.0)
+    events, now, allowed_at, order = [], 0.0, {name: [0.0] * customers for name in rates}, itertools.count()
     while now < 20:
         while turn := sources.next_turn(lambda limit: (limit.size if limit else slots) - taken[limit], now):
             sources.begin(turn, now)
             taken.update(dict.fromkeys(turn.source.limits, turn.count))
             name = turn.source.queues[0] + "/*" * turn.source.is_pattern
             got, at = (turn.count, now + round_trip) if name in busy else (0, now + turn.wait)
-            if allowed_at.get(name, math.inf) < at:
-                got, at = 1, max(now + round_trip, allowed_at[name])
-                allowed_at[name] = at + 1 / rates[name]
+            if name in rates and allowed_at[name][0] < at:
+                got, at = 1, max(now + round_trip, allowed_at[name][0])
+                heapq.heapreplace(allowed_at[name], at + 1 / rates[name])
             fetches[name] += 1
             jobs[name] += got
-            heapq.heappush(events, (at, id(turn), turn, got, now))
-        now, _, turn, got, began_at = heapq.heappop(events)
-        if began_at is not None:
+            heapq.heappush(events, (at, next(order), turn, got, now, (lengths or {}).get(name, length)))
+        now, _, turn, got, began_at, seconds = heapq.heappop(events)
+        if began_at is None:
+            for _ in range(got):
+                sources.release(turn.source, seconds)
+        else:
             sources.end(turn, got, began_at, now)
+            for _ in range(got):
+                sources.occupy(turn.source)
             if got:
-                heapq.heappush(events, (now + length, id(turn), turn, got, None))
+                heapq.heappush(events, (now + seconds, next(order), turn, got, None, seconds))
         taken.subtract(dict.fromkeys(turn.source.limits, got if began_at is None else turn.count - got))
     return jobs, fetches
 
@@ -156,6 +168,23 @@ class Turns(unittest.TestCase):
                     self.assertGreater(jobs[busy], 0.75 * 10 * 20 / 0.021)
                     jobs, _ = simulate(1, [busy], 0.02, rates={limited: rate})
                     self.assertGreater(jobs.total(), 0.75 * 20 / 0.021)
+
+    def test_customers_get_their_rate_beside_long_jobs(self):
+        for limited in (["sync/*"], ["sync/*", "mail/*"]):
+            options = {"rates": dict.fromkeys(limited, 1), "customers": 10, "lengths": {"plain": 3}}
+            jobs, _ = simulate(10, ["plain"], 0.001, **options)
+            self.assertGreater(min(jobs[name] for name in limited), 0.9 * 10 * 20)
+            self.assertGreaterEqual(jobs["plain"], 0.8 * 10 * 20 / 3)
+            # With one slot, each customer has a job between two long ones.
+            jobs, _ = simulate(1, ["plain"], 0.001, **options)
+            self.assertGreaterEqual(min(jobs[name] for name in limited), 10 * (jobs["plain"] - 1))
+            self.assertGreaterEqual(jobs["plain"], 6)
+
+    def test_busy_sources_share_the_time_of_the_slots_and_not_the_jobs(self):
+        for slots in (1, 2, 10):
+            for slow, quick in (("plain", "sync/*"), ("sync/*", "plain")):
+                jobs, _ = simulate(slots, [slow, quick], 0.02, lengths={slow: 2})
+                self.assertGreater(min(2 * jobs[slow], 0.021 * jobs[quick]), 0.35 * slots * 20, (slots, jobs))
 
     def test_a_distant_server_gives_an_idle_source_no_more_turns(self):
         self.assertGreater(simulate(1, ["plain"], 0, round_trip=0.05)[0]["plain"], 0.85 * 20 / 0.05)

@@ -16,7 +16,7 @@ from .._work import WAIT
 from ..jobs import Job
 from ._delivery import Delivery
 from ._registry import Functions
-from ._sources import LARGEST_BATCH, Limit, Sources, Turn
+from ._sources import LARGEST_BATCH, Limit, Source, Sources, Turn
 
 
 @dataclass(eq=False)
@@ -63,6 +63,7 @@ class Fetches:
         #: The sources of a worker with partitioned tasks, and the queues and `threads` that they were made for.
         self._sources: Sources | None = None
         self._sources_made_for: object = None
+        self._source_of: dict[Delivery, Source] = {}
 
     @property
     def reserved(self) -> int:
@@ -106,6 +107,9 @@ class Fetches:
                 self._taken[limit] += 1
         if fetch.turn and self._sources:
             self._sources.end(fetch.turn, len(deliveries), fetch.began_at, time.monotonic())
+            for delivery in deliveries:
+                self._source_of[delivery] = fetch.turn.source
+                self._sources.occupy(fetch.turn.source)
         elif len(deliveries) < fetch.count:
             self._batch = 1
         else:
@@ -115,6 +119,8 @@ class Fetches:
         """Free the job's slot, if it still has one."""
         for limit in self._holders.pop(delivery, ()):
             self._taken[limit] -= 1
+        if self._sources and (source := self._source_of.pop(delivery, None)):
+            self._sources.release(source, time.monotonic() - delivery.fetched_at)
 
     def _current_sources(self) -> Sources | None:
         """`None` if no partitioned task is served. Tasks can be added while the worker runs."""

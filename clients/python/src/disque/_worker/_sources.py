@@ -23,6 +23,10 @@ IDLE_TURN = 0.25
 REST = 9
 #: Seconds for which a source counts as active after its last job.
 ACTIVE = 5.0
+#: A fetch that gets a job within so many seconds has found it waiting, and is followed by no rest.
+PROMPT = BUSY_TURN / 2
+#: The most seconds of slot time that a source must make up for, so that one long job does not hold it back for long.
+LONGEST_LEAD = 5.0
 
 
 class Limit(NamedTuple):
@@ -46,9 +50,10 @@ class Source:
     active_until: float = -math.inf
     #: How long its open fetch blocks, if it has one.
     open_wait: float | None = None
-
-    def is_resting(self, now: float) -> bool:
-        return self.batch == 1 and now < self.due
+    #: The slots that its jobs take now.
+    running: int = 0
+    #: Its virtual time, as in start-time fair queuing: the seconds for which its jobs have taken slots.
+    used: float = 0.0
 
     @property
     def is_fetching_backlog(self) -> bool:
@@ -81,12 +86,17 @@ class Sources:
 
     def next_turn(self, room: Callable[[Limit | None], int], now: float) -> Turn | None:
         """The fetch that is to open next, if any. `room` returns the free places of a limit."""
-        for source in sorted(self._all, key=lambda source: (source.is_resting(now), source.due)):
-            if source.open_wait is not None or (count := min(source.batch, *map(room, source.limits))) < 1:
-                continue
+        ready = [each for each in self._all if each.open_wait is None and min(map(room, each.limits)) > 0]
+        rests = {each: self._rest_left(each, now) for each in ready}
+        resting = {each for each in ready if each.batch == 1 and rests[each]}
+        ready.sort(key=lambda each: (each in resting, rests[each], each.running, each.used, each.due))
+        for source in ready:
+            count = min(source.batch, *map(room, source.limits))
+            if rival := next((each for each in ready if each is not source and each.batch > 1), None):
+                count = min(count, max(1, (room(None) + rival.running - source.running + 1) // 2))
             exhausted = {limit for limit in source.limits & self._shared if room(limit) == count}
             scarce = exhausted | {limit for limit in source.limits if now < self._scarce_until[limit]}
-            if source.is_resting(now) and any(each.is_fetching_backlog and each.limits & scarce for each in self._all):
+            if source in resting and any(each.is_fetching_backlog and each.limits & scarce for each in self._all):
                 continue
             if count == 1 and not scarce:
                 return Turn(source, count, WAIT, exhausted)
@@ -101,9 +111,35 @@ class Sources:
     def end(self, turn: Turn, jobs: int, began_at: float, now: float) -> None:
         source = turn.source
         source.batch = min(2 * source.batch, LARGEST_BATCH) if jobs >= turn.count else 1
+        waited = min(now - began_at, BUSY_TURN)
         if jobs:
             self._busy_until, source.active_until = now + WAIT, now + ACTIVE
-        source.open_wait, source.due = None, now + self._rest(source, now) * min(now - began_at, BUSY_TURN)
+            source.used += waited
+        else:  # A source saves up no time while it has no jobs.
+            source.used = max(each.used for each in self._all)
+        source.open_wait = None
+        source.due = now if jobs and waited < PROMPT else now + self._rest(source, now) * waited
+
+    def occupy(self, source: Source) -> None:
+        """A job of the source takes a slot, until `release`."""
+        source.running += 1
+
+    def release(self, source: Source, seconds: float) -> None:
+        source.running -= 1
+        source.used += seconds
+        for each in self._all:
+            each.used = max(each.used, source.used - LONGEST_LEAD)
+
+    def _rest_left(self, source: Source, now: float) -> float:
+        """Active sources keep a tenth of the places even while all of them rest, or a long job would take those."""
+        if now >= source.due:
+            return 0
+        waiting = sum(each.open_wait is not None and now < each.active_until for each in self._all)
+        keeps_place = now < source.active_until and waiting < self._places(source) // (REST + 1)
+        return 0 if keeps_place else source.due - now
+
+    def _places(self, source: Source) -> int:
+        return min([self._slots, *(limit.size for limit in source.limits if limit)])
 
     def _rest(self, source: Source, now: float) -> float:
         """A rate allows no burst, so what a queue misses during a rest is lost.
@@ -113,5 +149,4 @@ class Sources:
         if now >= source.active_until:
             return REST
         rivals = sum(each is not source and each.batch <= 2 and now < each.active_until for each in self._all)
-        places = min([self._slots, *(limit.size for limit in source.limits if limit)])
-        return min(max((REST + 1) * (rivals + 1) / places - 1, 0), REST)
+        return min(max((REST + 1) * (rivals + 1) / self._places(source) - 1, 0), REST)
