@@ -6,6 +6,12 @@ any interval. The times are taken in the task, so a worker that waits for a proc
 
 With --faults, it then replaces the workers, kills a node, lifts the limit, and checks that every job has run.
 
+With --turns, it measures how the customers share ten slots of one process instead, with producers at each node:
+- the wait of new customers, while the others have a backlog of jobs of a second, with `fair yes` and `rate 10/s`;
+- the share of their rate that customers with quick jobs get beside a task with jobs of three seconds, also in one slot.
+  Together they have a rate of ten jobs a second, or one job a minute each if that is more.
+The defaults are then three customers and ten.
+
 The window is rounded up to whole periods of the rate. For 10,000 customers, try --customers 10000 --per-minute 1.
 Their jobs then fall due together, and new customers wait until the workers have caught up.
 Needs Linux, a release build, and what `utils/measure incidents` needs to install the packages.
@@ -13,13 +19,14 @@ Needs Linux, a release build, and what `utils/measure incidents` needs to instal
 
 import argparse
 import contextlib
+import json
 import math
 import os
 import shutil
 import subprocess
 import tempfile
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -48,14 +55,14 @@ class Start(NamedTuple):
 
 
 class Application:
-    def __init__(self, installed: packages.Packages, folder: Path, nodes: list[Any]) -> None:
+    def __init__(self, installed: packages.Packages, folder: Path, nodes: list[Any], slots: int = 10) -> None:
         self._installed, self._folder, self._runs = installed, folder, folder / "runs"
         self._runs.touch()
         for name in ("app.py", "app.mjs"):
             shutil.copy(HERE / name, folder)
         (folder / "node_modules").symlink_to(installed.folder / "node_modules")
         addresses = ",".join(f"127.0.0.1:{node.port}" for node in nodes)
-        self._environment = os.environ | {"NODES": addresses, "RUNS": str(self._runs)}
+        self._environment = os.environ | {"NODES": addresses, "RUNS": str(self._runs), "SLOTS": str(slots)}
 
     def produce(self, customers: int, jobs: int) -> None:
         words = [str(self._installed.program("python")), "app.py", str(customers), str(jobs)]
@@ -181,24 +188,76 @@ def measure(language: str, installed: packages.Packages, options: argparse.Names
         report("without the limit", drain(app, nodes[1:], options.customers * jobs + len(nodes)))
 
 
+def add_backlog(nodes: list[Any], queues: list[str], jobs: int, seconds: float) -> None:
+    """Spreads the jobs of each queue over all nodes."""
+    bodies = [json.dumps({"order": order, "seconds": seconds}) for order in range(jobs)]
+    for number, queue in enumerate(queues):
+        for first in range(min(jobs, len(nodes))):
+            reply = nodes[(number + first) % len(nodes)].ask(
+                "ADDJOBS", queue, 5000, "BODIES", *bodies[first :: len(nodes)]
+            )
+            if not isinstance(reply, list):
+                raise SystemExit(f"no jobs can be added: {reply!r}")
+
+
+def measure_turns(language: str, installed: packages.Packages, options: argparse.Namespace) -> None:
+    @contextlib.contextmanager
+    def application(slots: int, rate: str) -> Iterator[tuple[Application, list[Any]]]:
+        with started(*[options.programs] * 3) as nodes, tempfile.TemporaryDirectory() as folder:
+            nodes[0].ask("QCONF", "SET", "sync/*", "fair", "yes", "rate", rate)
+            yield Application(installed, Path(folder), nodes, slots), nodes
+
+    customers = options.customers or 3
+    with application(10, "10/s") as (app, nodes):
+        add_backlog(nodes, [f"sync/{key}" for key in range(customers)], max(3, 300 // customers), 1)
+        with app.workers(language, 1):
+            wait_for(app.starts, PATIENCE)
+            time.sleep(SETTLE)
+            wait = wait_of_new_customers(app, nodes)
+    print(f"{language}, beside {customers} customers with a backlog: new ones started within {wait:.2f} s", flush=True)
+
+    customers = options.customers or 10
+    per_minute = max(1, 600 // customers)
+    periods = math.ceil(options.seconds * per_minute / 60)
+    seconds = periods * 60 / per_minute
+    for slots in (10, 1):
+        with application(slots, f"{per_minute}/m") as (app, nodes):
+            add_backlog(nodes, [f"sync/{key}" for key in range(customers)], periods + per_minute // 2 + 2, 0)
+            add_backlog(nodes, ["busy"], math.ceil(slots * (seconds + 30) / 3), 3)
+            with app.workers(language, 1):
+                wait_for(app.starts, PATIENCE)
+                began = time.time() + SETTLE
+                time.sleep(SETTLE + seconds)
+            runs = Counter(each.customer == "busy" for each in app.starts() if 0 <= each.time - began < seconds)
+        share = f"{customers} customers at {per_minute}/m got {runs[False] / (customers * periods):.0%} of their rate"
+        print(
+            f"{language}, {slots} slots: {share}, the busy task {3 * runs[True] / (slots * seconds):.0%} of the slots",
+            flush=True,
+        )
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="utils/measure partitions", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
-    parser.add_argument("--customers", type=int, default=50)
+    parser.add_argument("--customers", type=int, help="how many have a backlog (50)")
     parser.add_argument("--per-minute", type=int, default=120, help="the rate of each customer (120)")
     parser.add_argument("--seconds", type=float, default=15, help="the length of a window (15)")
     parser.add_argument("--processes", type=int, default=2, help="worker processes (2)")
     parser.add_argument("--language", choices=["python", "node"], action="append", help="by default both")
     parser.add_argument("--faults", action="store_true", help="also deploy, and kill a node")
+    parser.add_argument("--turns", action="store_true", help="measure how the customers share busy workers")
     parser.add_argument("--programs", default=RELEASE, help="the folder of disque-server")
     options = parser.parse_args()
-    if not all(number > 0 for number in (options.customers, options.per_minute, options.seconds, options.processes)):
+    if options.customers is None and not options.turns:
+        options.customers = 50
+    numbers = (options.customers, options.per_minute, options.seconds, options.processes)
+    if any(number is not None and number <= 0 for number in numbers):
         parser.error("the numbers must be positive")
     exit_on_signals()
     installed = packages.install(Path(ROOT, "clients"))
     for language in options.language or ["python", "node"]:
-        measure(language, installed, options)
+        (measure_turns if options.turns else measure)(language, installed, options)
 
 
 if __name__ == "__main__":

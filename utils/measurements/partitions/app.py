@@ -6,14 +6,22 @@ import time
 
 import disque
 
-worker = disque.Worker(os.environ["NODES"])
+worker = disque.Worker(os.environ["NODES"], threads=int(os.environ["SLOTS"]), grace=1)
 runs = os.open(os.environ["RUNS"], os.O_WRONLY | os.O_APPEND)
 
 
 @worker.task(partitioned=True, lease=5.0)
-def sync(order: int) -> None:
+def sync(order: int, seconds: float = 0) -> None:
     job = disque.current_job()
     os.write(runs, f"{time.time()} {job.partition} {order} {job.attempt}\n".encode())
+    if seconds:
+        time.sleep(seconds)
+
+
+@worker.task
+def busy(order: int, seconds: float) -> None:
+    os.write(runs, f"{time.time()} busy {order} 1\n".encode())
+    time.sleep(seconds)
 
 
 if __name__ == "__main__":
