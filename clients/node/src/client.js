@@ -464,7 +464,8 @@ class Disque {
 
   async pauseFor(queue, ms, options) {
     const { direction = 'out' } = checked(options, ['direction']);
-    await this.#administer('PAUSE', queue, direction, 'BCAST', 'FOR', duration(ms));
+    // The server refuses a pause of 0, which an API asks for with `Retry-After: 0`. A capture ignores pauses.
+    if (duration(ms) !== '0' && !CAPTURE.current) await this.#administer('PAUSE', queue, direction, 'BCAST', 'FOR', duration(ms));
   }
 
   async bind(topic, queue, options) {

@@ -238,7 +238,7 @@ class Disque:
         return self._run(_features.delete_policy(self._core, queue, fields))
 
     def pause_for(self, queue: str, duration: Duration, *, direction: PauseDirection = "out") -> None:
-        """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays."""
+        """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays, and 0 does nothing."""
         self._run(_features.pause_for(self._core, queue, duration, direction))
 
     def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:

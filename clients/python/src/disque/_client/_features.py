@@ -13,7 +13,7 @@ from .._core import Core, plain
 from .._nodes import Address
 from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable, Unsupported
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
-from . import _status, _tracing
+from . import _captured, _status, _tracing
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 
 log = logging.getLogger("disque")
@@ -159,7 +159,9 @@ def delete_policy(core: Core, queue: str, fields: Sequence[str]) -> Call[int]:
 
 
 def pause_for(core: Core, queue: str, span: Duration, direction: PauseDirection) -> Call[None]:
-    yield from core.command(["PAUSE", queue, direction, "BCAST", "FOR", duration(span)], repeatable=True)
+    """The server refuses a pause of 0, which an API asks for with `Retry-After: 0`. A capture ignores pauses."""
+    if (length := duration(span)) != "0" and not _captured.active:
+        yield from core.command(["PAUSE", queue, direction, "BCAST", "FOR", length], repeatable=True)
 
 
 def bind(core: Core, topic: str, queue: str, where: str | None) -> Call[None]:
