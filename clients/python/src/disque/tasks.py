@@ -9,6 +9,7 @@ import inspect
 import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from . import _markers
@@ -80,7 +81,7 @@ class Task(Generic[P, R_co]):
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, *, partition: str | int = _NOT_GIVEN, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
+    def using(self, *, partition: str | int | UUID = _NOT_GIVEN, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
         """Return a copy of the task with other options of `Disque.add`, such as `delay` or `at`.
 
         In a task with `partitioned=True`, `partition` names the customer whose queue gets the jobs.
@@ -94,11 +95,11 @@ class Task(Generic[P, R_co]):
             raise ValueError("a partition takes no prepared job, since nobody gets its status checks; use the outbox")
         return task
 
-    def queue_of(self, partition: str | int) -> str:
+    def queue_of(self, partition: str | int | UUID) -> str:
         """Return the name of a partition's queue, for `set_policy`, `pause_for` and the like.
 
-        Raises `TypeError` if the task is not partitioned or the key is neither text nor an integer, and `ValueError`
-        if the key is empty or has more than 128 bytes once percent-encoded.
+        Raises `TypeError` if the task is not partitioned or the key is not text, an integer or a UUID, and
+        `ValueError` if the key is empty or has more than 128 bytes once percent-encoded.
         """
         if not self._is_partitioned:
             raise TypeError(f"the task {self._own_queue} has no partitions; declare it with partitioned=True")

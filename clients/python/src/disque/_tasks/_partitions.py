@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from urllib.parse import quote
+from uuid import UUID
 
 #: The most bytes of an encoded key.
 LONGEST_KEY = 128
@@ -14,8 +15,11 @@ _WILDCARD = re.compile(r"^\*|\*([.:/]|\Z)|(^|[.:/])[#>]([.:/]|\Z)")
 
 def queue_of(task: str, key: object) -> str:
     """The key is percent-encoded. Otherwise `a.dead` would name the dead letters of `a`, and `*` all partitions."""
+    if isinstance(key, UUID):
+        key = str(key)
     if isinstance(key, bool) or not isinstance(key, (str, int)):
-        raise TypeError(f"a partition must be text or an integer, not {type(key).__name__}")
+        advice = ". A job in a task's own queue has no partition: take the key from its arguments" if key is None else ""
+        raise TypeError(f"a partition must be text or an integer, or a UUID, not {type(key).__name__}{advice}")
     data = key.encode() if isinstance(key, str) else b"%d" % key
     encoded = quote(data, safe="").replace(".", "%2E").replace("~", "%7E")
     if not 0 < len(encoded) <= LONGEST_KEY:
