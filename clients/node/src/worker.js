@@ -417,7 +417,7 @@ class Worker extends EventEmitter {
     const { blocks } = keeper;
     let jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(WAIT)
-      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout, signal })));
+      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout, signal })).catch((error) => Promise.reject(withRules(error, queues))));
     if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
@@ -550,6 +550,13 @@ function chooseQueues(known, included, excluded) {
   const isChosen = (queue) => (included?.includes(queue) ?? true) && !excluded?.includes(queue);
   if (!known.some(isChosen)) throw new TypeError('only and exclude leave no queue to serve');
   return isChosen;
+}
+
+/** Adds to the refusal of a fetch which ACL rules it needs, since the server does not name the queue. */
+function withRules(error, words) {
+  if (!(error instanceof Refused && error.message.includes('access a key'))) return error;
+  const names = words.length === 2 && words[0] === 'PATTERN' ? [words[1]] : [...new Set(words)];
+  return new Refused(`${error.message}: the worker's ACL user needs ${names.map((name) => `~${name}`).join(' ')}`);
 }
 
 function checkHook(hook) {

@@ -38,6 +38,11 @@ class Fetch:
         return self.turn.wait if self.turn else WAIT
 
     @property
+    def names(self) -> list[str]:
+        """Its queues, or its pattern."""
+        return self.queues[1:] if self.turn and self.turn.source.is_pattern else self.queues
+
+    @property
     def words(self) -> list[str]:
         """What follows FROM. The server reads `pattern NAME` as a pattern, unless a third word follows."""
         is_ambiguous = len(self.queues) == 2 and str(self.queues[0]).lower() == "pattern"

@@ -101,8 +101,11 @@ class WorkerProcess:
         jobs = None
         try:
             jobs = fetch.jobs or (yield from core.fetch(fetch.words, fetch.count, fetch.wait, None))
-        except AccessDenied:
-            raise
+        except AccessDenied as error:
+            if "access a key" not in str(error):
+                raise
+            rules = " ".join(f"~{name}" for name in fetch.names)
+            raise AccessDenied(f"{error}: the worker's ACL user needs {rules}", error.code) from None
         except DisqueError as error:
             if time.monotonic() >= self._next_fetch_warning:
                 self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
