@@ -13,6 +13,7 @@ const {
 } = require('@opentelemetry/api');
 
 const { TryAgain } = require('./errors.js');
+const { declaredTaskOf, keyOf } = require('./tasks/partitions.js');
 const { NO_TRACER, tracing } = require('./tracing.js');
 
 /**
@@ -34,14 +35,17 @@ function enable(provider) {
    * @param {(span: Span, active: Context) => Promise<T>} run
    */
   async function inSpan({ operation, queue, parent, ...options }, run) {
+    // Backends group spans by name, so that must not have a value for each customer.
+    const task = declaredTaskOf(queue);
     const attributes = {
       'messaging.system': 'disque',
       'messaging.operation.name': operation,
       'messaging.operation.type': operation,
       'messaging.destination.name': queue,
+      ...(task && { 'messaging.destination.partition.id': keyOf(task, queue) }),
       ...options.attributes,
     };
-    const span = tracer.startSpan(`${operation} ${queue}`, { ...options, attributes }, parent);
+    const span = tracer.startSpan(`${operation} ${task ?? queue}`, { ...options, attributes }, parent);
     try {
       return await run(span, trace.setSpan(parent, span));
     } catch (error) {

@@ -9,6 +9,9 @@ const LONGEST_KEY = 128;
 /** Matches the names that the server refuses in a pattern, because they look like the wildcards of other brokers. */
 const WILDCARD = /^\*|\*([.:/]|$)|(^|[.:/])[#>]([.:/]|$)/;
 
+/** @type {Set<string>} The queues of the partitioned tasks that this process has declared. */
+const declared = new Set();
+
 /**
  * The key is percent-encoded. Otherwise `a.dead` would name the dead letters of `a`, and `*` all partitions.
  *
@@ -40,6 +43,18 @@ function queueOf(task, key) {
 const taskOf = (queue, partitioned) => partitioned.find((task) => queue.startsWith(`${task}/`)) ?? queue;
 
 /**
+ * Returns the task if `queue` is one of its partitions. A client gets only that name, also for a successor or from an outbox.
+ *
+ * @param {unknown} queue
+ */
+function declaredTaskOf(queue) {
+  if (declared.size === 0 || typeof queue !== 'string') return undefined;
+  for (let end = queue.lastIndexOf('/'); end > 0; end = queue.lastIndexOf('/', end - 1))
+    if (declared.has(queue.slice(0, end))) return queue.slice(0, end);
+  return undefined;
+}
+
+/**
  * Returns the key of a task's partition. Unlike `decodeURIComponent`, it accepts any name that a plain producer has used.
  *
  * @param {string} task
@@ -48,15 +63,16 @@ const taskOf = (queue, partitioned) => partitioned.find((task) => queue.startsWi
 const keyOf = (task, queue) => unescape(queue.slice(task.length + 1));
 
 /**
- * Checks the option `partitioned`, and returns it.
+ * Checks and records the option `partitioned`, and returns it.
  *
  * @param {string} task
  * @param {unknown} partitioned
  */
-function checkPartitioned(task, partitioned = false) {
+function declarePartitioned(task, partitioned = false) {
   if (typeof partitioned !== 'boolean') throw new TypeError(`partitioned must be true or false, not ${partitioned}`);
   if (partitioned && WILDCARD.test(task))
     throw new TypeError(`the queue of a partitioned task cannot contain a wildcard, as '${task}' does`);
+  if (partitioned) declared.add(String(task));
   return partitioned;
 }
 
@@ -72,4 +88,4 @@ function refuseOverlap(queue, partitioned) {
     throw new TypeError(`the queue '${queue}' is a partition of the task ${task}; give its function another queue`);
 }
 
-module.exports = { queueOf, taskOf, keyOf, checkPartitioned, refuseOverlap };
+module.exports = { queueOf, taskOf, declaredTaskOf, keyOf, declarePartitioned, refuseOverlap };

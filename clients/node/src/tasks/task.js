@@ -18,7 +18,7 @@ const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
-const { checkPartitioned, queueOf } = require('./partitions.js');
+const { declarePartitioned, queueOf } = require('./partitions.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
 
@@ -59,7 +59,7 @@ class Task {
     this.#disque = disque;
     this.queue = queueName(queue);
     this.#options = readOptions(queue, options, ['schema', 'partitioned', ...(origin === 'worker' ? RUN_OPTIONS : [])]);
-    this.#isPartitioned = checkPartitioned(queue, options?.partitioned ?? undefined);
+    this.#isPartitioned = declarePartitioned(queue, options?.partitioned ?? undefined);
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
     this.#origin = origin;

@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
+from urllib.parse import unquote
 
 from opentelemetry import context, propagate, trace
 
-from ._client import _tracing
+from ._client import _partitioned, _tracing
 from ._work import TryAgain
 from .jobs import Job
 
@@ -81,7 +82,10 @@ class _Tracer(_tracing.Tracer):
             "messaging.destination.name": queue,
             **about,
         }
-        span = self._tracer.start_span(f"{operation} {queue}", parent, kind, attributes, links)
+        # Backends group spans by name, so that must not have a value for each customer.
+        if task := _partitioned.task_of(queue):
+            attributes["messaging.destination.partition.id"] = unquote(queue[len(task) + 1 :])
+        span = self._tracer.start_span(f"{operation} {task or queue}", parent, kind, attributes, links)
         try:
             yield span
         except TryAgain:

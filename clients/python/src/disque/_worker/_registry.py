@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
 from weakref import WeakSet
 
+from .._client import _partitioned
 from .._client._options import Duration, seconds
 from .._connection._protocol import Call
 from .._tasks import _final_failure, _handlers, _partitions, _periodic
@@ -188,6 +189,7 @@ class Functions(Generic[F]):
             if partitioned:
                 task._is_partitioned = True
                 self._partitioned.append(name)
+                _partitioned.tasks.add(name)
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 cast(F, task._run_async if self._is_async else task._run)
             )
