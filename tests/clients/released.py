@@ -60,6 +60,11 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "generated data arrives equal, or its enqueue throws or warns": REFUSES_TOO_MUCH,
         "a field that the schema would drop is refused": REFUSES_TOO_MUCH,
     },
+    ("0.11.0", "partitions.test.js"): {
+        "a producer remembers the policies of a limited number of queues": (
+            "it counts the lookups, and a producer now reads the policy of the task's own queue once, to warn of it"
+        ),
+    },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.
 CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {

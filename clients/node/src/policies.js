@@ -5,6 +5,8 @@
 const { Deadline } = require('./deadline.js');
 const { Refused } = require('./errors.js');
 const { isOutage } = require('./replies.js');
+const { warnOfLostPolicy } = require('./tasks/lost-policy.js');
+const { declaredTaskOf } = require('./tasks/partitions.js');
 
 /** @typedef {Record<string, string | undefined>} SetFields */
 
@@ -17,6 +19,8 @@ class PolicyCache {
   /** @type {Map<string, { policy: Promise<SetFields>, isDone: boolean }>} */
   #policies = new Map();
   #clearedAt = -Infinity;
+  /** @type {Set<string>} */
+  #checkedTasks = new Set();
 
   /** @param {import('./cluster.js').Cluster} cluster */
   constructor(cluster) {
@@ -46,6 +50,18 @@ class PolicyCache {
     return entry.isDone ? entry.policy : this.#cluster.within(deadline, entry.policy);
   }
 
+  /**
+   * Warns once if the task has lost a part of its policy by becoming partitioned. Never rejects.
+   *
+   * @param {string} task
+   * @param {Deadline} [deadline]
+   */
+  async checkPartitioned(task, deadline) {
+    if (this.#checkedTasks.has(task)) return;
+    this.#checkedTasks.add(task);
+    await warnOfLostPolicy(task, (queue) => this.#rows(queue, deadline));
+  }
+
   clear() {
     this.#policies.clear();
     this.#clearedAt = performance.now();
@@ -58,15 +74,25 @@ class PolicyCache {
    */
   async #read(queue, deadline) {
     try {
-      /** @type {Buffer[][]} */
-      const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true, deadline });
-      return Object.fromEntries(rows.map((row) => row.map(String)).filter(([, , origin]) => origin !== 'default'));
+      const [rows, task] = [await this.#rows(queue, deadline), declaredTaskOf(queue)];
+      if (task) await this.checkPartitioned(task, deadline);
+      return Object.fromEntries(rows.filter(([, , origin]) => origin !== 'default'));
     } catch (error) {
       // The user may not read policies, or the server has none.
       if (error instanceof Refused && !isOutage(error)) return {};
       this.#policies.delete(queue);
       throw error;
     }
+  }
+
+  /**
+   * @param {string} queue
+   * @param {Deadline} [deadline]
+   */
+  async #rows(queue, deadline) {
+    /** @type {Buffer[][]} */
+    const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true, deadline });
+    return rows.map((row) => row.map(String));
   }
 }
 

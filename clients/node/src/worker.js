@@ -14,7 +14,7 @@ const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
@@ -360,6 +360,7 @@ class Worker extends EventEmitter {
       counts.asked += count;
       const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, () => sources.occupy(source, performance.now()));
       counts.got += jobs.length;
+      if (source.isPattern && !this.#stopping.signal.aborted) this.disque[POLICIES].checkPartitioned(source.queues[0]);
       return jobs;
     };
     const fetch = () =>

@@ -338,9 +338,10 @@ test('a producer remembers the policies of a limited number of queues', async (t
   t.mock.method(performance, 'now', () => 1);
   for (let partition = 0; partition <= 1000; partition++) await sync.enqueue(null, { partition });
   await sync.enqueue(null, { partition: 1000 });
-  assert.equal(await lookups(), 1001);
-  await sync.enqueue(null, { partition: 0 });
+  // One lookup is for the task's own queue.
   assert.equal(await lookups(), 1002);
+  await sync.enqueue(null, { partition: 0 });
+  assert.equal(await lookups(), 1003);
 });
 
 async function deadLetter(disque, queue, reason) {

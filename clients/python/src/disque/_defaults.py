@@ -7,6 +7,7 @@ import time
 from collections.abc import Callable, Mapping
 from typing import Any, TypeVar, cast
 
+from ._client import _partitioned
 from ._client._options import parse_duration
 from ._connection._protocol import Call, to_text
 from .errors import Refused, ReplyLost
@@ -33,6 +34,7 @@ class QueuePolicies:
     def __init__(self, command: Callable[..., Call[Any]]) -> None:
         self._command = command
         self._cached: dict[str, tuple[float, dict[str, str]]] = {}
+        self._checked_tasks: set[str] = set()
 
     def of(self, queue: str) -> Call[dict[str, str]]:
         until, fields = self._cached.get(queue, (0.0, {}))
@@ -51,7 +53,15 @@ class QueuePolicies:
             return fields
         fields = {to_text(name): to_text(value) for name, value, origin in rows if origin != b"default"}
         self._cached[queue] = time.monotonic() + POLICY_CACHE, fields
+        if task := _partitioned.task_of(queue):
+            yield from self.check_partitioned(task)
         return fields
+
+    def check_partitioned(self, task: str) -> Call[None]:
+        """Warn once if the task has lost a part of its policy by becoming partitioned."""
+        if task not in self._checked_tasks:
+            self._checked_tasks.add(task)
+            yield from _partitioned.warn_of_lost_policy(self._command, task)
 
     def apply(self, queue: str, options: Options) -> Call[Options]:
         """Remove each `Fallback` and `Default` for which the queue has a value of its own."""

@@ -75,6 +75,7 @@ class WorkerProcess:
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
         self._next_fetch = self._next_fetch_warning = 0.0
+        self._has_fetched = self._has_checked_policies = False
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
         if self.is_supervised:
@@ -190,6 +191,9 @@ class WorkerProcess:
                 self._on_message(core, message)
         if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._reconciler.begin_if_due():
             yield self._set_schedules(core)
+        if not self._has_checked_policies and self._has_fetched and not self._is_isolator:
+            self._has_checked_policies = True
+            yield from map(core.policies.check_partitioned, self._functions._partitioned)
 
     def extend_limits_if_frozen(self) -> None:
         """Time in which another job has frozen the process counts against no limit. Call this before enforcing one."""
@@ -231,6 +235,7 @@ class WorkerProcess:
         with self._lock:
             self._fetches.end(fetch, deliveries)
             self._fetched += len(deliveries)
+            self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
             self._next_fetch = time.monotonic() + next_pause(self._fetch_failures)
         if deliveries and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
