@@ -61,6 +61,9 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "a field that the schema would drop is refused": REFUSES_TOO_MUCH,
     },
     ("0.11.0", "partitions.test.js"): {
+        "a source with a rate gets it beside a busy one": (
+            "it simulates a worker for the private class `Sources`, and does not report the running jobs to it"
+        ),
         "a producer remembers the policies of a limited number of queues": (
             "it counts the lookups, and a producer now reads the policy of the task's own queue once, to warn of it"
         ),

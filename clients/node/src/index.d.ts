@@ -346,7 +346,7 @@ export class Disque {
   policy(queue: string): Promise<Record<keyof Policy, string>>;
   /** Resets these fields, or all if none is named. Resolves to how many were set. */
   deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
-  /** PAUSE … FOR: pauses a queue on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays. */
+  /** PAUSE … FOR: pauses a queue on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays, and 0 does nothing. */
   pauseFor(queue: string, ms: number, options?: { direction?: PauseDirection }): Promise<void>;
   /** QBIND: `queue` gets each job that is added to `topic` and that matches `where`. */
   bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;

@@ -21,7 +21,8 @@ const declared = new Set();
 function queueOf(task, key) {
   if (typeof key !== 'string' && typeof key !== 'bigint' && !Number.isSafeInteger(key)) {
     const kind = key === null || typeof key === 'number' ? key : typeof key;
-    const advice = key === undefined ? ". A job in a task's own queue has no partition: take the key from its data" : '';
+    const advice =
+      key === undefined ? ". A job in a task's own queue has no partition: take the key from its data" : '';
     throw new TypeError(`a partition must be text or an integer, not ${kind}${advice}`);
   }
   if (/\p{Surrogate}/u.test(String(key))) throw new TypeError('a partition cannot contain half of a surrogate pair');

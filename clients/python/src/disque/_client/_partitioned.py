@@ -30,7 +30,11 @@ def warn_of_lost_policy(command: Callable[..., Call[Any]], task: str) -> Call[No
     try:
         rows = yield from command(["QCONF", "GET", task], repeatable=True)
         # `purged-until` is no setting, and a copy of it would delete jobs.
-        own = {name: value for name, value, origin in rows if to_text(origin) == f"set for {task}" and name != b"purged-until"}
+        own = {
+            name: value
+            for name, value, origin in rows
+            if to_text(origin) == f"set for {task}" and name != b"purged-until"
+        }
         shared = (yield from command(["QCONF", "GET", f"{task}/*"], repeatable=True)) if own else []
     except DisqueError:  # A warning must not fail a call. The next process asks again.
         return

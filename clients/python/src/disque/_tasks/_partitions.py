@@ -18,7 +18,9 @@ def queue_of(task: str, key: object) -> str:
     if isinstance(key, UUID):
         key = str(key)
     if isinstance(key, bool) or not isinstance(key, (str, int)):
-        advice = ". A job in a task's own queue has no partition: take the key from its arguments" if key is None else ""
+        advice = (
+            ". A job in a task's own queue has no partition: take the key from its arguments" if key is None else ""
+        )
         raise TypeError(f"a partition must be text or an integer, or a UUID, not {type(key).__name__}{advice}")
     data = key.encode() if isinstance(key, str) else b"%d" % key
     encoded = quote(data, safe="").replace(".", "%2E").replace("~", "%7E")

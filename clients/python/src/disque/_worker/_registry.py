@@ -103,7 +103,7 @@ class Functions(Generic[F]):
             for queue in queues:
                 self._refuse_second(queue, function)
                 if isinstance(queue, str) and queue.endswith("*"):
-                    advice = "For a queue per customer, use @worker.task(partitioned=True); Django's tasks have no partitions"
+                    advice = "For a queue per customer, use partitioned=True; Django's tasks have no partitions"
                     log.warning("%r is no pattern: only the queue with exactly this name is served. %s", queue, advice)
                 self.by_queue[queue] = function
                 self._time_limits[queue] = time_limit
