@@ -7,7 +7,8 @@ any interval. The times are taken in the task, so a worker that waits for a proc
 With --faults, it then replaces the workers, kills a node, lifts the limit, and checks that every job has run.
 
 With --turns, it measures how the customers share ten slots of one process instead, with producers at each node:
-- the wait of new customers, while the others have a backlog of jobs of a second, with `fair yes` and `rate 10/s`;
+- the wait of new customers, while the others have a backlog of jobs of a second, with `fair yes` and `rate 10/s`.
+  With more than 100 customers the jobs are shorter, so that a round of turns takes ten seconds;
 - the share of their rate that customers with quick jobs get beside a task with jobs of three seconds, also in one slot.
   Together they have a rate of ten jobs a second, or one job a minute each if that is more.
 The defaults are then three customers and ten.
@@ -209,12 +210,17 @@ def measure_turns(language: str, installed: packages.Packages, options: argparse
 
     customers = options.customers or 3
     with application(10, "10/s") as (app, nodes):
-        add_backlog(nodes, [f"sync/{key}" for key in range(customers)], max(3, 300 // customers), 1)
+        add_backlog(
+            nodes, [f"sync/{key}" for key in range(customers)], max(6, 300 // customers), min(1, 100 / customers)
+        )
         with app.workers(language, 1):
             wait_for(app.starts, PATIENCE)
             time.sleep(SETTLE)
+            began = time.time()
             wait = wait_of_new_customers(app, nodes)
-    print(f"{language}, beside {customers} customers with a backlog: new ones started within {wait:.2f} s", flush=True)
+        others = sum(0 <= each.time - began < wait and not each.customer.startswith("new") for each in app.starts())
+    result = f"three new ones started within {wait:.2f} s, after {others} other jobs"
+    print(f"{language}, beside {customers} customers with a backlog: {result}", flush=True)
 
     customers = options.customers or 10
     per_minute = max(1, 600 // customers)
