@@ -23,6 +23,7 @@ SHUTDOWN_IS_NO_FAILURE = "it expects a shutdown to count as a failure, in `nacks
 REFUSES_TOO_MUCH = "it expects a refusal where an annotation or schema drops or excludes a field, which 0.6.0 accepted"
 KILLS_TOO_EARLY = "on a busy machine, it kills the server before the last delivery is in the AOF"
 POLLS_CALLBACKS = "it waits until a worker has polled a callback, which the server now holds back"
+SIMULATES_SOURCES = "it simulates a worker for the private class `Sources`, and does not report the running jobs to it"
 COUNTS_WAITS = {
     "test_callbacks.InACluster.test_forgotten_members_need_no_long_wait": (
         "a wait takes two WAITJOB commands if the server's timeout ends just before the client's"
@@ -60,10 +61,11 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "generated data arrives equal, or its enqueue throws or warns": REFUSES_TOO_MUCH,
         "a field that the schema would drop is refused": REFUSES_TOO_MUCH,
     },
+    ("0.11.0", "test_partitions.py"): {
+        "test_partitions.Turns.test_a_source_with_a_rate_gets_it_beside_a_busy_one": SIMULATES_SOURCES,
+    },
     ("0.11.0", "partitions.test.js"): {
-        "a source with a rate gets it beside a busy one": (
-            "it simulates a worker for the private class `Sources`, and does not report the running jobs to it"
-        ),
+        "a source with a rate gets it beside a busy one": SIMULATES_SOURCES,
         "a producer remembers the policies of a limited number of queues": (
             "it counts the lookups, and a producer now reads the policy of the task's own queue once, to warn of it"
         ),

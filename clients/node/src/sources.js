@@ -128,9 +128,13 @@ class Sources {
     source.batch = got > 0 && got >= asked ? Math.min(2 * source.batch, BATCH) : 1;
     const waited = Math.min(now - beganAt, BUSY_TURN);
     if (got > 0) [this.#busyUntil, source.activeUntil] = [now + WAIT, now + ACTIVE];
+    const latest = Math.max(...this.#all.map(({ used }) => used));
     // A source saves up no time while it has no jobs.
-    source.used = got > 0 ? source.used + waited : Math.max(...this.#all.map(({ used }) => used));
-    source.due = got > 0 && waited < PROMPT ? now : now + this.#rest(source, now) * waited;
+    source.used = got > 0 ? source.used + waited : latest;
+    let rest = got > 0 && waited < PROMPT ? 0 : this.#rest(source, now) * waited;
+    // It pays with its credit, or one slow fetch would end its turn.
+    if (source.used + rest < latest) [source.used, rest] = [source.used + rest, 0];
+    source.due = now + rest;
   }
 
   /**

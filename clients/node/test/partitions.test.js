@@ -168,6 +168,12 @@ test('customers get their rate beside long jobs', () => {
   }
 });
 
+test('a slow fetch does not end the turn of the customers', () => {
+  const options = { roundTrip: 30, rates: { 'sync/*': 1 }, customers: 5, lengths: { plain: 3000 } };
+  const { jobs } = simulate(1, ['plain'], 1, options);
+  assert.ok(jobs['sync/*'] >= 5 * (jobs.plain - 1), JSON.stringify(jobs));
+});
+
 test('busy sources share the time of the slots, and not the jobs', () => {
   for (const slots of [1, 2, 10]) {
     for (const [slow, quick] of [

@@ -180,6 +180,10 @@ class Turns(unittest.TestCase):
             self.assertGreaterEqual(min(jobs[name] for name in limited), 10 * (jobs["plain"] - 1))
             self.assertGreaterEqual(jobs["plain"], 6)
 
+    def test_a_slow_fetch_does_not_end_the_turn_of_the_customers(self):
+        jobs, _ = simulate(1, ["plain"], 0.001, round_trip=0.03, rates={"sync/*": 1}, customers=5, lengths={"plain": 3})
+        self.assertGreaterEqual(jobs["sync/*"], 5 * (jobs["plain"] - 1))
+
     def test_busy_sources_share_the_time_of_the_slots_and_not_the_jobs(self):
         for slots in (1, 2, 10):
             for slow, quick in (("plain", "sync/*"), ("sync/*", "plain")):

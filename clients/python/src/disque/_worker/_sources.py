@@ -112,13 +112,15 @@ class Sources:
         source = turn.source
         source.batch = min(2 * source.batch, LARGEST_BATCH) if jobs >= turn.count else 1
         waited = min(now - began_at, BUSY_TURN)
+        latest = max(each.used for each in self._all)
         if jobs:
             self._busy_until, source.active_until = now + WAIT, now + ACTIVE
-            source.used += waited
-        else:  # A source saves up no time while it has no jobs.
-            source.used = max(each.used for each in self._all)
-        source.open_wait = None
-        source.due = now if jobs and waited < PROMPT else now + self._rest(source, now) * waited
+        # A source saves up no time while it has no jobs.
+        source.used = source.used + waited if jobs else latest
+        rest = 0 if jobs and waited < PROMPT else self._rest(source, now) * waited
+        if source.used + rest < latest:  # It pays with its credit, or one slow fetch would end its turn.
+            source.used, rest = source.used + rest, 0
+        source.open_wait, source.due = None, now + rest
 
     def occupy(self, source: Source) -> None:
         """A job of the source takes a slot, until `release`."""
