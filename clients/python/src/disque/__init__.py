@@ -5,7 +5,7 @@
 
 from ._nodes import Tls
 from ._results import Then
-from ._work import NeedsNewerWorker, current_job
+from ._work import NeedsNewerWorker, current_job, current_jobs
 from .cancellation import Cancellation, JobAborted
 from .client import Disque
 from .errors import (
@@ -37,6 +37,7 @@ from .handles import TaskHandle, TaskStatus
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
 from .tasks import Task, current_batch
+from ._tasks._chunked_task import ChunkedTask
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
 __version__ = "0.12.0"
@@ -47,6 +48,7 @@ __all__ = [
     "Binding",
     "Cancellation",
     "Cancelled",
+    "ChunkedTask",
     "CommitUnconfirmed",
     "DeadLetter",
     "Disque",
@@ -88,4 +90,5 @@ __all__ = [
     "WorkerStuck",
     "current_batch",
     "current_job",
+    "current_jobs",
 ]

@@ -34,13 +34,21 @@ _current_job: ContextVar[Job] = ContextVar("current_job")
 
 
 def current_job() -> Job:
-    """The job that this task or handler runs for. Raises `LookupError` outside a worker."""
+    """The job that this task or handler runs for. Raises `LookupError` outside a worker.
+
+    In a task with `chunk`, it is a copy of the first job, whose `cancellation` and `progress` are those of the call.
+    """
     if (job := _current_job.get(None)) is None:
         raise LookupError(
             "no job is running here: current_job() works in a task or handler that a worker or a capture runs, "
             "but not in a direct call of its function, or in a thread that it has started"
         )
     return job
+
+
+def current_jobs() -> list[Job]:
+    """In a task with `chunk`, the job of each item, in order. Elsewhere, only the current job."""
+    return current_job()._jobs
 
 
 def new_job_context() -> Context:

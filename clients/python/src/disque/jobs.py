@@ -85,6 +85,11 @@ class Job:
         return self
 
     @property
+    def _jobs(self) -> list[Job]:
+        """The jobs of the chunk that it stands for, or else itself."""
+        return call.included if (call := self.__dict__.get("_call")) else [self]
+
+    @property
     def _turn(self) -> int:
         """1, plus every requeue, whether or not a worker had the job. Outside groups this is also the token."""
         return 1 + self.nacks + self.additional_deliveries
@@ -104,7 +109,8 @@ class Job:
         if text is None:
             return
         data = str(text).encode(errors="backslashreplace")[:_LONGEST_PROGRESS]
-        self.__dict__["_progress"] = data.decode(errors="ignore")
+        for job in (self, *self._jobs):
+            job.__dict__["_progress"] = data.decode(errors="ignore")
 
     @property
     def last_progress(self) -> str | None:

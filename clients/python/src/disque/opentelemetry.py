@@ -56,9 +56,15 @@ class _Tracer(_tracing.Tracer):
 
     @contextmanager
     def process(self, job: Job) -> Iterator[None]:
-        creation = propagate.extract(job.attributes)
-        about = {"messaging.message.id": job.id, "messaging.disque.attempt": job.attempt}
-        with self._span("process", job.queue, trace.SpanKind.CONSUMER, creation, _links(creation), about) as span:
+        if "_call" in vars(job):  # A chunk has jobs of many traces, so its span begins one of its own.
+            creation = context.Context()
+            links = [link for each in job._jobs for link in _links(propagate.extract(each.attributes), each.id)]
+            about: dict[str, Any] = {"messaging.batch.message_count": len(job._jobs)}
+        else:
+            creation = propagate.extract(job.attributes)
+            links = _links(creation)
+            about = {"messaging.message.id": job.id, "messaging.disque.attempt": job.attempt}
+        with self._span("process", job.queue, trace.SpanKind.CONSUMER, creation, links, about) as span:
             token = context.attach(trace.set_span_in_context(span, creation))
             try:
                 yield
@@ -100,9 +106,9 @@ class _Tracer(_tracing.Tracer):
             span.end()
 
 
-def _links(creation: context.Context) -> list[trace.Link]:
+def _links(creation: context.Context, id: str | None = None) -> list[trace.Link]:
     span = trace.get_current_span(creation).get_span_context()
-    return [trace.Link(span)] if span.is_valid else []
+    return [trace.Link(span, {"messaging.message.id": id} if id else None)] if span.is_valid else []
 
 
 def _merge(given: Mapping[str, str], injected: Mapping[str, str]) -> dict[str, str]:

@@ -20,6 +20,7 @@ from ._core import Core
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
+from ._tasks._chunks import Chunking
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
 from ._tasks._failure_text import headline
 from ._tasks._final_failure import FinalFailure, Hook
@@ -51,6 +52,10 @@ _running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDiction
 class Task(Generic[P, R_co]):
     """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
 
+    _conversion_class = Conversion
+    #: Set for a `ChunkedTask`.
+    _chunking: Chunking | None = None
+
     def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
         self.function = function
@@ -61,7 +66,7 @@ class Task(Generic[P, R_co]):
         self._declared = _task_options.normalize(queue, options)
         self.options: JobOptions = _task_options.merge(DEFAULTS, self._declared)
         self._producer = producer
-        self._conversion = Conversion(function)
+        self._conversion = self._conversion_class(function)
         self._signature = self._conversion.signature
         kinds = {parameter.kind for parameter in self._signature.parameters.values()}
         self._is_variadic = bool(kinds & {inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD})
@@ -195,8 +200,11 @@ class Task(Generic[P, R_co]):
         bind = self._signature.bind_partial if self._conversion.is_decorated else self._signature.bind
         return bind(*args, **kwargs).arguments
 
+    def _dump(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        return self._conversion.arguments("dump", self._bind(args, kwargs))
+
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        arguments = self._conversion.arguments("dump", self._bind(args, kwargs))
+        arguments = self._dump(args, kwargs)
         try:
             return exact_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
         except (TypeError, ValueError) as error:
@@ -244,7 +252,7 @@ class Task(Generic[P, R_co]):
         """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
         return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
 
-    def _named_arguments(self, job: Job, direction: Direction = "load") -> dict[str, Any]:
+    def _parse(self, job: Job) -> dict[str, Any]:
         try:
             named = self._conversion.parse(_batches.unwrap(job.body)[1])
             if named is None:  # Node.js sends this for a task without data.
@@ -253,6 +261,10 @@ class Task(Generic[P, R_co]):
                 raise ValueError("it is not a JSON object")
         except ValueError as error:
             raise GiveUp(f"the body does not fit the task {self._own_queue}: {error}") from None
+        return named
+
+    def _named_arguments(self, job: Job, direction: Direction = "load") -> dict[str, Any]:
+        named = self._parse(job)
         with self._fitting():
             if unknown := named.keys() - self._signature.parameters.keys():
                 raise TypeError(f"unexpected argument {min(unknown)!r}")
@@ -271,9 +283,12 @@ class Task(Generic[P, R_co]):
 
     def _known_arguments(self, job: Job, error: UnknownField) -> inspect.BoundArguments:
         """Return the arguments without their unknown fields, or raise `Snooze`. It blocks while it asks the server."""
+        self._allow_unknown_field(job, error)
+        return self._arguments(job, "load-known")
+
+    def _allow_unknown_field(self, job: Job, error: UnknownField) -> None:
         client = self._producer.blocking()
         client._run(_rules.allow_unknown_field(client._core, job, error, self._deploy_window()))
-        return self._arguments(job, "load-known")
 
     def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
         try:
@@ -297,7 +312,10 @@ class Task(Generic[P, R_co]):
         if self._on_final_failure is None:
             return None
         _running_tasks[job.cancellation] = self
-        return FinalFailure(self._on_final_failure, job, lambda: self._arguments(job, "load-known").arguments, error)
+        return FinalFailure(self._on_final_failure, job, lambda: self._final_arguments(job), error)
+
+    def _final_arguments(self, job: Job) -> dict[str, Any]:
+        return self._arguments(job, "load-known").arguments
 
     def _member(self, member: Member) -> TaskHandle[Any]:
         partitioned = (queue for queue, task in self._siblings.items() if task._is_partitioned)
@@ -367,15 +385,21 @@ class Task(Generic[P, R_co]):
 def _running_member() -> Job | None:
     """The job of the typed task that runs in this context, if it has a group. Only there is a token so large."""
     job = _current_job.get(None)
-    return job if job and job.cancellation in _running_tasks and job.token > job._turn else None
+    jobs = job._jobs if job and job.cancellation in _running_tasks else []
+    return next((each for each in jobs if each.token > each._turn), None)
 
 
-def current_batch() -> list[TaskHandle[Any]]:
-    """In a task that was enqueued with `after`, the handles of its batch, in order. In any other task, none."""
-    job = current_job()
-    if (task := _running_tasks.get(job.cancellation)) is None:
+def current_batch(job: Job | None = None) -> list[TaskHandle[Any]]:
+    """In a task that was enqueued with `after`, the handles of its batch, in order. In any other task, none.
+
+    In a task with `chunk`, give it one of `current_jobs()`.
+    """
+    running = current_job()
+    if (task := _running_tasks.get(running.cancellation)) is None:
         raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
-    return [task._member(member) for member in _batches.members_of(job)]
+    if job is None and "_call" in vars(running):
+        raise LookupError("each job of a chunk has its own batch: give current_batch one of current_jobs()")
+    return [task._member(member) for member in _batches.members_of(job or running)]
 
 
 class TaskDecorator(Protocol):

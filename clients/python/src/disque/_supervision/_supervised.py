@@ -109,13 +109,15 @@ class Child:
     def leave_orphans(self, how: str) -> list[Orphan]:
         """The jobs of the process, which has ended in this way."""
         death, jobs = f"worker process {self.pid} {how}", self.jobs()
-        blockers = [record.key for record in self.blockers or ()]
+        # The jobs of a chunk have begun at the same instant, and pass their time limit together.
+        calls = {record.started_at for record in self.blockers or ()}
+        blockers = [key for key, record in jobs.items() if record.started_at in calls]
         suspects = blockers if self.blockers else self._crash_suspects(list(jobs.values()))
         orphans = list(self.orphans.values())
         for key, record in jobs.items():
             if key in self.hung:
                 orphans.append(Orphan(record, death, hung_at=self.hung[key], have_hooks_seen=True))
-            elif blockers == [key]:
+            elif len(calls) == 1 and key in blockers:
                 orphans.append(Orphan(record, death, hung_at=""))
             else:
                 is_new_suspect = key in suspects and not record.is_suspect

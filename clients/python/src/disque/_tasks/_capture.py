@@ -19,7 +19,7 @@ from .._defaults import Fallback
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..jobs import Job
-from . import _batches, _handlers
+from . import _batches, _chunks, _handlers
 from ._failure_text import describe
 from ._final_failure import FinalFailure
 
@@ -79,6 +79,34 @@ class EnqueuedTask:
         return self._snapshot.state in _UNFINISHED
 
 
+@dataclass
+class _Run:
+    """One call of a task's function, with one job or with a chunk."""
+
+    entries: list[EnqueuedTask] = field(default_factory=list)
+    left_out: list[tuple[EnqueuedTask, _chunks.Ending]] = field(default_factory=list)
+    #: What the hooks get. `None` if every job is left out.
+    job: Job | None = None
+    returned: object = None
+    error: BaseException | None = None
+
+    @contextmanager
+    def recording(self) -> Iterator[None]:
+        assert self.job
+        previous = _current_job.set(self.job)
+        try:
+            yield
+        except BaseException as error:
+            self.error = error
+        finally:
+            _current_job.reset(previous)
+
+    def endings(self) -> list[_chunks.Ending]:
+        if self.job and self.job is not self.entries[0]._job:
+            return _chunks.call_of(self.job).endings(self.returned, self.error)
+        return [_chunks.Ending(self.returned, self.error) for _ in self.entries]
+
+
 class Capture:
     def __init__(self, *, eager: bool, hooks: bool = False) -> None:
         #: Every task that has been enqueued, oldest first, whether or not it has run.
@@ -132,37 +160,35 @@ class Capture:
                 await self._arun_job(entry, worker)
 
     def _run_job(self, entry: EnqueuedTask, worker: Hooked | None) -> None:
-        try:
-            with self._running(entry):
+        run = self._begin(entry)
+        if job := run.job:
+            with run.recording():
                 if worker:
-                    returned = _result_of(
-                        _outside_event_loop(lambda: new_job_context().run(worker._invoke, entry._job))
-                    )
+                    run.returned = _result_of(_outside_event_loop(lambda: new_job_context().run(worker._invoke, job)))
                 else:
-                    returned = _resolve(entry._task._run(entry._job))
-                self._succeed(entry, returned)
-        except Exception as error:
-            if failure := _final_failure(entry, error):
+                    run.returned = _resolve(entry._task._run(job))
+        failures = self._end(run)
+        for each, error in failures:
+            if failure := _final_failure(each, error):
                 _outside_event_loop(failure.run_here)
-            raise
+        if failures:
+            raise failures[0][1]
 
     async def _arun_job(self, entry: EnqueuedTask, worker: Hooked | None) -> None:
-        try:
-            with self._running(entry):
+        run = self._begin(entry)
+        if job := run.job:
+            with run.recording():
                 if worker:
-                    call = (
-                        worker._invoke(entry._job)
-                        if worker._is_async
-                        else asyncio.to_thread(worker._invoke, entry._job)
-                    )
-                    returned = _result_of(await new_job_context().run(asyncio.create_task, call))
+                    call = worker._invoke(job) if worker._is_async else asyncio.to_thread(worker._invoke, job)
+                    run.returned = _result_of(await new_job_context().run(asyncio.create_task, call))
                 else:
-                    returned = await _handlers.resolve(await asyncio.to_thread(entry._task._run, entry._job))
-                self._succeed(entry, returned)
-        except Exception as error:
-            if failure := _final_failure(entry, error):
+                    run.returned = await _handlers.resolve(await asyncio.to_thread(entry._task._run, job))
+        failures = self._end(run)
+        for each, error in failures:
+            if failure := _final_failure(each, error):
                 await failure.run_in_task()
-            raise
+        if failures:
+            raise failures[0][1]
 
     def _add(self, task: Runnable, queue: str, body: str | bytes, options: Mapping[str, Any]) -> str:
         id = f"D-00000000-{len(self.enqueued):024}-0001"
@@ -256,20 +282,41 @@ class Capture:
         ids = [*(member.id for member in _batches.unwrap(entry._job.body)[0].members), *entry.options.get("after", ())]
         return not any(self._look(id).state in _UNFINISHED for id in ids)
 
-    @contextmanager
-    def _running(self, entry: EnqueuedTask) -> Iterator[None]:
-        entry._snapshot = replace(entry._snapshot, state="running", attempt=1)
-        previous = _current_job.set(entry._job)
-        try:
+    def _begin(self, first: EnqueuedTask) -> _Run:
+        chunking, run = getattr(first._task, "_chunking", None), _Run()
+        for entry in self._chunk_of(first, chunking.size) if chunking else [first]:
+            entry._snapshot = replace(entry._snapshot, state="running", attempt=1)
             batch = _batches.unwrap(entry._job.body)[0]
             if failure := _batches.failure(batch, {id: self._look(id).reason for _, id in batch.members}):
-                raise failure
-            yield
-        except BaseException as error:
+                run.left_out.append((entry, _chunks.Ending(error=failure)))
+            else:
+                run.entries.append(entry)
+        if run.entries:
+            run.job = _chunks.stand_in([each._job for each in run.entries]) if chunking else first._job
+        return run
+
+    def _chunk_of(self, first: EnqueuedTask, size: int) -> list[EnqueuedTask]:
+        """The waiting jobs of its queue, with one job of each group. `rerun` makes a group of its key."""
+        by_group: dict[object, EnqueuedTask] = {}
+        for entry in (first, *self._waiting()):
+            if entry.queue == first.queue and len(by_group) < size:
+                group = entry.options.get("key" if entry.options.get("rerun") else "group")
+                by_group.setdefault(id(entry) if group is None else group, entry)
+        return list(by_group.values())
+
+    def _end(self, run: _Run) -> list[tuple[EnqueuedTask, BaseException]]:
+        """Record how each job has ended, and return the failed ones."""
+        failures = []
+        for entry, (result, error, _) in [*run.left_out, *zip(run.entries, run.endings(), strict=True)]:
+            if error is None:
+                try:
+                    self._succeed(entry, result)
+                    continue
+                except Exception as refusal:
+                    error = refusal
             entry._snapshot = replace(entry._snapshot, state="failed", reason="dead", error=describe(error))
-            raise
-        finally:
-            _current_job.reset(previous)
+            failures.append((entry, error))
+        return failures
 
     def _succeed(self, entry: EnqueuedTask, returned: object) -> None:
         result = _results.encode(returned.result if isinstance(returned, Then) else returned)
@@ -303,9 +350,10 @@ def _result_of(outcome: Any) -> object:
     return outcome.result
 
 
-def _final_failure(entry: EnqueuedTask, error: Exception) -> FinalFailure | None:
-    """A capture retries nothing, so each failure is final. A snooze is no failure."""
-    return None if isinstance(error, Snooze) else entry._task._final_failure(entry._job, error)
+def _final_failure(entry: EnqueuedTask, error: BaseException) -> FinalFailure | None:
+    """A capture retries nothing, so each failure is final. A snooze or an interruption is no failure."""
+    is_failure = isinstance(error, Exception) and not isinstance(error, Snooze)
+    return entry._task._final_failure(entry._job, error) if is_failure else None
 
 
 def _resolve(returned: object) -> object:

@@ -161,6 +161,9 @@ class Conversion:
 
     @functools.cached_property
     def _annotations(self) -> dict[str, Any]:
+        return self._resolve_annotations()
+
+    def _resolve_annotations(self) -> dict[str, Any]:
         annotations = {name: parameter.annotation for name, parameter in self.signature.parameters.items()}
         annotations["return"] = self.signature.return_annotation
         namespace = getattr(inspect.unwrap(self._function), "__globals__", {})

@@ -94,6 +94,10 @@ class Converter:
                 part.model_fields_set.difference_update(name for name, keys in _keys(part).items() if keys & unset)
         return value
 
+    def load_text(self, text: bytes) -> Any:
+        """Like `load`, for JSON without the markers of unset fields."""
+        return self._adapter.validate_json(text)
+
     def unknown_field(self, value: Any, data: Any) -> str | None:
         """Return a key of `data` that `load` has dropped as it made `value`, unless the type writes that key itself."""
         if unknown := set(_dropped_keys(value, data)):

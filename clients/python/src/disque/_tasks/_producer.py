@@ -81,14 +81,24 @@ class Producer:
             return await self.asyncio().add(queue, body, **options)
 
     def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
-        if _capture.active:
+        if (capture := _capture.active) and getattr(task, "_chunking", None):
+            ids = [capture._add(task, queue, body, options) for body in bodies]
+            if capture._eager:
+                capture.run()
+            return ids
+        if capture:
             return [self.add(task, queue, body, options) for body in bodies]
         return self.blocking().add_many(queue, bodies, **options)
 
     async def aadd_many(
         self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]
     ) -> list[str]:
-        if _capture.active:
+        if (capture := _capture.active) and getattr(task, "_chunking", None):
+            ids = [capture._add(task, queue, body, options) for body in bodies]
+            if capture._eager:
+                await capture.arun()
+            return ids
+        if capture:
             return [await self.aadd(task, queue, body, options) for body in bodies]
         return await self.asyncio().add_many(queue, bodies, **options)
 

@@ -15,10 +15,11 @@ from .._async_wire import AsyncWire
 from .._connection._protocol import Call
 from .._core import Core
 from .._tasks._threads import on_thread
-from .._work import CLEANUP, WAIT, is_at_most_once, new_job_context
+from .._work import CLEANUP, POLL, WAIT, is_at_most_once, new_job_context
 from ..cancellation import JobAborted, Reason
 from ..errors import AccessDenied
 from ..jobs import Job
+from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch
 from ._process import WorkerProcess
@@ -48,6 +49,10 @@ class TaskDelivery(Delivery):
         if self.aborted and isinstance(outcome.error, asyncio.CancelledError):
             return Outcome(error=JobAborted(self.aborted))
         return outcome
+
+
+class TaskChunk(Chunk, TaskDelivery):
+    pass
 
 
 class AsyncSlots:
@@ -104,6 +109,10 @@ class AsyncSlots:
         self._stopping.set()
         self._is_closed = True
         self._watch_all()
+        # Cancelling the fetch of a chunk could drop jobs on their way.
+        until = time.monotonic() + WAIT
+        while self._process.gathering and time.monotonic() < until:
+            await asyncio.sleep(POLL / 5)
         for delivery in self._running.values():
             delivery.abort("shutdown")
         try:
@@ -144,12 +153,12 @@ class AsyncSlots:
 
     async def _fetch(self, fetch: Fetch) -> None:
         try:
-            deliveries = await self._run(self._process.fetch(self._core, fetch, TaskDelivery))
+            deliveries = await self._run(self._process.fetch(self._core, fetch, TaskDelivery, TaskChunk))
         except AccessDenied as error:
             self.failure = error
             return self._stopping.set()
         for delivery in deliveries:
-            if running := self._running.get(delivery.job.id):
+            if running := self._running.get(delivery.name):
                 self._process.merge(running, delivery)
             # A job that cannot be given back gets the rest of the grace period.
             elif self._is_closed if is_at_most_once(delivery.job) else self._stopping.is_set():
@@ -162,12 +171,17 @@ class AsyncSlots:
 
     def _begin(self, delivery: TaskDelivery) -> None:
         self._had_jobs = True
-        self._running[delivery.job.id] = delivery
+        self._running[delivery.name] = delivery
         self._unsettled.add(delivery)
         self._unwatched.add(delivery)
         delivery.handler = delivery.context.run(asyncio.create_task, self._handle(delivery))
         self._handlers.add(delivery.handler)
         delivery.handler.add_done_callback(partial(self._on_handler_done, delivery))
+
+    def _begin_next_call(self, delivery: TaskDelivery) -> None:
+        # A new delivery copies the current context, which must not be that of the last call.
+        if isinstance(delivery, Chunk) and (successor := self._context.copy().run(self._process.next_call, delivery)):
+            self._begin(successor)
 
     def _on_handler_done(self, delivery: TaskDelivery, handler: asyncio.Task[Outcome]) -> None:
         self._handlers.discard(handler)
@@ -239,10 +253,12 @@ class AsyncSlots:
                 await asyncio.wait([delivery.handler], timeout=min(until_renewal, WAIT))
             else:
                 await self._run(delivery.renew(self._core))
-        del self._running[delivery.job.id]
+        del self._running[delivery.name]
         self._process.has_aborted |= delivery.aborted is not None
         if not self._process.leaves_to_supervisor(delivery):
             outcome = delivery.outcome()
+            if not (delivery.aborted or self._stopping.is_set()):
+                self._begin_next_call(delivery)
             await self._run(delivery.settle(self._core, outcome, lambda: self._is_closed))
             outcome.discard_error()
             self._process.settled(delivery)

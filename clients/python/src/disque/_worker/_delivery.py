@@ -7,7 +7,7 @@ import math
 import os
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import dataclass
@@ -93,6 +93,8 @@ class Delivery:
         self.job = functions._with_task(job)
         #: The job as it was last fetched, which has the current token.
         self.latest = job
+        #: Tells it from the others of its process.
+        self.name = job.id
         self.fetched_at = self._last_renewal = time.monotonic()
         #: The reply to GETJOB may have waited for so long, unread, that the lease has run out.
         self.may_have_expired = False
@@ -125,6 +127,11 @@ class Delivery:
     @property
     def key(self) -> Key:
         return self.latest.id, self.latest.token
+
+    @property
+    def members(self) -> Sequence[Delivery]:
+        """The jobs that its code runs for. Only a chunk has others than itself."""
+        return (self,)
 
     def redelivered(self, job: Job) -> None:
         """Replies on different connections can arrive in any order, so `job` may be the earlier delivery."""
@@ -164,12 +171,18 @@ class Delivery:
             return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
         # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
         is_repeat = (has_lost_lease and job.failures >= 2) or (_rules.has_lost_its_process(shown) and job._turn >= 3)
-        self.runs_alone = is_repeat or (has_lost_lease and left == 1) or _rules.is_marked_to_run_alone(shown)
+        is_single = self._shrink(shown, left) == 1
+        is_suspect = is_single and (is_repeat or (has_lost_lease and left == 1))
+        self.runs_alone = is_suspect or _rules.is_marked_to_run_alone(shown)
         if _rules.has_lost_its_process(shown) and not self.runs_alone:
             yield "sleep", CRASH_PAUSE
         # Without SHOW the job cannot be singled out, and uncounted crashes would repeat forever.
-        self.is_suspect = self.runs_alone or (job._turn >= 3 and not shown)
+        self.is_suspect = self.runs_alone or (is_single and job._turn >= 3 and not shown)
         return None
+
+    def _shrink(self, shown: _rules.Shown, attempts_left: int | None) -> int:
+        """Return how many jobs its call may have, after what has happened to it."""
+        return 1
 
     def start(self) -> None:
         now = time.monotonic()
@@ -349,11 +362,10 @@ class Delivery:
         if not self._has_logged:
             self._has_logged = True
             _log_failure(job, error)
-        reason = describe(error, self.hung_at)
+        reason = self._describe(error)
         # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
         is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
-        gives_up = isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(job, error))
-        verdict = _rules.Verdict(is_final=gives_up or is_only_attempt)
+        verdict = _rules.Verdict(is_final=self._gives_up(error) or is_only_attempt)
         if job.cancellation.reason in ("cancelled", "lease-lost"):
             # NACK would take the job from the worker that has it now.
             return Nack("dead", reason) if verdict.is_final else None
@@ -369,6 +381,12 @@ class Delivery:
             is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
             return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
         return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
+
+    def _describe(self, error: BaseException) -> str:
+        return describe(error, self.hung_at)
+
+    def _gives_up(self, error: BaseException) -> bool:
+        return isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(self.job, error))
 
     def _dead_letter(self, core: Core, reason: str) -> Call[None]:
         job = self.job

@@ -102,7 +102,8 @@ class Fetches:
         for limit in fetch.limits:
             self._taken[limit] += fetch.count
 
-    def end(self, fetch: Fetch, deliveries: list[Delivery]) -> None:
+    def end(self, fetch: Fetch, deliveries: list[Delivery], jobs: int) -> None:
+        """There are fewer `deliveries` than `jobs` if some of those share a chunk."""
         self.open.remove(fetch)
         for limit in fetch.limits:
             self._taken[limit] -= fetch.count
@@ -111,14 +112,20 @@ class Fetches:
             for limit in self._holders[delivery]:
                 self._taken[limit] += 1
         if fetch.turn and self._sources:
-            self._sources.end(fetch.turn, len(deliveries), fetch.began_at, time.monotonic())
+            self._sources.end(fetch.turn, jobs, fetch.began_at, time.monotonic())
             for delivery in deliveries:
                 self._source_of[delivery] = fetch.turn.source
                 self._sources.occupy(fetch.turn.source)
-        elif len(deliveries) < fetch.count:
+        elif jobs < fetch.count:
             self._batch = 1
         else:
             self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
+
+    def pass_on(self, delivery: Delivery, successor: Delivery) -> None:
+        """Give the slot of a chunk's call to its next call."""
+        self._holders[successor] = self._holders.pop(delivery, [])
+        if source := self._source_of.pop(delivery, None):
+            self._source_of[successor] = source
 
     def release(self, delivery: Delivery) -> None:
         """Free the job's slot, if it still has one."""

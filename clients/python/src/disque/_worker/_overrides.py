@@ -38,6 +38,9 @@ class WorkerCore(Core):
     def has_own_ack(self) -> bool:
         return self._is_overridden("ack") or self._is_overridden("complete")
 
+    def has_overrides(self) -> bool:
+        return any(map(self._is_overridden, ("ack", "add", "complete", "enqueue", "nack", "working")))
+
     def _is_overridden(self, name: str) -> bool:
         return getattr(getattr(self._client, name), "__func__", None) not in _ORIGINALS
 

@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -24,9 +24,12 @@ from ..errors import AccessDenied, DisqueError, WorkerStuck
 from ..jobs import Job
 from . import _background, _child, _orphans, _procfs
 from ._child import Isolation, Message, StopRequests
+from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch, Fetches
+from ._gathering import Gatherer
 from ._job_table import Key, Record
+from ._member import Member
 from ._orphans import Orphan
 from ._reconciler import Reconciler
 from ._registry import Functions
@@ -53,6 +56,9 @@ class WorkerProcess:
         self._lock = threading.Lock()
         self._fetches = Fetches(functions)
         self._fetched = self._fetch_failures = 0
+        self._gatherer = Gatherer(self._fetch_more, self.reporter.remove)
+        #: How many jobs the open fetches of chunks ask for.
+        self.gathering = 0
         #: The jobs whose code is running, and those of them that have outlasted their time limit and `CLEANUP`.
         self._running: set[Delivery] = set()
         self._hung: set[Delivery] = set()
@@ -97,8 +103,11 @@ class WorkerProcess:
                 self._fetches.begin(fetch)
             return fetch
 
-    def fetch(self, core: Core, fetch: Fetch, kind: type[D]) -> Call[list[D]]:
-        """Call `settled` for each job when it is no longer held. Raises `AccessDenied`."""
+    def fetch(self, core: Core, fetch: Fetch, kind: type[D], chunk_kind: type[Chunk]) -> Call[list[D]]:
+        """Call `settled` for each delivery when it is no longer held. `chunk_kind` is a subclass of `kind`.
+
+        Raises `AccessDenied`.
+        """
         jobs = None
         try:
             jobs = fetch.jobs or (yield from core.fetch(fetch.words, fetch.count, fetch.wait, None))
@@ -112,9 +121,21 @@ class WorkerProcess:
                 self._next_fetch_warning = time.monotonic() + FETCH_WARNING_INTERVAL
                 log.warning("no jobs can be fetched: %s", error)
         finally:
-            deliveries = [self._accept(kind(job, self._functions), fetch) for job in jobs or ()]
-            self._end_fetch(fetch, list(deliveries), has_failed=jobs is None)
+            singles, members = self._sort_out(jobs or [], fetch)
+            deliveries = [self._accept(kind(job, self._functions), fetch) for job in singles]
+            for gathering in self._gatherer.open(members) if members else ():
+                chunk = chunk_kind(gathering.first, self._functions)
+                deliveries.append(cast(D, chunk.hold(self._gatherer, gathering)))
+            self._end_fetch(fetch, list(deliveries), len(jobs or ()), has_failed=jobs is None)
         return deliveries
+
+    def next_call(self, delivery: D) -> D | None:
+        """The delivery that takes over the slot, if this is a chunk whose jobs need another call."""
+        if not (isinstance(delivery, Chunk) and (successor := delivery.next_call())):
+            return None
+        with self._lock:
+            self._fetches.pass_on(delivery, successor)
+        return successor
 
     def merge(self, running: Delivery, again: Delivery) -> None:
         """A job that this process holds was delivered to it again."""
@@ -215,12 +236,57 @@ class WorkerProcess:
             _child.exit_now(0)
 
     def _plan_fetch(self) -> Fetch | None:
-        if self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch:
+        if not self._may_fetch():
             return None
         if self._is_isolator:
             return self._fetches.plan(1) if self._handed_over and not self._fetches.open else None
+        return self._fetches.plan(self._quota())
+
+    def _may_fetch(self) -> bool:
+        return not (self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch)
+
+    def _quota(self) -> float:
+        """How many more jobs `max_tasks` lets it ask for."""
         max_tasks = self._has_limits and self._functions.max_tasks
-        return self._fetches.plan(max_tasks - self._fetched - self._fetches.reserved if max_tasks else math.inf)
+        return max_tasks - self._fetched - self._fetches.reserved - self.gathering if max_tasks else math.inf
+
+    def _fetch_more(self, core: Core, queue: str, count: int, wait: float) -> Call[list[Member] | None]:
+        """Fetch jobs for a chunk, which has its slot already. The worker's next own fetch reports an error."""
+        with self._lock:
+            count = int(min(count, self._quota()))
+            if count < 1 or self._requests.stop or self._is_isolator or not self._may_fetch():
+                return None
+            self.gathering += count
+        fetch, jobs = Fetch([queue], count, set(), []), []
+        try:
+            jobs = yield from core.fetch(fetch.words, count, wait, None)
+            return self._sort_out(jobs, fetch)[1]
+        except DisqueError:
+            return None
+        finally:
+            with self._lock:
+                self.gathering, self._fetched = self.gathering - count, self._fetched + len(jobs)
+            self._check_max_tasks(len(jobs))
+
+    def _sort_out(self, jobs: list[Job], fetch: Fetch) -> tuple[list[Job], list[Member]]:
+        """Accept the jobs of chunked tasks. Return the other jobs, and those."""
+        if not self._functions._chunking:
+            return jobs, []
+        singles, members = [], []
+        for job in jobs:
+            if self._functions._with_task(job)._task_queue not in self._functions._chunking:
+                singles.append(job)
+                continue
+            member = self._accept(Member(job, self._functions), fetch)
+            with self._gatherer.lock:
+                held = self._gatherer.held.get(job.id)
+                if not held or held.is_lost:
+                    held = self._gatherer.held[job.id] = member
+            if held is member:
+                members.append(member)
+            else:
+                self.merge(held, member)
+        return singles, members
 
     def _accept(self, delivery: D, fetch: Fetch) -> D:
         self.reporter.add(delivery)
@@ -230,15 +296,18 @@ class WorkerProcess:
             self.reporter.send("received", key=delivery.key)
         return delivery
 
-    def _end_fetch(self, fetch: Fetch, deliveries: list[Delivery], *, has_failed: bool) -> None:
+    def _end_fetch(self, fetch: Fetch, deliveries: list[Delivery], jobs: int, *, has_failed: bool) -> None:
         self.reporter.report_connection(is_connected=not has_failed)
         with self._lock:
-            self._fetches.end(fetch, deliveries)
-            self._fetched += len(deliveries)
+            self._fetches.end(fetch, deliveries, jobs)
+            self._fetched += jobs
             self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
             self._next_fetch = time.monotonic() + next_pause(self._fetch_failures)
-        if deliveries and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
+        self._check_max_tasks(jobs)
+
+    def _check_max_tasks(self, new_jobs: int) -> None:
+        if new_jobs and self._has_limits and self._fetched >= (self._functions.max_tasks or math.inf):
             self._ask_for_replacement(f"it has fetched {self._fetched} jobs", pause=True)
 
     def _on_message(self, core: Core, message: Message) -> None:
@@ -297,7 +366,7 @@ class WorkerProcess:
 
     def _is_quiet(self) -> bool:
         # A job whose GETJOB is in flight at a crash is unknown to the supervisor, and would lose an attempt.
-        return self._running <= self._hung and not self._fetches.open
+        return self._running <= self._hung and not (self._fetches.open or self.gathering)
 
     def _end_turn(self, delivery: Delivery) -> None:
         """Let other jobs start again, if this one ran alone."""
@@ -319,7 +388,8 @@ class WorkerProcess:
             log.error("job %s of %s runs on after its time limit%s%s", job.id, job.queue, advice, where)
             self._end_turn(delivery)
             if self.is_supervised:
-                self.reporter.send("hung", key=delivery.key, hung_at=delivery.hung_at)
+                for member in delivery.members:
+                    self.reporter.send("hung", key=member.key, hung_at=delivery.hung_at)
                 self._ask_for_replacement(HUNG, pause=False)
         return found
 

@@ -12,7 +12,9 @@ from weakref import WeakSet
 from .._client import _partitioned
 from .._client._options import Duration, seconds
 from .._connection._protocol import Call
-from .._tasks import _final_failure, _handlers, _partitions, _periodic
+from .._tasks import _chunks, _final_failure, _handlers, _partitions, _periodic
+from .._tasks._chunked_task import ChunkedTask, ChunkedTaskDecorator
+from .._tasks._chunks import Chunking
 from .._tasks._periodic import Periodic, Timing
 from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
@@ -86,6 +88,8 @@ class Functions(Generic[F]):
         self._tasks: dict[str, Task[..., Any]] = {}
         #: The queues of the partitioned tasks.
         self._partitioned: list[str] = []
+        #: By the queues of the tasks with `chunk`.
+        self._chunking: dict[str, Chunking] = {}
         self._schedules: dict[str, Periodic] = {}
         self._excluded: set[str] = set()
         self._task_producer = Producer(lambda: self._open())
@@ -131,6 +135,22 @@ class Functions(Generic[F]):
         **options: Unpack[TaskOptions],
     ) -> TaskDecorator: ...
 
+    @overload
+    def task(
+        self,
+        *,
+        chunk: int,
+        chunk_wait: Duration | None = None,
+        queue: str | None = None,
+        time_limit: Duration | None = None,
+        concurrency: int | None = None,
+        retry_on: ExceptionTypes | None = None,
+        give_up_on: ExceptionTypes | None = None,
+        on_final_failure: _final_failure.Hook | None = None,
+        partitioned: bool = False,
+        **options: Unpack[TaskOptions],
+    ) -> ChunkedTaskDecorator: ...
+
     def task(  # type: ignore[misc]
         self,
         function: Any = None,
@@ -143,6 +163,8 @@ class Functions(Generic[F]):
         give_up_on: ExceptionTypes | None = None,
         on_final_failure: _final_failure.Hook | None = None,
         partitioned: bool = False,
+        chunk: int | None = None,
+        chunk_wait: Duration | None = None,
         **options: Any,
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
@@ -154,6 +176,8 @@ class Functions(Generic[F]):
         - `retry_on`, `give_up_on`: an exception dead-letters the job at once if its type is in `give_up_on`, or if
           `retry_on` is given and lacks it.
         - `partitioned`: `using(partition=KEY)` gives each customer a queue, which can have its own rate.
+        - `chunk`: the function gets a list of up to so many items, one for each job, and returns nothing or an outcome
+          for each. It is called when the list is full, or `chunk_wait` after its first job (0.1). See `ChunkedTask`.
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
@@ -176,6 +200,7 @@ class Functions(Generic[F]):
         if on_final_failure is not None:
             _final_failure.check(on_final_failure)
         retry_rule = RetryRule(retry_on, give_up_on)
+        chunking = _chunks.declare(chunk, chunk_wait)
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             if not callable(function):
@@ -185,7 +210,10 @@ class Functions(Generic[F]):
             self._refuse_second(name, function)
             if partitioned:
                 _partitions.check_task(name, map(str, self.by_queue))
-            task: Task[..., Any] = Task(function, name, self._task_producer, options)  # type: ignore[arg-type]
+            kind: Callable[..., Task[..., Any]] = ChunkedTask if chunking else Task
+            task = kind(function, name, self._task_producer, options)
+            if chunking:
+                task._chunking = self._chunking[name] = chunking
             if partitioned:
                 task._is_partitioned = True
                 self._partitioned.append(name)

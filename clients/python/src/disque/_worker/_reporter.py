@@ -80,13 +80,15 @@ class Reporter:
     def update(self, delivery: Delivery) -> None:
         if not self._table:
             return
-        job = delivery.latest
-        identity = job.id, job.queue, job.token, job.nacks, job.additional_deliveries, delivery.lease.wanted or 0
-        times = delivery.fetched_at, delivery.started_at if delivery.is_running else math.inf, delivery.deadline
+        times = delivery.started_at if delivery.is_running else math.inf, delivery.deadline
         # The lock keeps a late update out of a cell that another job has taken.
         with self._lock:
-            if cell := self._cells.get(delivery):
-                self._table.write(cell, Record(*identity, *times, delivery.thread_id, delivery.is_suspect))
+            for member in delivery.members:
+                if cell := self._cells.get(member):
+                    job, lease = member.latest, member.lease.wanted or 0
+                    identity = job.id, job.queue, job.token, job.nacks, job.additional_deliveries, lease
+                    code = delivery.thread_id, delivery.is_suspect
+                    self._table.write(cell, Record(*identity, member.fetched_at, *times, *code))
 
     def remove(self, delivery: Delivery) -> None:
         if self._table:
@@ -98,4 +100,4 @@ class Reporter:
 
     def set_on_loop(self, delivery: Delivery | None) -> None:
         if self._table:
-            self._table.set_on_loop(self._cells.get(delivery, 0) if delivery else 0)
+            self._table.set_on_loop(self._cells.get(delivery.members[0], 0) if delivery else 0)

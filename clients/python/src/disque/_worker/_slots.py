@@ -17,6 +17,7 @@ from ..cancellation import JobAborted, Reason
 from ..client import Disque
 from ..errors import AccessDenied
 from ..jobs import Job
+from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch
 from ._overrides import WorkerCore
@@ -34,6 +35,10 @@ class LockedDelivery(Delivery):
     def enter_thread(self) -> None:
         super().enter_thread()
         self.thread = threading.current_thread()
+
+
+class LockedChunk(Chunk, LockedDelivery):
+    pass
 
 
 class Finished(NamedTuple):
@@ -175,7 +180,7 @@ class Slots:
 
     def _remove(self, delivery: LockedDelivery) -> bool:
         with self._lock:
-            return self._running.get(delivery.job.id) is delivery and bool(self._running.pop(delivery.job.id))
+            return self._running.get(delivery.name) is delivery and bool(self._running.pop(delivery.name))
 
     def _settle(self, delivery: LockedDelivery, outcome: Outcome) -> None:
         self._settling.add(delivery)
@@ -239,7 +244,7 @@ class Slots:
         self._fetching += 1
         try:
             with self._unlocked():
-                deliveries = self._disque._run(self._process.fetch(self._core, fetch, LockedDelivery))
+                deliveries = self._disque._run(self._process.fetch(self._core, fetch, LockedDelivery, LockedChunk))
             self._arrived.extend(deliveries)
         except AccessDenied as error:
             self.failure = error
@@ -273,12 +278,12 @@ class Slots:
         if not self._has_jobs.is_set():
             self._has_jobs.set()
         with self._lock:
-            if running := self._running.get(job.id):
+            if running := self._running.get(delivery.name):
                 self._process.merge(running, delivery)
                 return True
             # A job that cannot be given back gets the rest of the grace period.
             if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
-                running = self._running[job.id] = delivery
+                running = self._running[delivery.name] = delivery
         if running is None:
             self._disque._run(delivery.put_back(self._core))
             self._process.settled(delivery)
@@ -286,6 +291,10 @@ class Slots:
         outcome = self._disque._run(self._process.prepare(self._core, delivery)) or self._run(delivery)
         if not self._remove(delivery):
             return False
+        if not delivery.is_overdue and (successor := self._process.next_call(delivery)):
+            with self._free:
+                self._arrived.append(successor)
+                self._pass_on_work()
         if request := delivery.plain_acknowledgement(self._core, outcome):
             self._settling.add(delivery)
             with self._free:
@@ -309,5 +318,5 @@ class Slots:
             for delivery in list(self._running.values()):
                 if delivery.due <= time.monotonic():
                     with delivery.lock:
-                        if self._running.get(delivery.job.id) is delivery:
+                        if self._running.get(delivery.name) is delivery:
                             self._disque._run(delivery.renew(self._core))
