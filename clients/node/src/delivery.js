@@ -14,7 +14,6 @@ const {
 } = require('./errors.js');
 const { failureText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
-const { inOwnContext } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, NACK_REPORT, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
@@ -22,15 +21,16 @@ const { Lease } = require('./lease.js');
 const { NackReport } = require('./nack-report.js');
 const { warnOnce } = require('./options.js');
 const { isOutage, isUnknownForm } = require('./replies.js');
+const { Running } = require('./running.js');
 const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
 const { Then } = require('./then.js');
-const { TimeLimit } = require('./time-limit.js');
-const { sleep, startTimer } = require('./timing.js');
+const { sleep } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./client.js').Job} Job
- * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown }} Outcome
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, shared?: Shared }} Outcome
+ * @typedef {{ text: string, isReported: boolean }} Shared An error that a chunk has thrown for several jobs. It is not final, since this job may not be its cause.
  * @typedef {(handler: () => unknown) => unknown} Guard Surrounds the handler, inside the hooks.
  * @typedef {{ handler: (guard?: Guard) => Promise<unknown>, timeLimit?: number, isAlone?: boolean }} Attempt
  * @typedef {'succeeded' | 'failed' | 'dead_lettered' | 'returned'} Ending `returned` is a job that was given back without a failure.
@@ -55,8 +55,6 @@ const { textOrBytes } = require('./words.js');
 const ACK_RETRY = 250;
 /** For a `Snooze` without a delay. With none, the job would spin, since no limit ends it. */
 const DEFAULT_SNOOZE = 1000;
-/** A task without a time limit causes a warning after this time, once for each queue. */
-const LONG_RUN = 300_000;
 /** Refusals of a successor that show a lack of memory, disk, room or replicas, and no fault of the job. */
 const SHORTAGES = ['OOM', 'MISCONF', 'FULL', 'NOREPL'];
 /** How long such a successor is offered again, and the longest pause in between. */
@@ -104,10 +102,8 @@ class Delivery {
   #context;
   #lease;
   #task;
-  /** @type {NodeJS.Timeout | undefined} For the warning that there is no time limit. */
-  #timer;
-  /** @type {TimeLimit | undefined} */
-  #limit;
+  /** @type {Running | undefined} */
+  #running;
   /** @type {Ending | undefined} */
   #ending;
   /** Whether its code has not stopped at the time limit, under a supervisor. */
@@ -179,14 +175,18 @@ class Delivery {
         (error) => finish({ failed: true, error }),
       );
     });
-    clearTimeout(this.#timer);
-    this.#limit?.cancel();
+    this.#running?.cancel();
+    return await this.settle(outcome);
+  }
+
+  /** Acknowledges the job or gives it back, and resolves to whether it has succeeded. Never rejects. @param {Outcome} outcome */
+  async settle(outcome) {
     this.#outcome = outcome;
     const { supervisor, keeper } = this.#context;
     this.#lease.stop();
     keeper.drop(this);
     try {
-      await (outcome.failed ? this.#giveBack(outcome.error) : this.#succeed(outcome.result));
+      await (outcome.failed ? this.#giveBack(outcome.error, outcome.shared) : this.#succeed(outcome.result));
     } catch (error) {
       this.report(error);
     }
@@ -196,37 +196,17 @@ class Delivery {
 
   /** @param {() => Promise<Attempt>} prepare */
   async #attempt(prepare) {
-    const { handler, timeLimit, isAlone } = await prepare();
-    const { supervisor, keeper } = this.#context;
-    if (isAlone) await supervisor?.send({ type: 'alone', id: this.id });
+    const attempt = await prepare();
+    if (attempt.isAlone) await this.#context.supervisor?.send({ type: 'alone', id: this.id });
     // A job that was cancelled, lost or given back in the meantime must not begin.
     this.#state.controller?.signal.throwIfAborted();
-    if (timeLimit === undefined) {
-      if (this.#task) this.#timer = startTimer(() => this.#warnOfLongRun(), LONG_RUN).unref();
-      return await keeper.run(this, timeLimit, () => inOwnContext(handler));
-    }
-    const limit = new TimeLimit(timeLimit, {
-      extraTime: () => keeper.extraTime(this),
-      // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
-      onOverdue: () => (supervisor ? this.abort('time-limit') : this.abandon('time-limit')),
-      onHung: () => this.#onHung(),
-      hasSubprocess: (since) => keeper.hasSubprocess(this, since),
-    });
-    this.#limit = limit;
-    /** @type {Guard} */
-    const guard = (inner) => {
-      keeper.markPastHooks(this);
-      return limit.guard(inner);
-    };
-    try {
-      return await keeper.run(this, timeLimit, () => inOwnContext(() => handler(guard)));
-    } finally {
-      limit.end();
-    }
+    this.#running = new Running();
+    if (this.#task && attempt.timeLimit === undefined) this.#running.warnIfLong(this.#job);
+    return await this.#running.run(attempt, this.#context, this, this);
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
-  #onHung() {
+  onHung() {
     const { supervisor, showToHooks } = this.#context;
     const error = new JobAborted('time-limit');
     showToHooks(error, this.#job);
@@ -237,11 +217,14 @@ class Delivery {
     this.#freeSlot(false);
   }
 
-  /** Tasks that hang would otherwise use up the worker without a word. */
-  #warnOfLongRun() {
-    const { id, queue } = this.#job;
-    const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
-    warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${this.#job[STATE].taskQueue ?? queue}`);
+  /** Whether the job is over, or may be with another worker. */
+  get isLost() {
+    return this.#loss !== undefined;
+  }
+
+  /** Resolves when a renewal has shown whether the job `isLost`. */
+  confirmLease() {
+    return this.#lease.renewNow();
   }
 
   /**
@@ -419,18 +402,22 @@ class Delivery {
     return undefined;
   }
 
-  /** @param {unknown} thrown */
-  async #giveBack(thrown) {
+  /**
+   * @param {unknown} thrown
+   * @param {Shared} [shared]
+   */
+  async #giveBack(thrown, shared) {
     const signal = this.#state.controller?.signal;
     const wasAborted = signal?.aborted && isAbort(thrown);
     const error = wasAborted && !(thrown instanceof JobAborted) ? signal.reason : thrown;
-    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !this.#isHung)
+    const isReported = this.#isHung || shared?.isReported;
+    if (!(error instanceof TryAgain) && (!wasAborted || error.reason === 'time-limit') && !isReported)
       this.report(error);
     // It is no 'error' event, since the task has asked for the retry.
-    if (error instanceof TryAgain && error.cause && !(error instanceof Snooze))
+    if (error instanceof TryAgain && error.cause && !(error instanceof Snooze) && !isReported)
       console.error(`disque-client: job ${this.id} of ${this.#job.queue} has failed:`, error);
     const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
-    const dead = error instanceof GiveUp || this.#isLastAttempt || isHopeless;
+    const dead = (!shared && (error instanceof GiveUp || isHopeless)) || this.#isLastAttempt;
     // After a lost lease, NACK would queue a job that another worker is running.
     if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !dead)) return;
     const { disque } = this.#context;
@@ -438,7 +425,7 @@ class Delivery {
     const failure =
       error instanceof TryAgain && !dead
         ? { delay: this.#delayOf(error), reason: describeRetry(error) }
-        : { reason: describe(error) };
+        : { reason: shared && error === thrown ? shared.text : describe(error) };
     if (error instanceof Snooze && !dead)
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.

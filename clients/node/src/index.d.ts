@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
 import type { OutboxAdapter, OutboxCall, OutboxClient, OutboxOptions, OutboxPool } from './outbox.js';
-import type { JsonTask, PartitionedOption, PartitionedTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
+import type { ChunkOptions, ChunkOutcomes, ChunkResult, JsonTask, PartitionedOption, PartitionedTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
 export * from './outbox.js';
 export * from './tasks.js';
@@ -442,6 +442,18 @@ export class Worker extends EventEmitter {
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
     options: TaskOptions & FinalFailureOption<Data> & { partitioned: never; schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
+  /** A partitioned task with chunks and a schema. */
+  task<Input, Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
+    queue: string,
+    run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Json<Input>>[], any>) => Outcomes | PromiseLike<Outcomes>,
+    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
+  ): Replaceable<Marker, PartitionedTask<Input, ResultOf<ChunkResult<Outcomes>>>, Task<Input, any>>;
+  /** A task with chunks and a schema, which applies to each item. */
+  task<Input, Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
+    queue: string,
+    run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Json<Input>>[], any>) => Outcomes | PromiseLike<Outcomes>,
+    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
+  ): Replaceable<Marker, QueueTask<Input, ResultOf<ChunkResult<Outcomes>>>, Task<Input, any>>;
   /** A partitioned task with a schema. */
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
@@ -460,6 +472,18 @@ export class Worker extends EventEmitter {
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
     options: TaskOptions & { partitioned: never },
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
+  /** A partitioned task with chunks. The jobs of a chunk have the same partition. */
+  task<Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
+    queue: string,
+    run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Data>[], any>) => Outcomes | PromiseLike<Outcomes>,
+    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true },
+  ): Replaceable<Marker, JsonTask<Data, ResultOf<ChunkResult<Outcomes>>, PartitionedTask<Data, ResultOf<ChunkResult<Outcomes>>>>, Task<Data, any>>;
+  /** A task whose function gets the data of many jobs at once, and returns nothing or an outcome for each. It is enqueued with one item. */
+  task<Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
+    queue: string,
+    run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Data>[], any>) => Outcomes | PromiseLike<Outcomes>,
+    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data>,
+  ): Replaceable<Marker, JsonTask<Data, ResultOf<ChunkResult<Outcomes>>>, Task<Data, any>>;
   /** A task with a queue for each customer, which can have its own rate. Enqueue it with the option `partition`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,

@@ -3,11 +3,12 @@
 
 'use strict';
 
-/** Jobs beyond this number at a time are not listed. */
+/** The rows of a table, besides those for the jobs of chunks. Jobs that find none are not listed. */
 const ROWS = 1024;
 const COLUMNS = 6;
 const ID_BYTES = 40;
 const HEADER_BYTES = 16;
+const ROW_BYTES = COLUMNS * 8 + ID_BYTES;
 /** The most time that is added to a job's limit, so that a task which blocks again and again cannot keep a hung job alive. */
 const MAX_CREDIT = 300_000;
 
@@ -15,9 +16,11 @@ const MAX_CREDIT = 300_000;
 const sharedNow = () => Number(process.hrtime.bigint()) / 1e6;
 
 class JobTable {
-  /** @param {SharedArrayBuffer} [memory] */
-  constructor(memory = new SharedArrayBuffer(HEADER_BYTES + ROWS * (COLUMNS * 8 + ID_BYTES))) {
-    const column = (/** @type {number} */ index) => new Float64Array(memory, HEADER_BYTES + index * 8 * ROWS, ROWS);
+  /** @param {SharedArrayBuffer | number} [table] Its memory, or the number of rows for a new one. */
+  constructor(table = ROWS) {
+    const memory = typeof table === 'number' ? new SharedArrayBuffer(HEADER_BYTES + table * ROW_BYTES) : table;
+    const rows = (memory.byteLength - HEADER_BYTES) / ROW_BYTES;
+    const column = (/** @type {number} */ index) => new Float64Array(memory, HEADER_BYTES + index * 8 * rows, rows);
     this.memory = memory;
     /** Grows while the event loop runs. */
     this.beats = new Int32Array(memory, 0, 1);
@@ -36,7 +39,7 @@ class JobTable {
     this.leaseEnds = column(4);
     /** 1 once the hooks have called the handler of a job with a time limit. */
     this.pastHooks = column(5);
-    this.ids = Buffer.from(memory, HEADER_BYTES + COLUMNS * 8 * ROWS);
+    this.ids = Buffer.from(memory, HEADER_BYTES + COLUMNS * 8 * rows);
   }
 
   /** The rows that are in use. */

@@ -14,6 +14,8 @@ const { Subprocesses } = require('./processes/descendants.js');
 
 /** How often the main thread shows that its event loop runs, and the keeper checks. */
 const BEAT = 250;
+/** The most rows for the jobs of chunks. */
+const MAX_CHUNK_ROWS = 65_536;
 const MAX_SERIAL = 2 ** 31 - 1;
 
 class LeaseKeeper {
@@ -45,6 +47,14 @@ class LeaseKeeper {
   /** How often the event loop has been found blocked. */
   get blocks() {
     return Atomics.load(this.#table.blocks, 0);
+  }
+
+  /** Makes room for so many jobs of chunks. It must come before the first job, and before `trackJobs`. @param {number} jobs */
+  reserve(jobs) {
+    const rows = ROWS + Math.min(Math.ceil(jobs), MAX_CHUNK_ROWS);
+    if (rows <= this.#table.serials.length) return;
+    [this.#table, this.#rows, this.#subprocesses] = [new JobTable(rows), new WeakMap(), undefined];
+    this.#freeRows = Array.from({ length: rows }, (_, row) => row);
   }
 
   /** Makes the thread report to the supervisor, which also provides its program. @param {{ threadFile: string, grace: number }} supervision */

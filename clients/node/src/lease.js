@@ -90,6 +90,12 @@ class Lease {
     if (this.#due > performance.now() + PROGRESS_DELAY) this.#renewIn(PROGRESS_DELAY);
   }
 
+  /** Never rejects. */
+  async renewNow() {
+    clearTimeout(this.#next);
+    if (!this.#isStopped && !this.#isRefused) await this.#renew();
+  }
+
   /** @param {number} ms */
   #renewIn(ms) {
     clearTimeout(this.#next);

@@ -76,19 +76,33 @@ function enable(provider) {
         },
       );
     },
-    process(job, run) {
-      const parent = propagation.extract(ROOT_CONTEXT, job.attributes);
-      const attributes = { 'messaging.message.id': job.id, 'messaging.disque.attempt': job.attempt };
-      const about = { kind: SpanKind.CONSUMER, links: linksTo(parent), attributes };
-      return inSpan({ operation: 'process', queue: job.queue, parent, ...about }, (_, active) =>
-        context.with(active, run),
-      );
+    process(job, run, chunk) {
+      const about = { kind: SpanKind.CONSUMER, ...(chunk ? describeChunk(chunk) : describeJob(job)) };
+      return inSpan({ operation: 'process', queue: job.queue, ...about }, (_, active) => context.with(active, run));
     },
   };
 }
 
 function disable() {
   tracing.tracer = NO_TRACER;
+}
+
+/** @param {import('./index.d.ts').Job} job */
+function describeJob({ id, attempt, attributes }) {
+  const parent = propagation.extract(ROOT_CONTEXT, attributes);
+  return {
+    parent,
+    links: linksTo(parent),
+    attributes: { 'messaging.message.id': id, 'messaging.disque.attempt': attempt },
+  };
+}
+
+/** A chunk has jobs of many traces, so its span begins one of its own. @param {import('./index.d.ts').Job[]} jobs */
+function describeChunk(jobs) {
+  const links = jobs.flatMap((job) =>
+    describeJob(job).links.map((link) => ({ ...link, attributes: { 'messaging.message.id': job.id } })),
+  );
+  return { parent: ROOT_CONTEXT, links, attributes: { 'messaging.batch.message_count': jobs.length } };
 }
 
 /**

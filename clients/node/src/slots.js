@@ -6,14 +6,14 @@
 'use strict';
 
 /**
- * @typedef {import('./delivery.js').Delivery} Delivery
- * @typedef {{ id: string, delivery?: Delivery, ended?: Promise<void> }} Slot
+ * @typedef {import('./delivery.js').Delivery | import('./chunk.js').Chunk} Delivery
+ * @typedef {{ id: string | symbol, delivery?: Delivery, ended?: Promise<void> }} Slot
  */
 
 class Slots {
   /** @type {Set<Slot>} */
   #occupied = new Set();
-  /** @type {Map<string, Slot>} By job ID. The retry of a job can arrive before its failed delivery has ended. */
+  /** @type {Map<string | symbol, Slot>} By job ID. The retry of a job can arrive before its failed delivery has ended. */
   #latest = new Map();
 
   get size() {

@@ -15,6 +15,20 @@ export interface PartitionedOption {
   partitioned?: boolean;
 }
 
+/** Makes the function of a task get many jobs at once. */
+export interface ChunkOptions {
+  /** The most jobs of one call, up to 1,000. Jobs that have failed run in smaller chunks. */
+  chunk: number;
+  /** How long after its first job a chunk starts although it is not full; 100 ms by default. */
+  chunkWait?: number;
+}
+
+/** What the function of a task with `chunk` returns: nothing, or for each job a result, a successor or an error. */
+export type ChunkOutcomes = readonly unknown[] | void | null;
+
+/** What one job gets of the outcomes, apart from errors. */
+export type ChunkResult<Outcomes> = Outcomes extends readonly (infer Each)[] ? Exclude<Awaited<Each>, Error> : void;
+
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */
   partition?: string | number | bigint;

@@ -7,7 +7,7 @@
  * @typedef {object} Tracer
  * @property {() => unknown} current The trace context, as a `parent` for a later `send`.
  * @property {<T>(about: Sending, send: (attributes: Attributes) => Promise<T>) => Promise<T>} send
- * @property {<T>(job: import('./index.d.ts').Job, run: () => Promise<T>) => Promise<T>} process
+ * @property {<T>(job: import('./index.d.ts').Job, run: () => Promise<T>, chunk?: import('./index.d.ts').Job[]) => Promise<T>} process
  * @typedef {{ queue: string, attributes?: Attributes, count?: number, parent?: unknown }} Sending
  */
 

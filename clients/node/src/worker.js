@@ -7,11 +7,13 @@ const { EventEmitter, setMaxListeners } = require('node:events');
 const { deliveryNumber } = require('./attempts.js');
 const { Callers } = require('./callers.js');
 const { Capacity } = require('./capacity.js');
+const { Chunk } = require('./chunk.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { Fetcher } = require('./fetcher.js');
+const { Gatherer } = require('./gathering.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
@@ -27,6 +29,7 @@ const { Services } = require('./services.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
 const { BATCH, Sources, WAIT } = require('./sources.js');
+const { sizeFor } = require('./tasks/chunks.js');
 const { screen } = require('./tasks/limits.js');
 const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
@@ -66,6 +69,10 @@ class Worker extends EventEmitter {
   /** The promises of the fetches that are under way. */
   #fetches = new Set();
   #fetchFailures = 0;
+  #gatherer;
+  /** The jobs of chunks that have no outcome yet, by ID, and how many more their open fetches ask for. */
+  #members = new Map();
+  #gathering = 0;
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
   #around = [];
@@ -100,6 +107,7 @@ class Worker extends EventEmitter {
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
+    this.#gatherer = new Gatherer(this.disque, (queue, count, wait) => this.#fetchMore(queue, count, wait));
     this.#connection = portableConnection(nodes, options);
     this.disque[CLUSTER].setName(CONNECTION_NAME);
     this.#timeLimit = checkTimeLimit(timeLimit);
@@ -180,7 +188,13 @@ class Worker extends EventEmitter {
 
   [RUN_HERE](queue) {
     const task = this.#tasks.get(taskOf(queue, this.#partitioned));
-    return task && { run: (job) => (this.#identify(job), this.#call(() => task.handleInTest(job), job)), afterDeadLetter: (job, error) => task.afterDeadLetter(job, error) };
+    if (!task) return undefined;
+    return {
+      chunk: task.chunking?.size,
+      run: (job) => (this.#identify(job), this.#call(() => task.handleInTest(job), job)),
+      runChunk: (call) => (call.jobs.forEach((job) => this.#identify(job)), this.#call(() => task.handleChunk(call, 'test'), call.jobs[0])),
+      afterDeadLetter: (job, error) => task.afterDeadLetter(job, error),
+    };
   }
 
   stop() {
@@ -252,6 +266,7 @@ class Worker extends EventEmitter {
 
   #startKeeper() {
     const { keeper } = this.#context;
+    keeper.reserve(this.concurrency * Math.max(0, ...this.#served().map((queue) => this.#tasks.get(queue)?.chunking?.size ?? 0)) || 0);
     if (this.#supervisor) keeper.supervise({ threadFile: this.#supervisor.threadFile, grace: this.grace });
     const hasLimits = this.#served().some((queue) => this.#handlers.get(queue).timeLimit !== undefined);
     if (hasLimits && (this.#supervisor || this.#tasks.size > 0)) keeper.trackJobs();
@@ -325,7 +340,7 @@ class Worker extends EventEmitter {
     while (!stopping.aborted) {
       const quota = this.#supervisor?.quota ?? Infinity;
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
-      const free = Math.min(BATCH, quota, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
+      const free = Math.min(BATCH, quota - this.#gathering, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
       const sources = this.#currentSources();
       const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(free, signal);
       if (!plan) {
@@ -412,7 +427,33 @@ class Worker extends EventEmitter {
   }
 
   /** Fetches and starts up to `count` jobs, and resolves to them. `occupy` tells the `Sources` of each slot that they take. */
-  async #fetch(queues, count, timeout, signal, occupy) {
+  #fetch(queues, count, timeout, signal, occupy) {
+    return this.#receive(queues, count, timeout, signal, (jobs) => {
+      const members = [];
+      for (const job of jobs) this.#start(job, occupy, members);
+      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering, occupy);
+    });
+  }
+
+  /** Fetches jobs for a chunk, which has its slot already. The worker's next own fetch reports an error. */
+  async #fetchMore(queue, wanted, wait) {
+    const count = Math.min(wanted, (this.#supervisor?.quota ?? Infinity) - this.#gathering);
+    if (count < 1 || this.#stopping.signal.aborted || this.#supervisor?.isIsolator || this.#isolation.capacity === 0) return undefined;
+    const members = [];
+    this.#gathering += count;
+    try {
+      await this.#receive([queue], count, wait, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, undefined, members)));
+      return members;
+    } catch {
+      return undefined;
+    } finally {
+      this.#gathering -= count;
+      this.#wake();
+    }
+  }
+
+  /** Resolves to the jobs of one GETJOB. `accept` gets those that are not given back at once. */
+  async #receive(queues, count, timeout, signal, accept) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const { keeper } = this.#context;
     const { blocks } = keeper;
@@ -423,7 +464,7 @@ class Worker extends EventEmitter {
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     if (this.#supervisor) await this.#supervisor.hold(timely.map((job) => this.#held(job)));
-    for (const job of timely) this.#start(job, occupy);
+    accept(timely);
     if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
@@ -441,10 +482,41 @@ class Worker extends EventEmitter {
     return jobs.filter((_, at) => areKept[at]);
   }
 
-  #start(job, occupy) {
-    if (this.#slots.latest(job.id)?.absorb(job)) return;
+  /** Gives the job a slot, or adds it to `members` if its task has chunks. */
+  #start(job, occupy, members) {
+    if ((this.#slots.latest(job.id) ?? this.#members.get(job.id)?.delivery)?.absorb(job)) return;
     const queue = this.#identify(job);
-    const delivery = new Delivery(job, this.#context, this.#tasks.get(queue));
+    const task = this.#tasks.get(queue);
+    const delivery = new Delivery(job, this.#context, task);
+    if (!task?.chunking) return this.#occupy(job, queue, delivery, occupy);
+    const member = { job, body: job.body, delivery, fetchedAt: performance.now(), size: sizeFor(task.chunking, job) };
+    this.#members.set(job.id, member);
+    members.push(member);
+  }
+
+  #startChunk(gathering, occupy) {
+    const [{ job }] = gathering.members;
+    const queue = this.#identify(job);
+    const task = this.#tasks.get(queue);
+    const chunk = new Chunk(gathering.members, {
+      context: this.#context,
+      task,
+      fill: () => this.#gatherer.fill(gathering, queue, task.chunking),
+      screen: (job) => (this.#supervisor?.isIsolator ? {} : screen(this.disque, job, task.options, this.#supervisor ? 'supervised' : 'standalone')),
+      place: (member) => {
+        if (member.isSuspect && !this.#supervisor) this.#isolation.reserve(member.job);
+        return this.#place(member, chunk);
+      },
+      attempt: (call) => this.#attempt(call.jobs[0], queue, () => task.handleChunk(call, 'worker'), call.jobs),
+      onEnd: (member) => {
+        if (this.#members.get(member.job.id) === member) this.#members.delete(member.job.id);
+        this.#isolation.release(member.job);
+      },
+    });
+    this.#occupy(job, queue, chunk, occupy);
+  }
+
+  #occupy(job, queue, delivery, occupy) {
     this.#capacity.countRunning(queue, 1);
     this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, occupy?.()));
   }
@@ -468,18 +540,31 @@ class Worker extends EventEmitter {
     const { isSuspect, finalError } = deliveryNumber(job) === 1 ? {} : await this.#screen(job, task);
     if (finalError) throw new NoAttemptLeft(finalError);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
+    const place = isSuspect || this.#supervisor?.isIsolator ? await this.#place({ job, body, delivery, isSuspect }, delivery) : undefined;
+    if (place === 'elsewhere') return { handler: async () => {} };
+    const attempt = this.#attempt(job, queue, this.#handlers.get(queue).handler);
+    attempt.isAlone = place === 'alone';
+    return attempt;
+  }
+
+  /** Resolves to where a job runs: a suspect runs alone, if possible in another process. `holder` has its slot. */
+  async #place({ job, body, delivery, isSuspect }, holder) {
     if (isSuspect && this.#supervisor) {
       if (await this.#supervisor.isolate(job, body)) {
         delivery.handOver();
-        return { handler: async () => {} };
+        return 'elsewhere';
       }
       this.#isolation.reserve(job);
     }
-    const isAlone = this.#supervisor?.isIsolator || (isSuspect === true && (await this.#waitForOthers(delivery)));
-    const { handler, timeLimit: limit } = this.#handlers.get(queue);
+    return this.#supervisor?.isIsolator || (isSuspect && (await this.#waitForOthers(holder))) ? 'alone' : 'beside-others';
+  }
+
+  /** Returns the handler within the hooks and a span, and its time limit. For a chunk, `job` is the first of its jobs. */
+  #attempt(job, queue, handler, chunk) {
+    const { timeLimit: limit } = this.#handlers.get(queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
-    const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job));
-    return { handler: run, timeLimit, isAlone };
+    const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job), chunk);
+    return { handler: run, timeLimit, isAlone: false };
   }
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */

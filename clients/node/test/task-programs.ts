@@ -219,3 +219,35 @@ export let named = worker.task<number, number>('named', (n) => n, parsed);
 named = worker.task('plain', (n: number) => n);
 export let remote = new Disque().task<number, number>('remote', parsed);
 remote = new Disque().task<number, number>('plain');
+
+// A task with chunks is enqueued with one item, and each handle has one result.
+type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+type Doc = { id: number };
+const index = worker.task(
+  'index',
+  async (docs: Doc[], jobs) => docs.map(({ id }, at) => (id ? jobs[at].id : new Error())),
+  { chunk: 100, chunkWait: 200 },
+);
+const insert = worker.task('insert', (docs: Doc[]) => void docs, { chunk: 100, partitioned: true });
+const dated = worker.task('dated', (rows, jobs) => rows.map(async ({ at }, n) => at.getTime() + jobs[n].failures), {
+  chunk: 10,
+  schema: z.object({ at: z.date() }),
+  onFinalFailure: ({ at }) => at.getTime(),
+});
+const indexed = await (await index.enqueue({ id: 1 })).result();
+const inserted = await (await insert.enqueue({ id: 1 }, { partition: insert.queueOf(1) })).result();
+const instant = await (await dated.enqueueMany([{ at: new Date() }]))[0].result();
+export const exact: [Same<typeof indexed, string>, Same<typeof inserted, null>, Same<typeof instant, number>] = [
+  true,
+  true,
+  true,
+];
+export const values = [indexed, inserted, instant];
+// @ts-expect-error It takes one item.
+await index.enqueue([{ id: 1 }]);
+// @ts-expect-error The function gets a list.
+worker.task('one', (doc: Doc) => [doc.id], { chunk: 100 });
+// @ts-expect-error It returns a list, or nothing.
+worker.task('count', (docs: Doc[]) => docs.length, { chunk: 100 });
+// @ts-expect-error It would arrive as a string.
+worker.task('times', (rows: { at: Date }[]) => void rows, { chunk: 100 }).enqueue({ at: new Date() });

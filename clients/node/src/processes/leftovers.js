@@ -14,6 +14,7 @@ const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = r
  * @typedef {import('../client.js').Disque} Disque
  * @typedef {object} Findings What the supervisor knows about a job's part in the end of its process.
  * @property {boolean} [isAlone] It ran without other jobs.
+ * @property {string[]} [call] The jobs of its chunk, which share a time limit.
  * @property {boolean} [isHung] It ignored its time limit.
  * @property {boolean} [isOverdue] It blocked the event loop beyond its time limit.
  * @property {boolean} [isInHook] It may have blocked the event loop before its hooks called its handler.

@@ -42,6 +42,7 @@ const RELEASE_DELAY = 20;
  *   | { type: 'nodes', known: import('../portable.js').KnownNode[] }
  *   | { type: 'jobs', released: ReleasedJob[], held: HeldJob[] }
  *   | { type: 'alone', id: string }
+ *   | { type: 'call', ids: string[] }
  *   | { type: 'hung', id: string }
  *   | { type: 'blocked', isWithinLimit: boolean }
  *   | { type: 'overdue', jobs: { id: string, isInHook: boolean }[] }
@@ -51,7 +52,8 @@ const RELEASE_DELAY = 20;
  *   | { type: 'stopped' }
  *   | { type: 'fail' }
  * )} Report
- *   `alone` precedes a job that runs without others. `isolate` asks where a suspect is to run, and the order `isolation` answers it.
+ *   `alone` precedes a job that runs without others, and `call` the jobs of a chunk that share a time limit.
+ *   `isolate` asks where a suspect is to run, and the order `isolation` answers it.
  *   `worn` asks for a replacement. The lease keeper's thread sends `blocked`, and `overdue` with the jobs that may be the cause.
  * @typedef {(error: Error, job: Job) => void} LossListener
  * @typedef {{ wake: () => void, hurry: () => void, onLoss: LossListener, onDeadLetter: LossListener }} WorkerControls

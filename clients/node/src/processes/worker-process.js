@@ -194,6 +194,8 @@ class WorkerProcess {
         return this.#updateJobs(report);
       case 'alone':
         return void Object.assign(job ?? {}, { isAlone: true });
+      case 'call':
+        return report.ids.forEach((id) => Object.assign(this.#jobs.get(id) ?? {}, { call: report.ids }));
       case 'hung':
         Object.assign(job ?? {}, { isHung: true });
         this.hasHung = true;
@@ -229,9 +231,13 @@ class WorkerProcess {
   /** @param {{ id: string, isInHook: boolean }[]} candidates The jobs that may be what blocks the event loop. All are beyond their time limits. */
   #onOverdue(candidates) {
     if (this.#killed) return;
-    for (const { id, isInHook } of candidates)
-      Object.assign(this.#jobs.get(id) ?? {}, { isInHook, isLikelyCause: true, isOverdue: candidates.length === 1 });
     const [{ id }] = candidates;
+    // The jobs of a chunk pass their time limit together.
+    const call = this.#jobs.get(id)?.call ?? [id];
+    const isOverdue = candidates.every((each) => call.includes(each.id));
+    for (const each of isOverdue ? call : []) Object.assign(this.#jobs.get(each) ?? {}, { isInHook: true, isOverdue });
+    for (const { id, isInHook } of candidates)
+      Object.assign(this.#jobs.get(id) ?? {}, { isInHook, isLikelyCause: call.length === 1 || !isOverdue, isOverdue });
     this.#kill(
       `its event loop was blocked beyond the time limit of job ${id} of ${this.#jobs.get(id)?.queue ?? 'another process'}`,
       false,
@@ -288,7 +294,8 @@ class WorkerProcess {
     const isForShutdown = isOrderly || Boolean(this.#killed?.isForShutdown);
     // Most crashes come soon after their job has begun, so the newest job is a suspect at once. Unread jobs have no queue.
     const newest = jobs.findLast(({ queue }) => queue !== '');
-    if (newest && !isForShutdown && !jobs.some(({ isLikelyCause }) => isLikelyCause)) newest.isLikelyCause = true;
+    if (newest && !isForShutdown && !jobs.some((job) => job.isLikelyCause || job.isOverdue))
+      newest.isLikelyCause = true;
     if (jobs.length > 0) await this.#giveBack(jobs, { how, isForShutdown, isIsolator: this.isIsolator });
     if (isForShutdown) return 'retired';
     if (this.#killed) return 'frozen';

@@ -13,6 +13,7 @@ const { rerunKeys, secondKey } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { decodeBody } = require('./body.js');
+const { ChunkCall } = require('./chunks.js');
 const { taskOf } = require('./partitions.js');
 const { unwrap } = require('./runner.js');
 const { Task } = require('./task.js');
@@ -171,11 +172,66 @@ class Capture {
     return !(job.options.rerun && [...this.#entries.values()].some(runsWithKey));
   }
 
-  /** @param {Entry} entry */
-  async #run(entry) {
-    const { id, queue, options } = entry.job;
+  /** Runs a job, or the chunk that begins with it. Rejects with the first error. @param {Entry} first */
+  async #run(first) {
+    const { queue } = first.job;
     const task = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
     if (!task) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
+    const started = (task.chunk ? this.#chunkOf(first, task.chunk) : [first]).map((entry) => this.#begin(entry));
+    const ready = started.filter(({ ending }) => !ending);
+    if (ready.length > 0) {
+      const call = new ChunkCall(ready.map(({ job }) => job));
+      const running = task.chunk
+        ? task.runChunk(call)
+        : task.run(ready[0].job).then((result) => [{ failed: false, result }]);
+      const endings = await running.then(
+        (result) => call.endings({ failed: false, result }),
+        (error) => call.endings({ failed: true, error }),
+      );
+      ready.forEach((each, at) => (each.ending = endings[at]));
+    }
+    const errors = [];
+    for (const { entry, ending } of started) {
+      if (ending?.failed) Object.assign(entry.status, { state: 'failed', error: failureText(ending.error) });
+      else {
+        Object.assign(entry.status, { state: 'succeeded', attempt: 0 });
+        entry.result = ending?.result instanceof Then ? ending.result.result : ending?.result;
+      }
+    }
+    for (const { job, ending } of started) {
+      if (!ending?.failed) await this.#addSuccessor(ending?.result);
+      else {
+        errors.push(ending.error);
+        if (!(ending.error instanceof Snooze)) await task.afterDeadLetter(job, ending.error);
+      }
+    }
+    if (errors.length > 0) throw errors[0];
+  }
+
+  /**
+   * The waiting jobs of its queue, with one job of each group. `rerun` makes a group of its key.
+   *
+   * @param {Entry} first
+   * @param {number} size
+   */
+  #chunkOf(first, size) {
+    /** @type {Map<unknown, Entry>} */
+    const byGroup = new Map();
+    for (const entry of [first, ...this.#entries.values()]) {
+      const { queue, options } = entry.job;
+      const group = (options.rerun ? options.key : options.group) ?? entry;
+      if (byGroup.size < size && queue === first.job.queue && !byGroup.has(group) && this.#isDue(entry))
+        byGroup.set(group, entry);
+    }
+    return [...byGroup.values()];
+  }
+
+  /**
+   * @param {Entry} entry
+   * @returns {{ entry: Entry, job: Job, ending?: import('./chunks.js').Ending }} It has an ending if it is not to run.
+   */
+  #begin(entry) {
+    const { id, queue, options } = entry.job;
     const job = new Job(
       undefined,
       [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()],
@@ -186,20 +242,19 @@ class Capture {
     const report = (/** @type {string} */ text) => (entry.status.progress = text);
     Object.assign(job[STATE], { lease: { report, stop: () => {} } });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
-    let returned;
     try {
       requireSuccess(
         batch,
         new Map(entry.memberIds.map((member) => [member, REASONS[this.#entries.get(member)?.status.state ?? '']])),
       );
-      returned = await task.run(job);
+      return { entry, job };
     } catch (error) {
-      Object.assign(entry.status, { state: 'failed', error: failureText(error) });
-      if (!(error instanceof Snooze)) await task.afterDeadLetter(job, error);
-      throw error;
+      return { entry, job, ending: { failed: true, error } };
     }
-    Object.assign(entry.status, { state: 'succeeded', attempt: 0 });
-    entry.result = returned instanceof Then ? returned.result : returned;
+  }
+
+  /** @param {unknown} returned */
+  async #addSuccessor(returned) {
     if (!(returned instanceof Then)) return;
     const successor = await /** @type {any} */ (returned)[PREPARE]?.();
     await this.#add(

@@ -14,6 +14,12 @@ const { DEFAULT_ATTEMPTS, OWN_OPTIONS } = require('./options.js');
  * @typedef {import('../client.js').Job} Job
  * @typedef {import('./handle.js').Shown} Shown
  * @typedef {import('./options.js').Options} Options
+ * @typedef {object} Verdict How a job that was delivered before may run.
+ * @property {string} [finalError] Set if no attempt is left.
+ * @property {boolean} [isSuspect]
+ * @property {boolean} [isMarked] It is a suspect even in a task with chunks, which would otherwise halve them first.
+ * @property {boolean} [wasInCrash] Its last delivery may have ended with its process.
+ * @property {boolean} [isLastChance]
  */
 
 /** The first word of the error with which jobs are given back when their process has died. */
@@ -111,12 +117,18 @@ async function afterFailure(disque, job, task) {
  * @param {Job} job
  * @param {Options | undefined} task
  * @param {'supervised' | 'standalone'} mode
- * @returns {Promise<{ isSuspect?: boolean, finalError?: string }>} `finalError` is set if no attempt is left.
+ * @returns {Promise<Verdict>}
  */
 async function screen(disque, job, task, mode) {
   const record = await readRecord(disque, job, task);
   // A supervisor counts a crash only for a job that runs alone. Without this, a worker that may not use SHOW would crash forever.
-  if (!record) return { isSuspect: mode === 'supervised' && 1 + job.additionalDeliveries >= FIRST_DELIVERY_ALONE };
+  if (!record) {
+    return {
+      isSuspect: mode === 'supervised' && 1 + job.additionalDeliveries >= FIRST_DELIVERY_ALONE,
+      wasInCrash: job.additionalDeliveries > 0,
+      isLastChance: job.failures + 1 >= (Number(task?.maxDeliveries ?? DEFAULT_ATTEMPTS) || Infinity),
+    };
+  }
   const { shown, history, failures, serverLimit, workerLimit } = record;
   const isTimeout = history.at(-1)?.cause === 'timeout';
   // A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
@@ -129,11 +141,14 @@ async function screen(disque, job, task, mode) {
     };
   }
   const lastError = String(shown['last-error']);
-  const isAfterCrash =
-    lastError.startsWith(PROCESS_DIED) &&
-    (deliveryNumber(job) >= FIRST_DELIVERY_ALONE || lastError.endsWith(RUN_ALONE));
+  const wasInCrash = lastError.startsWith(PROCESS_DIED);
+  const isMarked = wasInCrash && lastError.endsWith(RUN_ALONE);
   const isLastChance = failures + 1 >= Math.min(serverLimit, workerLimit);
-  return { isSuspect: isAfterCrash || (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE)) };
+  const isSuspect =
+    isMarked ||
+    (wasInCrash && deliveryNumber(job) >= FIRST_DELIVERY_ALONE) ||
+    (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE));
+  return { isSuspect, isMarked, wasInCrash, isLastChance };
 }
 
 /**

@@ -15,6 +15,7 @@ const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
 const { decodeBody, isMarkedAsTyped } = require('./body.js');
+const { readEndings } = require('./chunks.js');
 const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { hasOwnOptions, showJob } = require('./limits.js');
@@ -46,13 +47,14 @@ class TaskRunner {
   #onFinalFailure;
 
   /**
-   * @param {(data: any, job: Job) => unknown} run
+   * @param {(data: any, job: any) => unknown} run With `chunk`, it gets a list of each.
    * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown, onFinalFailure?: Function }} declaration
    * @param {Context} context
    */
-  constructor(run, { options, schema, retryOn, giveUpOn, onFinalFailure }, context) {
+  constructor(run, { options, schema, chunking, retryOn, giveUpOn, onFinalFailure }, context) {
     if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
     this.options = options;
+    this.chunking = chunking;
     this.#run = run;
     this.#schema = schema;
     this.#context = context;
@@ -100,9 +102,51 @@ class TaskRunner {
   /** Like `handle`, but without a server. Data that does not fit and a result that is not JSON are thrown. @param {Job} job */
   async handleInTest(job) {
     const data = await this.#data(job, async (why) => new TypeError(why));
-    return this.#call(data, job, (error) => {
+    return this.#call(data, job, rethrow);
+  }
+
+  /**
+   * The handler of a task with `chunk`. Resolves to the ending of each job whose body fits.
+   *
+   * @param {import('./chunks.js').ChunkCall} call
+   * @param {'worker' | 'test'} mode As with `handle` and `handleInTest`.
+   * @returns {Promise<import('./chunks.js').Ending[]>}
+   */
+  async handleChunk(call, mode) {
+    const items = await this.#items(call, mode);
+    const [jobs, run] = [call.included, this.#run];
+    if (jobs.length === 0) return [];
+    let endings;
+    try {
+      const returned = await inOwnContext(() => run(items, [...jobs]));
+      endings = await readEndings(nameOf(jobs[0]), returned, jobs.length);
+    } catch (error) {
+      jobs[0][STATE].isHopeless = this.#isHopeless(error);
       throw error;
+    }
+    return endings.map((ending, at) => {
+      const job = jobs[at];
+      const report = (/** @type {Error} */ error) =>
+        mode === 'test' ? rethrow(error) : this.#context.report(error, job);
+      if (!ending.failed) return { failed: false, result: this.#encode(ending.result, job, report) };
+      job[STATE].isHopeless = this.#isHopeless(ending.error);
+      return ending;
     });
+  }
+
+  /**
+   * Resolves to the data of the jobs whose bodies fit, and records the others in the call.
+   *
+   * @param {import('./chunks.js').ChunkCall} call
+   * @param {'worker' | 'test'} mode
+   */
+  async #items({ jobs, misfits }, mode) {
+    /** @type {(job: Job) => Promise<unknown>} */
+    const read = (job) =>
+      this.#data(job, async (why) => (mode === 'test' ? new TypeError(why) : this.#leaveToNewerWorker(job, why))).catch(
+        (error) => misfits.set(job, error),
+      );
+    return (await Promise.all(jobs.map(read))).filter((_, at) => !misfits.has(jobs[at]));
   }
 
   /**
@@ -121,6 +165,17 @@ class TaskRunner {
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
       throw new GiveUp(headlineWithCause(error), { cause: error });
     }
+    return this.#encode(returned, job, report);
+  }
+
+  /**
+   * Returns the job's result as JSON, within its successor if it has one.
+   *
+   * @param {unknown} returned
+   * @param {Job} job
+   * @param {(error: Error) => void} report
+   */
+  #encode(returned, job, report) {
     let result;
     try {
       const value = returned instanceof Then ? returned.result : returned;
@@ -250,6 +305,11 @@ class TaskRunner {
 
 /** The queue of a job's task, without a partition. @param {Job} job */
 const nameOf = (job) => job[STATE].taskQueue ?? job.queue;
+
+/** @param {Error} error */
+function rethrow(error) {
+  throw error;
+}
 
 /** @param {Job} job */
 function parseBody(job) {

@@ -9,12 +9,13 @@ const { Deadline } = require('../deadline.js');
 const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
-const { warnOnce, withCall } = require('../options.js');
+const { given, warnOnce, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
+const { checkLease, declareChunking } = require('./chunks.js');
 const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
@@ -27,14 +28,14 @@ const { runSteps } = require('./steps.js');
  * @typedef {import('./options.js').Options} Options
  * @typedef {import('./body.js').Member} Member
  * @typedef {import('./body.js').Batch} Batch
- * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean }} Declaration
+ * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean, chunking?: import('./chunks.js').Chunking }} Declaration
  * @typedef {import('./data.js').Change} Change
  * @typedef {{ task: string, queue: string }} Predecessor The grouped job that has returned a successor: the queue of its task, and its own.
  * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
-const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn', 'onFinalFailure'];
+const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn', 'onFinalFailure', 'chunk', 'chunkWait'];
 /** The options that make a job a callback. */
 const BATCH_OPTIONS = ['after', 'onlyIfSucceeded'];
 
@@ -48,6 +49,7 @@ class Task {
   #schema;
   #origin;
   #isPartitioned;
+  #chunking;
 
   /**
    * @param {Disque} disque
@@ -63,11 +65,18 @@ class Task {
     this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
     this.#origin = origin;
+    this.#chunking = declareChunking(given(options));
+    if (this.#chunking) checkLease(this.#options);
   }
 
   /** @returns {Declaration} */
   get [DECLARATION]() {
-    return { options: this.#options, schema: this.#schema, isPartitioned: this.#isPartitioned };
+    return {
+      options: this.#options,
+      schema: this.#schema,
+      isPartitioned: this.#isPartitioned,
+      chunking: this.#chunking,
+    };
   }
 
   /** @param {unknown} partition */
@@ -126,10 +135,10 @@ class Task {
 
   /**
    * @param {unknown} data
-   * @param {Options} [given]
+   * @param {Options} [stated]
    */
-  *[SERIALIZE](data, given) {
-    const { queue, jsons, changes, options, batch } = this.#request([data], given);
+  *[SERIALIZE](data, stated) {
+    const { queue, jsons, changes, options, batch } = this.#request([data], stated);
     if (options.rerun) checkRerun(options, batch !== undefined);
     const json = yield* this.#check(jsons[0], changes[0]);
     const marker = this.#schema && options.key != null ? TYPED : '';
@@ -188,6 +197,7 @@ class Task {
     const merged = mergeOptions(this.#options, own, this.#declared);
     if (hasPartition && merged.prepared != null)
       throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
+    if (this.#chunking) checkLease(merged);
     warnOfShortTtl(this.queue, merged);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }

@@ -1,0 +1,74 @@
+// The application's code for one attempt, with its time limit. It runs for one job, or for a chunk.
+
+'use strict';
+
+const { inOwnContext } = require('./handlers.js');
+const { STATE } = require('./internal.js');
+const { warnOnce } = require('./options.js');
+const { TimeLimit } = require('./time-limit.js');
+const { startTimer } = require('./timing.js');
+
+/** A task without a time limit causes a warning after this time, once for each queue. */
+const LONG_RUN = 300_000;
+
+/**
+ * @typedef {import('./client.js').Job} Job
+ * @typedef {object} Owner
+ * @property {(reason: 'time-limit') => void} abort
+ * @property {(reason: 'time-limit') => void} abandon
+ * @property {() => void} onHung
+ */
+
+class Running {
+  /** @type {NodeJS.Timeout | undefined} For the warning that there is no time limit. */
+  #timer;
+  /** @type {TimeLimit | undefined} */
+  #limit;
+
+  /**
+   * @param {import('./delivery.js').Attempt} attempt
+   * @param {import('./delivery.js').Context} context
+   * @param {Owner} owner
+   * @param {object} holder What the lease keeper knows the code by.
+   */
+  run({ handler, timeLimit }, { keeper, supervisor }, owner, holder) {
+    if (timeLimit === undefined) return keeper.run(holder, timeLimit, () => inOwnContext(handler));
+    const limit = new TimeLimit(timeLimit, {
+      extraTime: () => keeper.extraTime(holder),
+      // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
+      onOverdue: () => (supervisor ? owner.abort('time-limit') : owner.abandon('time-limit')),
+      onHung: () => owner.onHung(),
+      hasSubprocess: (since) => keeper.hasSubprocess(holder, since),
+    });
+    this.#limit = limit;
+    /** @type {import('./delivery.js').Guard} */
+    const guard = (inner) => {
+      keeper.markPastHooks(holder);
+      return limit.guard(inner);
+    };
+    return (async () => {
+      try {
+        return await keeper.run(holder, timeLimit, () => inOwnContext(() => handler(guard)));
+      } finally {
+        limit.end();
+      }
+    })();
+  }
+
+  /** Tasks without a time limit that hang would otherwise use up the worker without a word. @param {Job} job */
+  warnIfLong({ id, queue, [STATE]: state }) {
+    const warn = () => {
+      const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
+      warnOnce('DISQUE_NO_TIME_LIMIT', text, `time limit ${state.taskQueue ?? queue}`);
+    };
+    this.#timer = startTimer(warn, LONG_RUN).unref();
+  }
+
+  /** The attempt has an outcome, although its code may still run. */
+  cancel() {
+    clearTimeout(this.#timer);
+    this.#limit?.cancel();
+  }
+}
+
+module.exports = { Running };

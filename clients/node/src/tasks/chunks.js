@@ -1,0 +1,112 @@
+// The rules of chunks, which workers and captures share. A chunk is the jobs that one call of a task gets.
+
+'use strict';
+
+const { types } = require('node:util');
+
+const { isAtLeastOnce } = require('../ids.js');
+
+const LARGEST = 1000;
+/** How long after its first job a chunk starts although it is not full. */
+const DEFAULT_WAIT = 100;
+/** Each failure of a job divides the size of its chunks by this. */
+const SHRINKAGE = 4;
+
+/**
+ * @typedef {import('../client.js').Job} Job
+ * @typedef {{ size: number, wait: number }} Chunking The options `chunk` and `chunkWait` of a task.
+ * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, isShared?: boolean }} Ending
+ *   What a call has made of one job. `isShared`: it has thrown the error for several jobs.
+ */
+
+/**
+ * Checks the options of a task.
+ *
+ * @param {{ chunk?: number, chunkWait?: number }} options
+ * @returns {Chunking | undefined}
+ */
+function declareChunking({ chunk: size, chunkWait: wait }) {
+  if (size === undefined) {
+    if (wait !== undefined) throw new TypeError('chunkWait needs the option chunk');
+    return undefined;
+  }
+  if (!Number.isInteger(size) || size < 1 || size > LARGEST)
+    throw new TypeError(`chunk must be a whole number from 1 to ${LARGEST}, not ${size}`);
+  if (wait !== undefined && !(Number.isFinite(wait) && wait >= 0))
+    throw new TypeError(`chunkWait must be a number of milliseconds, not ${wait}`);
+  return { size, wait: wait ?? DEFAULT_WAIT };
+}
+
+/** @param {Record<string, any>} options */
+function checkLease({ retry }) {
+  if (retry != null && Number(retry) === 0)
+    throw new TypeError('a task with chunk cannot have a lease of 0, since one bad job would end its whole chunk');
+}
+
+/**
+ * The largest chunk that the job may join. One that cannot run again must not fail for the fault of another.
+ *
+ * @param {Chunking} chunking
+ * @param {Job} job
+ */
+const sizeFor = ({ size }, job) =>
+  isAtLeastOnce(job.id) ? Math.max(1, Math.floor(size / SHRINKAGE ** job.failures)) : 1;
+
+/** One call of a chunked task. */
+class ChunkCall {
+  /** @type {Map<Job, unknown>} Why each job is left out whose body does not fit. */
+  misfits = new Map();
+
+  /** @param {Job[]} jobs */
+  constructor(jobs) {
+    this.jobs = jobs;
+  }
+
+  get included() {
+    return this.jobs.filter((job) => !this.misfits.has(job));
+  }
+
+  /**
+   * Returns an ending for each job.
+   *
+   * @param {{ failed: false, result: any } | { failed: true, error: unknown }} outcome
+   *   The result has an ending for each included job, or is undefined if a hook has suppressed an error.
+   * @returns {Ending[]}
+   */
+  endings(outcome) {
+    const isShared = this.jobs.length - this.misfits.size > 1;
+    let at = 0;
+    return this.jobs.map((job) => {
+      if (this.misfits.has(job)) return { failed: true, error: this.misfits.get(job) };
+      if (outcome.failed) return { failed: true, error: outcome.error, isShared };
+      return outcome.result?.[at++] ?? { failed: false, result: undefined };
+    });
+  }
+}
+
+/**
+ * Resolves to what a task's function has returned for each job, with its promises settled. Throws if that is no list
+ * of the right length.
+ *
+ * @param {string} task
+ * @param {unknown} returned
+ * @param {number} count
+ * @returns {Promise<Ending[]>}
+ */
+async function readEndings(task, returned, count) {
+  const values = returned ?? Array(count).fill(null);
+  if (!Array.isArray(values) || values.length !== count) {
+    const what = Array.isArray(values) ? values.length : `a value of type ${typeof values}`;
+    throw new TypeError(`the task ${task} must return nothing, or ${count} outcomes, not ${what}`);
+  }
+  /** @type {(value: unknown) => Ending} */
+  const read = (value) =>
+    value instanceof Error || types.isNativeError(value)
+      ? { failed: true, error: value }
+      : { failed: false, result: value };
+  if (!values.some((value) => typeof value?.then === 'function')) return Array.from(values, read);
+  const settled = await Promise.allSettled(values);
+  return settled.map((each) => (each.status === 'fulfilled' ? read(each.value) : { failed: true, error: each.reason }));
+}
+
+module.exports = { ChunkCall, checkLease, declareChunking, readEndings, sizeFor };
