@@ -1,0 +1,1 @@
+"""Measures tasks that get many jobs at once."""
