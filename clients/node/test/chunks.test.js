@@ -232,7 +232,7 @@ describe('a worker', { concurrency: 4 }, () => {
   }
 
   test('a last attempt runs alone', async (t) => {
-    const { worker, task, ends, sizes } = await setUp(t);
+    const { worker, task, ends, sizes } = await setUp(t, { concurrency: 1 });
     const index = task({ chunk: 100 }, (items) => (ids(items).includes(3) ? fail(new Error()) : undefined));
     const handles = await index.enqueueMany(docs(20), { maxAttempts: 2 });
     serve(t, worker);

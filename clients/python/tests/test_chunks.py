@@ -198,6 +198,7 @@ class Threads(ChunkTest):
         self.assertEqual(self.sizes(), [20, 20])
 
     def test_in_flight_counts_jobs_and_a_low_one_is_warned_of(self):
+        self.with_slots(1)
         self.disque.set_policy(queue := f"low.{self.package.__name__}", in_flight=3)
         handles = self.task(queue=queue).enqueue_many(docs(6))
         with self.assertLogs("disque", "WARNING") as logs:
@@ -241,10 +242,9 @@ class Threads(ChunkTest):
         finals, last = [], self.worker.task(queue="last")(lambda id: finals.append(id))
 
         def outcomes(docs):
-            if (jobs := disque.current_jobs())[0].attempt > 1:
-                return [job.failures for job in jobs]
             errors = [disque.GiveUp("no"), KeyError(), OSError(), disque.Snooze(delay=0), disque.TryAgain(delay=0)]
-            return ["done", last.successor(1), *errors]
+            first, jobs = ["done", last.successor(1), *errors], disque.current_jobs()
+            return [first[doc.id] if job.attempt == 1 else job.failures for doc, job in zip(docs, jobs, strict=True)]
 
         hook = lambda fields, error: finals.append((fields["id"], type(error)))  # noqa: E731
         handles = self.task(outcomes, give_up_on=KeyError, on_final_failure=hook).enqueue_many(docs(7))
@@ -289,6 +289,7 @@ class Threads(ChunkTest):
             if any(doc.id == 3 for doc in docs):
                 raise OSError
 
+        self.with_slots(1)
         handles = self.task(outcomes, chunk=100).using(max_attempts=2).enqueue_many(docs(20))
         self.start()
         self.assertEqual(self.await_ends(handles).count("failed"), 1)
@@ -320,7 +321,7 @@ class Threads(ChunkTest):
         for handle in waiting:
             eventually(lambda: "NeedsNewerWorker" in (handle.status().error or ""), "it waits")  # noqa: B023
             self.assertEqual(self.disque.show(handle.id)["nacks"], 0)
-        self.assertEqual(self.calls, [[2, 3]])
+        self.assertEqual(list(map(sorted, self.calls)), [[2, 3]])
 
     def test_a_body_is_checked_also_after_others_have_fitted(self):
         index = self.task(chunk=4, chunk_wait=NEVER)
@@ -433,6 +434,7 @@ class Threads(ChunkTest):
             return statistic(self.disque, "commandstats", "cmdstat_working")
 
         index = self.task(lambda _: await_renewals(15), chunk=3, chunk_wait=NEVER, lease=1)
+        # INFO lists a command only after its first use.
         self.assertRaises(disque.NoSuchJob, self.disque.working, "D-00000000-" + "A" * 24 + "-0001")
         handles = index.enqueue_many(docs(2))
         self.start()

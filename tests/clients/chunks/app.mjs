@@ -26,7 +26,7 @@ async function trouble(docs, jobs) {
 }
 
 const onFinalFailure = ({ id }) => note('final', id);
-worker.task('crashes', trouble, { chunk: 32, onFinalFailure });
+worker.task('crashes', trouble, { chunk: 32, chunkWait: 1000, onFinalFailure });
 worker.task('limited', trouble, { chunk: 3, timeLimit: 1000, chunkWait: 600_000, onFinalFailure });
 
 if (process.argv[2] === 'outbox') {

@@ -72,5 +72,8 @@ def on_final_failure(fields, error):
 
 
 worker.task(queue="insert", chunk=100, lease=10)(ainsert if IS_ASYNC else insert)
-for queue, options in {"crashes": {"chunk": 32}, "limited": {"chunk": 3, "time_limit": 1, "chunk_wait": 600}}.items():
+for queue, options in {
+    "crashes": {"chunk": 32, "chunk_wait": 1},
+    "limited": {"chunk": 3, "time_limit": 1, "chunk_wait": 600},
+}.items():
     worker.task(queue=queue, on_final_failure=on_final_failure, **options)(atrouble if IS_ASYNC else trouble)
