@@ -22,7 +22,7 @@ pub enum Error {
         /// Each address of the last round, and why it failed.
         tried: Vec<(String, String)>,
     },
-    /// A node rejected the password, or requires one.
+    /// Every node that answers rejects the password, or requires one.
     Denied {
         /// The node.
         node: String,

@@ -264,17 +264,24 @@ impl Client {
     }
 
     /// Tries each address once, the best first. A node that reports better nodes is used only if those fail.
+    ///
+    /// Fails if every node that answers refuses the login. One alone may be new, and have no users yet.
     fn try_each_address(&mut self, tried: &mut Vec<(String, String)>) -> Result<Option<Current>, Error> {
         let mut visited: Vec<Address> = Vec::new();
         let mut fallback: Option<Current> = None;
+        let (mut denial, mut may_accept_later) = (None, false);
         while let Some(address) = self.candidate(&visited, fallback.as_ref()) {
             visited.push(address.clone());
             let current = match open(&self.config, address.clone()) {
                 Ok(current) => current,
                 Err(AttemptError::Denied(text)) => {
-                    return Err(Error::Denied { node: address.to_string(), text });
+                    tried.push((address.to_string(), text.clone()));
+                    denial.get_or_insert(Error::Denied { node: address.to_string(), text });
+                    continue;
                 }
                 Err(AttemptError::Failed(reason) | AttemptError::Full(reason)) => {
+                    may_accept_later |=
+                        reason.starts_with("LOADING") || is_connection_limit(reason.as_bytes());
                     tried.push((address.to_string(), reason));
                     continue;
                 }
@@ -288,7 +295,7 @@ impl Client {
                 fallback = Some(current);
             }
         }
-        Ok(fallback)
+        denial.filter(|_| fallback.is_none() && !may_accept_later).map_or(Ok(fallback), Err)
     }
 
     /// Returns the best address that has not been tried: nodes that this client knows, then the seeds, then nodes
@@ -307,7 +314,7 @@ impl Client {
 enum AttemptError {
     /// Another node may work.
     Failed(String),
-    /// The login was refused, so no other node is tried.
+    /// The login was refused.
     Denied(String),
     /// The node works, but has reached a connection limit.
     Full(String),

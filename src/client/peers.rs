@@ -67,11 +67,13 @@ fn reach(config: &Config, node: &Peer) -> Result<Current, Error> {
         }
         match probe(config, &address, node) {
             Ok(current) => return Ok(current),
-            Err(AttemptError::Denied(text)) => return Err(Error::Denied { node: address.to_string(), text }),
             Err(AttemptError::Full(reason)) => {
                 return Err(Error::Unreachable { tried: vec![(address.to_string(), reason)] });
             }
-            Err(AttemptError::Failed(reason)) => tried.push((address.to_string(), reason)),
+            // A node that refuses the login is left out like one that is down, since the others may accept it.
+            Err(AttemptError::Failed(reason) | AttemptError::Denied(reason)) => {
+                tried.push((address.to_string(), reason));
+            }
         }
     }
     config.topology.record_miss(node);

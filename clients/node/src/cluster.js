@@ -309,7 +309,10 @@ class Cluster {
   async sendTo(node, words, signal) {
     this.#calls.active++;
     try {
-      const pool = await this.#router.reach(node);
+      const pool = await this.#router.reach(node).catch((error) => {
+        // The others may accept the login, so this node counts as one that is down.
+        throw isAuthenticationError(error) ? new ConnectionFailed(error.message) : error;
+      });
       signal?.throwIfAborted();
       return await pool.ask(words).finally(() => pool.failure && this.#router.suspect(pool));
     } catch (error) {

@@ -39,6 +39,18 @@ const isSame = (a, b) => keysOf(a).some((key) => keysOf(b).includes(key));
 const isAuthenticationError = (error) =>
   error instanceof Refused && ['NOAUTH', 'WRONGPASS', 'NOPERM'].includes(error.code);
 
+/**
+ * Returns the error that makes further rounds useless, if a round has had one. A refused login does only if every node that
+ * answers refuses it: one alone may be new, and have no users yet.
+ *
+ * @param {Error[]} errors
+ */
+function finalRefusal(errors) {
+  const refusals = errors.filter((error) => error instanceof Refused);
+  if (refusals.every(isAuthenticationError)) return refusals[0];
+  return refusals.find((error) => error.code !== 'LOADING' && !isAuthenticationError(error));
+}
+
 class Router {
   /** @type {Address[]} */
   #seeds;
@@ -328,7 +340,7 @@ class Router {
         this.#checkedAt = performance.now();
         return (this.#current = pool);
       }
-      const refusal = [...errors.values()].find((error) => error instanceof Refused && error.code !== 'LOADING');
+      const refusal = finalRefusal([...errors.values()]);
       if (refusal) throw refusal;
     }
     const reasons = [...errors].map(([name, error]) => `${name}: ${error.message}`).join('; ');
@@ -361,7 +373,6 @@ class Router {
         if (isBest) return pool;
         if (!fallback || priority < fallback.priority) fallback = { pool, priority };
       } catch (error) {
-        if (isAuthenticationError(error)) throw error;
         if (open) this.suspect(open);
         errors.set(nameOf(node), /** @type {Error} */ (error));
       }

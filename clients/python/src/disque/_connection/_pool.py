@@ -198,6 +198,8 @@ class Pool:
             return (yield from self._open(node, budget.for_one_of_several(), is_direct=True))
         except ConnectionFailed as error:
             raise Unreachable(f"{node}: {error}") from None
+        except AccessDenied as error:  # The others may accept the login, so this node counts as one that is down.
+            raise Unreachable(str(error)) from None
 
     def needs_refresh(self, link: Link) -> bool:
         return time.monotonic() - link.greeted >= self.refresh
@@ -317,18 +319,25 @@ class Pool:
     def _try_each_node(
         self, reasons: dict[Address, str], budget: Budget, skipped: Set[Address] = frozenset()
     ) -> Call[Link | None]:
+        """Raises `AccessDenied` if every node that answers refuses the login. One alone may be new, and lack users."""
         tried = set(skipped)
         best: Link | None = None
+        denial: AccessDenied | None = None
+        may_accept_later = False
         try:
             # Each HELLO can add candidates.
             while left := self._candidates(tried):
                 if budget.remaining() <= 0:
+                    may_accept_later = True
                     break
                 tried.add(address := left[0])
                 try:
                     link = yield from self._open(address, budget.for_one_of_several() if left[1:] or best else budget)
+                except AccessDenied as error:
+                    reasons[address], denial = str(error).removeprefix(f"{address}: "), denial or error
                 except (ConnectionFailed, Loading) as error:
                     reasons[address] = str(error)
+                    may_accept_later |= isinstance(error, Loading) or CONNECTION_LIMIT in str(error)
                 else:
                     if best and best.priority <= link.priority:
                         best, link = link, best
@@ -343,6 +352,8 @@ class Pool:
             raise
         if best:
             self._connector.discard_late()
+        elif denial and not may_accept_later:
+            raise denial
         return best
 
     def _candidates(self, tried: Set[Address]) -> list[Address]:
@@ -381,7 +392,7 @@ class Pool:
         until, failures = min(time.monotonic() + self.reply_timeout, budget.until), 0
         for _ in range(PROBES_PER_NODE * len(self.topology.nodes)):
             failures += 1
-            with suppress(ConnectionFailed, Loading):
+            with suppress(ConnectionFailed, Loading, AccessDenied):
                 link = yield from self._connect(seed, budget, is_direct)
                 last, streak = self.topology.streaks.get(seed, ("", 0))
                 failures, streak = 0, streak + 1 if link.node_id == last else 1
