@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::JobId;
-use super::session::is_connection_limit;
+use super::session::{is_connection_limit, is_tls_alert};
 
 /// Why a call failed. Its text names the cause and the remedy.
 #[derive(Debug)]
@@ -120,6 +120,9 @@ impl fmt::Display for Error {
                 }
                 if tried.iter().any(|(_, reason)| is_connection_limit(reason.as_bytes())) {
                     return f.write_str("); close other connections, or raise the limit");
+                }
+                if tried.iter().any(|(_, reason)| is_tls_alert(reason)) {
+                    return f.write_str("); the port speaks TLS, so use a disques:// address");
                 }
                 let end = if tried.is_empty() { "" } else { ")" };
                 write!(f, "{end}; check that a server runs there and that the network lets you through")

@@ -97,11 +97,18 @@ pub(super) fn is_connection_limit(error: &[u8]) -> bool {
     error.starts_with(b"ERR max number of clients")
 }
 
+/// Whether the reason for a failed connection quotes the first byte of a TLS alert, as the decoder of replies does.
+pub(super) fn is_tls_alert(reason: &str) -> bool {
+    reason.contains("it begins with '\\u{15}'")
+}
+
 /// Returns what to do if the reason for a failed connection shows that the port speaks another protocol.
 pub(crate) fn wrong_protocol_advice(reason: &str) -> Option<&'static str> {
-    // The first bytes of a TLS alert and of an HTTP response, as the decoder of replies quotes them.
+    if is_tls_alert(reason) {
+        return Some("This port speaks TLS. Connect with --tls, or with a disques:// URL.");
+    }
+    // The first is the first byte of an HTTP response, as the decoder of replies quotes it.
     let known = [
-        ("it begins with '\\u{15}'", "This port speaks TLS. Connect with --tls, or with a disques:// URL."),
         (
             "it begins with 'H'",
             "This port speaks HTTP, as http-port does. Connect to the port for clients, 7711 by default.",

@@ -29,6 +29,8 @@ const IDLE = 10_000;
 const DEFAULT_ROUNDS = 6;
 /** The time between two comparisons of the nodes' views. */
 const COMPARE_INTERVAL = 1000;
+/** What node-redis makes of a TLS port's answer to plain text. */
+const TLS_ALERT = 'Unknown RESP type 21';
 
 /** A seed and an announced address can be the same node, so failures are recorded by ID too. @param {Address} address */
 const keysOf = (address) => [nameOf(address), ...(address.id ? [address.id] : [])];
@@ -344,7 +346,10 @@ class Router {
       if (refusal) throw refusal;
     }
     const reasons = [...errors].map(([name, error]) => `${name}: ${error.message}`).join('; ');
-    throw new Unreachable(`no node could be reached (${reasons}); is a server running there?`);
+    const advice = reasons.includes(TLS_ALERT)
+      ? 'the port speaks TLS, so use a disques:// address'
+      : 'is a server running there?';
+    throw new Unreachable(`no node could be reached (${reasons}); ${advice}`);
   }
 
   /**

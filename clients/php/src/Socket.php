@@ -19,6 +19,8 @@ use SensitiveParameter;
 final class Socket
 {
     private const LONGEST_LINE = 65536;
+    /** The first byte of a TLS port's answer to plain text. */
+    private const TLS_ALERT = "\x15";
 
     /** The IP address and the port of the other end. */
     public readonly string $peer;
@@ -89,6 +91,9 @@ final class Socket
     private function read(): mixed
     {
         $line = fgets($this->stream, self::LONGEST_LINE);
+        if (str_starts_with((string) $line, self::TLS_ALERT)) {
+            throw new Unavailable('the port speaks TLS, so use a disques:// URL');
+        }
         if ($line === false || !str_ends_with($line, "\r\n")) {
             return false;
         }

@@ -125,7 +125,7 @@ def test_tls_with_a_client_certificate(laravel, cleanup):
     [
         ({"tls_ca": CERTIFICATES / "dns-authority.crt", "tls_cert": CERT, "tls_key": KEY}, "certificate verify failed"),
         ({"tls_ca": CA}, "certificate required"),
-        ({}, "not in the Redis protocol|closed the connection"),
+        ({}, "speaks TLS.*disques://"),
     ],
 )
 def test_a_tls_failure_is_named(laravel, cleanup, options, cause):

@@ -5,6 +5,7 @@ import signal
 import socket
 from concurrent import futures
 
+import pytest
 from processes import PATIENCE, wait_until
 from stage import CallFailed, scenario
 from test_producers import enqueue_eventually, node_of, seconds_to_fail
@@ -116,3 +117,24 @@ def test_many_calls_at_frozen_node(stage):
     stage.start({"mail": {}}, nodes=3, enqueue_timeout=PATIENCE / 2)
     node_of(stage, stage.enqueue("mail")).process.send_signal(signal.SIGSTOP)
     stage.call("enqueue_at_once", "2500", "mail", "mail", "ok")
+
+
+@scenario()
+def test_wrong_password(stage):
+    """Every node that answers refuses the login. The first call says so, and the worker exits."""
+    stage.start({}, nodes=3, enqueue_timeout=10 * PATIENCE)
+    stage.nodes[0].kill()
+    url = f"disque://nobody:wrong@{','.join(node.address for node in stage.nodes)}"
+    stage.new_producer(url=url)
+    with pytest.raises(CallFailed, match="invalid username-password"):
+        stage.enqueue("probe")
+    assert stage.worker(url=url, waits=False).wait(PATIENCE) != 0
+
+
+@scenario()
+def test_client_without_tls(stage):
+    """The error at a TLS port names the remedy."""
+    stage.start({}, server={"tls": True})
+    stage.new_producer(url=f"disque://{stage.nodes[0].address}")
+    with pytest.raises(CallFailed, match=r"TLS.*disques://"):
+        stage.enqueue("probe")

@@ -33,7 +33,10 @@ STICKY_AFTER = 16
 FAILED_PROBES = 3
 #: Part of a node's refusal at `maxclients` and at `tenant-max-connections`.
 CONNECTION_LIMIT = "max number of clients reached"
-#: After that refusal, calls take turns on the open connections for so many seconds. It exceeds a worker's GETJOB.
+#: What redis-py makes of a TLS port's answer to plain text, without hiredis and with it. It does not show the bytes.
+TLS_ALERT = re.compile(r"Connection closed by server|\\x15")
+#: After a refusal at a limit, calls take turns on the open connections for so many seconds.
+#: It exceeds a worker's GETJOB.
 SHARE_FOR = 1.5
 #: Without a connection to wait for, a call skips so many rounds. It then fails about as soon as in an outage.
 SKIPPED_ROUNDS = 4
@@ -461,4 +464,6 @@ def _unreachable(reasons: dict[Address, str]) -> Unreachable:
     details = "; ".join(f"{address}: {reason}" for address, reason in reasons.items()) or "no time was left"
     if _is_at_limit(reasons):
         return Unreachable(f"no node accepts another connection ({details})")
+    if any(not address.tls and TLS_ALERT.search(reason) for address, reason in reasons.items()):
+        return Unreachable(f"no node could be reached ({details}); if the port speaks TLS, use a disques:// address")
     return Unreachable(f"no node could be reached ({details}); is a server running there?")
