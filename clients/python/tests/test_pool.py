@@ -2,8 +2,14 @@
 
 import asyncio
 import contextlib
+import gc
+import pathlib
+import shutil
 import signal
+import ssl
+import tempfile
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
 import disque
 import redis
@@ -151,6 +157,40 @@ class MutualTls(ServerTest):
                 is_valid = (ca, name) == ("authority", "client")
                 with contextlib.nullcontext() if is_valid else self.assertRaises(disque.Unreachable):
                     add(disque.Tls(pem(f"{ca}.crt"), pem(f"{name}.crt"), pem(f"{name}.key")))
+
+    def check_certificates_are_loaded_once(self, open_client, run):
+        """The last connection of a client may end in a rolling restart. A renewed certificate must still be read."""
+        server, folder = self.tls_server(mutual=True), pathlib.Path(self.enter(tempfile.TemporaryDirectory()))
+
+        def install(name):
+            return [shutil.copy(pem(f"{name}.{kind}"), folder / kind) for kind in ("crt", "key")]
+
+        def adds():
+            with contextlib.suppress(disque.Unreachable, disque.ReplyLost):
+                return run(client.add("q", "x"))
+
+        loads = self.enter(mock.patch("ssl.create_default_context", wraps=ssl.create_default_context))
+        client = open_client(server.address, tls=disque.Tls(pem("authority.crt"), *install("client")), rounds=3)
+        self.addCleanup(lambda: run(client.close()))
+        self.assertTrue(adds())
+        server.kill()
+        self.assertFalse(adds())
+        gc.collect()
+        server.start()
+        eventually(adds, "the client has reconnected")
+        self.assertEqual(loads.call_count, 1)
+        install("intruder")
+        server.kill()
+        server.start()
+        self.assertFalse(adds() or adds())
+        self.assertGreater(loads.call_count, 1)
+
+    def test_the_blocking_client_loads_certificates_once(self):
+        self.check_certificates_are_loaded_once(disque.Disque, lambda result: result)
+
+    def test_the_asyncio_client_loads_certificates_once(self):
+        loop = self.enter(contextlib.closing(asyncio.new_event_loop()))
+        self.check_certificates_are_loaded_once(aio.Disque, loop.run_until_complete)
 
     def test_invalid_options_are_refused(self):
         self.assertRaisesRegex(ValueError, "ca is not the path", disque.Tls, ca=pem("missing.crt"))

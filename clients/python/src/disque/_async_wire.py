@@ -13,11 +13,11 @@ from dataclasses import dataclass
 from typing import TypeVar
 
 import redis
-from redis.asyncio import Connection, SSLConnection
+from redis.asyncio import Connection
 from redis.asyncio.retry import Retry
 from redis.backoff import NoBackoff
 
-from ._connection import _sockets
+from ._connection import _sockets, _tls
 from ._connection._deadline import SILENCE, STEP
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
@@ -158,7 +158,7 @@ class AsyncWire:
         await asyncio.wait([future], timeout=seconds)
 
     async def open(self, address: Address) -> Connection:
-        kind = SSLConnection if address.tls else Connection
+        kind = _tls.AsyncConnection if address.tls else Connection
         connection = kind(
             socket_connect_timeout=None,
             socket_timeout=None,

@@ -19,7 +19,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from ._connection import _sockets
+from ._connection import _sockets, _tls
 from ._connection._deadline import SILENCE
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
@@ -180,7 +180,7 @@ class BlockingWire:
         futures.wait([future], seconds)
 
     def open(self, address: Address) -> redis.Connection:
-        kind = redis.SSLConnection if address.tls else redis.Connection
+        kind = _tls.Connection if address.tls else redis.Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
             socket_timeout=self.reply_timeout,
