@@ -26,6 +26,17 @@ class KombuTest(ServerTest):
         return queue.channel.state.has_binding("q", "x", "key")
 
 
+class Names(KombuTest):
+    def test_a_queue_named_pattern_is_no_pattern(self):
+        connection, bodies = self.connect(self.server(), queue_order_strategy="priority"), []
+        queues = [kombu.Queue("pattern"), kombu.Queue("other")]
+        with kombu.Consumer(connection, queues, callbacks=[lambda body, _: bodies.append(body)]):
+            for queue in queues:
+                kombu.Producer(connection).publish(queue.name, routing_key=queue.name)
+                connection.drain_events(timeout=PATIENCE)
+        self.assertEqual(bodies, ["pattern", "other"])
+
+
 class DeleteIfEmpty(KombuTest):
     def test_a_task_on_another_node_is_kept_and_counted(self):
         nodes = self.cluster()

@@ -60,6 +60,12 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     command.extend((!reservation.may_block).then(|| b"NOHANG".to_vec()));
     command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT", b"FROM"]));
     command.extend(reservation.tasks.iter().map(|task| run.tasks[*task].queue.clone().into_bytes()));
+    // The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
+    if let [first, second] = reservation.tasks[..]
+        && run.tasks[first].queue.eq_ignore_ascii_case("pattern")
+    {
+        command.push(run.tasks[second].queue.clone().into_bytes());
+    }
     client.compare_nodes_if_due();
     let reply = client.run(&command, Resend::Safe, FETCH_TIMEOUT)?;
     let node = client.current.as_ref().expect("it has just answered").peer();

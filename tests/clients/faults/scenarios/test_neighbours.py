@@ -76,3 +76,13 @@ def test_memory_of_failed_tasks(stage):
     stage.worker()
     for video in [stage.enqueue("video", "allocate", step) for step in ("fail", "obey")]:
         stage.wait("freed", video, 2)
+
+
+@scenario()
+def test_task_named_pattern(stage):
+    """The server would read `FROM pattern other` as a pattern."""
+    stage.start({})
+    stage.application["tasks"] = {"pattern": {}, "other": {}}
+    stage.worker()
+    for task in ("pattern", "other") * 3:
+        stage.wait("done", stage.enqueue(task))

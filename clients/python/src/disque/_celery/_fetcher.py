@@ -65,6 +65,8 @@ class Fetcher:
     def ask(self, queues: Sequence[str], count: int) -> None:
         options = ["TIMEOUT", str(round(WAIT * 1000)), "COUNT", str(count), "WITHCOUNTERS"]
         words = ["GETJOB", *options, "FROM", *queues]
+        # The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
+        words += queues[1:] if len(queues) == 2 and queues[0].lower() == "pattern" else []
         request = Request(words, WAIT + self._pool.reply_timeout)
         with suppress(DisqueError):  # The GETJOB meets an outage too.
             self._disque._run(_reach.move_if_due(self._pool, skips_silent=True))
