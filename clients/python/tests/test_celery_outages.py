@@ -10,7 +10,7 @@ import kombu
 from celery import Celery
 from kombu.exceptions import OperationalError
 from servers import PATIENCE, eventually
-from support import ServerTest
+from support import ServerTest, statistic
 
 RETRIES = {"max_retries": 1, "interval_start": 0, "interval_step": 0, "interval_max": 0}
 APPLICATION = """
@@ -102,6 +102,29 @@ class LongOutage(ServerTest):
 
     def test_a_producer_with_several_urls(self):
         self.check_producer(f"{self.url};{self.url}", exchange="news")
+
+    def test_a_producer_on_a_channel(self):
+        producer = kombu.Producer(self.enter(kombu.Connection(self.url)).channel())
+        self.check_recovers(lambda: producer.publish("x", routing_key="q", retry=True, retry_policy=RETRIES))
+        self.assertEqual(self.waiting("q"), 2)
+
+    def test_a_producer_on_a_closed_channel_keeps_its_connection(self):
+        connection, client = self.enter(kombu.Connection(self.url)), self.client(self.node)
+        producer = kombu.Producer(connection.channel())
+        connection.collect()
+        producer.publish("x", routing_key="q")
+        opened = statistic(client, "stats", "total_connections_received")
+        for _ in range(5):
+            producer.publish("x", routing_key="q")
+        self.assertEqual((statistic(client, "stats", "total_connections_received"), client.length("q")), (opened, 6))
+
+    def test_a_closed_channel_takes_no_message(self):
+        connection = self.enter(kombu.Connection(self.url))
+        queue = connection.SimpleQueue("q")
+        queue.put("x")
+        connection.collect()
+        self.assertRaises(connection.recoverable_connection_errors, queue.get_nowait)
+        self.assertEqual(self.client(self.node).length("q"), 1)
 
     def test_a_function_with_autoretry(self):
         connection = self.enter(kombu.Connection(self.url))

@@ -14,11 +14,13 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from functools import cached_property
 from queue import Empty
 from typing import Any
 
 import redis
 from amqp import RecoverableConnectionError
+from kombu import Producer
 from kombu.transport import virtual
 from kombu.transport.virtual.exchange import TopicExchange
 from kombu.utils import json
@@ -108,6 +110,8 @@ class Channel(virtual.Channel):
         self.disque = connection.disque
         self.leases = connection.leases
         self.control = connection.control
+        self.kombu_connection = connection.client
+        self._open_client = connection._open_client
         self.prefix = self.global_keyprefix or ""
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
         self.revocations = Revocations(self.disque, self.prefix, self.ttl)
@@ -121,6 +125,11 @@ class Channel(virtual.Channel):
         if transport is None:
             raise RecoverableConnectionError("channel disconnected")
         return transport
+
+    @cached_property
+    def _client_after_close(self) -> Disque:
+        """A producer may go on with a closed channel. Its transport's client would then connect for each message."""
+        return self._open_client()
 
     @property
     def state(self) -> Any:
@@ -171,9 +180,10 @@ class Channel(virtual.Channel):
         if expiration and not _celery_messages.is_task(message):
             ttl = float(expiration) / 1000
         delay = _celery_messages.seconds_until_eta(message)
+        disque = self.disque if self.connection else self._client_after_close
         # After a lost reply, Kombu would publish the task again, and it would run twice.
         with _resending.enabled() if _celery_messages.is_task(message) else nullcontext():
-            self.disque.add(
+            disque.add(
                 self.prefix + queue,
                 json.dumps(message),
                 timeout=replication_timeout(self.disque),
@@ -314,7 +324,7 @@ class Channel(virtual.Channel):
         return message
 
     def _get(self, queue: str, timeout: float | None = None) -> Message:
-        while jobs := self.disque.fetch(*self.control.server_names(queue), timeout=0):
+        while jobs := self._transport.disque.fetch(*self.control.server_names(queue), timeout=0):
             if self._admit(jobs[0]) and (message := self._accept(jobs[0])):
                 return message
         raise Empty
@@ -593,6 +603,23 @@ class Transport(virtual.Transport):
         until = time.monotonic() + TIME_SLICE
         while not is_shutting_down() and self._deliver_next() and time.monotonic() < until:
             pass
+
+
+def _extend_producer() -> None:
+    """Lets a `Producer` that was built on a channel of ours find its connection after that channel has closed.
+
+    Without the connection it cannot get a new channel, so it would fail for ever once its retries have ended in an outage.
+    """
+    find = Producer.connection.fget
+
+    def connection(producer: Any) -> Any:
+        found = find(producer)
+        return producer._channel.kombu_connection if found is None and isinstance(producer._channel, Channel) else found
+
+    Producer.connection = property(connection)
+
+
+_extend_producer()
 
 
 def _extend_worker() -> None:
