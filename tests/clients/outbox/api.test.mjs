@@ -238,6 +238,24 @@ test('a validation that outlasts its savepoint adds no row after the commit', as
   assert.deepEqual(await rows(), []);
 });
 
+/** Makes a client refuse a query while another is running, as node-postgres announces for version 9. */
+function removeQueue(t, client) {
+  const query = client.query.bind(client);
+  const refuse = () => Promise.reject(new Error('the client is already executing a query'));
+  t.mock.method(client, 'query', (...words) => (client.readyForQuery ? query(...words) : refuse()));
+}
+
+for (const [kind, mail] of Object.entries(mails)) {
+  test(`with ${kind}, concurrent calls need no queue in their client`, async (t) => {
+    const enqueueAll = (client, all) => Promise.all(all.map((item) => outbox.enqueue(client, mail, item)));
+    const withoutQueue = (all) => transaction((client) => (removeQueue(t, client), enqueueAll(client, all)));
+    await assert.rejects(withoutQueue(items.toSpliced(1, 0, { n: 'invalid' })), /does not fit/);
+    t.mock.restoreAll();
+    await withoutQueue(items);
+    assert.deepEqual(await numbers(), [1, 2, 3, 4]);
+  });
+}
+
 /** Its schemas end before and after the first statement of their call. */
 const quickAndSlow = [async () => true, () => setTimeout(5, true)].map((check) =>
   worker.disque.task('mail', { schema: dated.refine(check) }),

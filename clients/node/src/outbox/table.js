@@ -4,6 +4,8 @@
 
 'use strict';
 
+const { queryInTurn } = require('./turns.js');
+
 /**
  * @typedef {(parts: TemplateStringsArray, ...values: any[]) => PromiseLike<any>} Sql Runs a statement, with its values as parameters.
  * @typedef {{ id: string, mark: string, xid: string }} Reservation `xid` is a transaction whose commit counts as the mark, or empty.
@@ -48,7 +50,7 @@ const isMockClient = (value) => isClient(value) && !value.connectionParameters;
 function sqlOf(client) {
   return (parts, ...values) => {
     const text = parts.reduce((start, part, number) => `${start}$${number}${part}`);
-    return client.query(text, values);
+    return isMockClient(client) ? client.query(text, values) : queryInTurn(client, text, values);
   };
 }
 
