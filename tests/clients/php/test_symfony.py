@@ -59,6 +59,39 @@ def test_a_message_that_cannot_be_decoded_becomes_a_dead_letter(symfony, node, b
     assert b"MessageDecodingFailedException" in letter["last-error"]
 
 
+@short
+def test_a_decoding_failure_that_the_serializer_returns_becomes_a_dead_letter(symfony, node):
+    """Serializers do that from Symfony 8.1 on."""
+    received = symfony.php(rf"""
+        $serializer = new class implements Symfony\Component\Messenger\Transport\Serialization\SerializerInterface {{
+            public function encode($envelope): array {{ return ['body' => 'x']; }}
+            public function decode(array $encoded): Envelope {{
+                return new Envelope(new Symfony\Component\Messenger\Exception\MessageDecodingFailedException('gone'));
+            }}
+        }};
+        $url = '{url_of(node)}/emails';
+        $transport = (new Disque\Symfony\DisqueTransportFactory())->createTransport($url, [], $serializer);
+        $transport->send(new Envelope(new Message('a')));
+        return count($transport->get())
+    """)
+    assert received == 0
+    [letter] = dead_letters(node)
+    assert b"MessageDecodingFailedException: gone" in letter["last-error"]
+
+
+@pytest.mark.parametrize("fails", ["false", "true"])
+def test_a_worker_outlasts_an_outage_in_which_it_ends_a_message(symfony, node, fails):
+    symfony.dispatch(["a"], f"waits: true, fails: {fails}")
+    worker = symfony.work()
+    symfony.wait_for(1)
+    node.kill()
+    symfony.open_gate()
+    wait_until(lambda: "No disque node confirmed the command" in worker.log.read_text(), "the worker reports it")
+    node.start()
+    symfony.dispatch(["b"])
+    symfony.wait_for(1, "b")
+
+
 def test_a_message_that_kills_three_workers_becomes_a_dead_letter_and_can_be_redriven(symfony, node):
     symfony.use(url_of(node), "lease=1")
     symfony.dispatch(["a"], "crashes: true")

@@ -74,16 +74,17 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     /** @return list<Envelope> */
     public function get(): iterable
     {
-        return self::translateErrors(function (): array {
+        $envelope = self::outlastOutage(function (): ?Envelope {
             $delivery = $this->fetch();
-            return $delivery ? [$this->decode($delivery)] : [];
+            return $delivery ? $this->decode($delivery) : null;
         });
+        return $envelope ? [$envelope] : [];
     }
 
     public function ack(Envelope $envelope): void
     {
         [$job, $error] = [self::deliveryOf($envelope), $envelope->last(DisqueReceivedStamp::class)->unsavedFailure];
-        self::translateErrors(fn () => $error ? $this->jobs->deadLetter($job, $error) : $this->jobs->acknowledge($job));
+        self::outlastOutage(fn () => $error ? $this->jobs->deadLetter($job, $error) : $this->jobs->acknowledge($job));
     }
 
     /** Messenger has already sent any retry as a new message, so returning this one would leave a second copy. */
@@ -146,8 +147,8 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
         [$received, $error] = [$event->getEnvelope()->last(DisqueReceivedStamp::class), $event->getThrowable()];
         $error = $error instanceof HandlerFailedException ? $error->getPrevious() ?? $error : $error;
         $job = $received->delivery;
-        $id = $event->willRetry() ? $this->jobs->release($job, $body, $delay, $error, asFailure: true) : null;
         try {
+            $id = $event->willRetry() ? $this->jobs->release($job, $body, $delay, $error, asFailure: true) : null;
             return $id ?? $this->jobs->add($this->queue, $body, $delay);
         } catch (Refused | Unavailable $refusal) {
             $received->unsavedFailure = $job->isAcknowledged ? throw $refusal : $error;
@@ -157,7 +158,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
     }
 
     /** Dead-letters a message that cannot be decoded, so that it can be redriven once the application can read it. */
-    private function decode(Delivery $delivery): Envelope
+    private function decode(Delivery $delivery): ?Envelope
     {
         try {
             $message = json_decode($delivery->body, true);
@@ -169,6 +170,12 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
             $envelope = $this->serializer->decode($message)
                 ->withoutAll(TransportMessageIdStamp::class)
                 ->with(new TransportMessageIdStamp($delivery->id), $received);
+            // From Symfony 8.1 on, a serializer returns its failure, and the worker is not meant to end.
+            if ($envelope->getMessage() instanceof MessageDecodingFailedException) {
+                $this->jobs->deadLetter($delivery, $envelope->getMessage());
+                error_log("The disque job $delivery->id becomes a dead letter, since it cannot be decoded.");
+                return null;
+            }
             // A retry that has returned the job could not count itself in the body.
             $returns = $delivery->returns(self::MAX_DELIVERIES);
             $retries = RedeliveryStamp::getRetryCountFromEnvelope($envelope) + $returns;
@@ -176,6 +183,20 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
         } catch (MessageDecodingFailedException $error) {
             $this->jobs->deadLetter($delivery, $error);
             throw $error;
+        }
+    }
+
+    /** In a worker, which any exception would end, this logs an outage and returns null. */
+    private static function outlastOutage(Closure $operation): mixed
+    {
+        try {
+            return self::translateErrors($operation);
+        } catch (TransportException $error) {
+            if (!$error->getPrevious() instanceof Unavailable || !CallStack::find(Worker::class)) {
+                throw $error;
+            }
+            error_log($error->getMessage());
+            return null;
         }
     }
 
