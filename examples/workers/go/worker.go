@@ -73,8 +73,13 @@ func main() {
 		jobs, _ := reply.([]any)
 		for _, job := range jobs {
 			fields := job.([]any)
-			id, body, token := fields[1].(string), []byte(fields[2].(string)), fields[4].(int64)
-			if failure := run(disque, id, body, token, lease); failure != nil {
+			id, body, token := fields[1].(string), fields[2].(string), fields[4].(int64)
+			// Our packages write the first two bodies, which perform would misread.
+			if strings.HasPrefix(body, `{"$after":`) {
+				_, err = disque.call("NACK", id, "TOKEN", token, "DEAD", "REASON", "only a package can run this body")
+			} else if body == `{"$barrier":true}` {
+				_, err = disque.call("ACKJOB", id, "TOKEN", token)
+			} else if failure := run(disque, id, []byte(body), token, lease); failure != nil {
 				_, err = disque.call("NACK", id, "TOKEN", token, "REASON", failure.Error())
 			} else {
 				_, err = disque.call("ACKJOB", id, "TOKEN", token)

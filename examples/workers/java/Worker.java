@@ -28,6 +28,15 @@ public final class Worker {
 
     /** Calls perform in a thread, renews the job's lease until that returns, and reports the outcome. */
     private static void run(Connection disque, String id, String body, Object token) throws InterruptedException {
+        // Our packages write these two bodies, which perform would misread.
+        if (body.startsWith("{\"$after\":")) {
+            report(disque, "NACK", id, "TOKEN", token, "DEAD", "REASON", "only a package can run this body");
+            return;
+        }
+        if (body.equals("{\"$barrier\":true}")) {
+            report(disque, "ACKJOB", id, "TOKEN", token);
+            return;
+        }
         var job = new FutureTask<>(() -> perform(id, body));
         new Thread(job).start();
         while (true) {

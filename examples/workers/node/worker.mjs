@@ -16,6 +16,21 @@ async function perform(id, body) {
   if (to.endsWith('@down.example')) throw new Error('the mail server is down');
 }
 
+/**
+ * Resolves to the command that reports the job, and its options.
+ * @param {string} id
+ * @param {string} body
+ */
+async function run(id, body) {
+  // Our packages write these two bodies, which `perform` would misread.
+  if (body.startsWith('{"$after":')) return ['NACK', 'DEAD', 'REASON', 'only a package can run this body'];
+  if (body === '{"$barrier":true}') return ['ACKJOB'];
+  return perform(id, body).then(
+    () => ['ACKJOB'],
+    (error) => ['NACK', 'REASON', error?.stack ?? error],
+  );
+}
+
 for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => stopping.abort());
 
 while (!stopping.signal.aborted) {
@@ -23,11 +38,8 @@ while (!stopping.signal.aborted) {
     const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     if (!Array.isArray(jobs)) continue;
     const [[, id, body, , token]] = jobs;
-    const report = await perform(id, body).then(
-      () => ['ACKJOB', id, 'TOKEN', token],
-      (error) => ['NACK', id, 'TOKEN', token, 'REASON', error?.stack ?? error],
-    );
-    await call(...report).catch((error) => console.warn(`cannot report ${id}: ${error}`));
+    const [command, ...options] = await run(id, body);
+    await call(command, id, 'TOKEN', token, ...options).catch((error) => console.warn(`cannot report ${id}: ${error}`));
   } catch (error) {
     if (!(error instanceof Unavailable)) throw error;
   }

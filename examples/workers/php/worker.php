@@ -15,6 +15,23 @@ function perform(string $id, string $body): void
     }
 }
 
+/** Returns the command that reports the job. */
+function run(string $id, string $body, int $token): array
+{
+    // Our packages write these two bodies, which perform() would misread.
+    if (str_starts_with($body, '{"$after":')) {
+        return ['NACK', $id, 'TOKEN', $token, 'DEAD', 'REASON', 'only a package can run this body'];
+    }
+    try {
+        if ($body !== '{"$barrier":true}') {
+            perform($id, $body);
+        }
+        return ['ACKJOB', $id, 'TOKEN', $token];
+    } catch (Throwable $error) {
+        return ['NACK', $id, 'TOKEN', $token, 'REASON', (string) $error];
+    }
+}
+
 // The signals stay blocked and are polled, because a signal handler would interrupt a job's sleep().
 pcntl_sigprocmask(SIG_BLOCK, [SIGTERM, SIGINT]);
 $isStopping = function (): bool {
@@ -34,13 +51,7 @@ while (!$isStopping()) {
     }
     [[, $id, $body, , $token]] = $jobs;
     try {
-        perform($id, $body);
-        $report = ['ACKJOB', $id, 'TOKEN', $token];
-    } catch (Throwable $error) {
-        $report = ['NACK', $id, 'TOKEN', $token, 'REASON', (string) $error];
-    }
-    try {
-        $disque->call(...$report);
+        $disque->call(...run($id, $body, $token));
     } catch (Unavailable | Refused $error) {
         error_log("cannot report $id: {$error->getMessage()}");
     }

@@ -22,6 +22,19 @@ def perform(job: str, body: str) -> None:
         raise RuntimeError("the mail server is down")
 
 
+def run(job: str, body: str) -> list[str]:
+    """Returns the command that reports the job, and its options."""
+    # Our packages write these two bodies, which `perform` would misread.
+    if body.startswith('{"$after":'):
+        return ["NACK", "DEAD", "REASON", "only a package can run this body"]
+    try:
+        if body != '{"$barrier":true}':
+            perform(job, body)
+    except Exception as error:
+        return ["NACK", "REASON", repr(error)]
+    return ["ACKJOB"]
+
+
 for number in (signal.SIGTERM, signal.SIGINT):
     signal.signal(number, lambda *_: stopping.set())
 
@@ -31,12 +44,8 @@ while not stopping.is_set():
         if not jobs:
             continue
         [(_, job, body, _, token)] = jobs
+        command, *options = run(job, body)
         try:
-            perform(job, body)
-            report = ["ACKJOB", job, "TOKEN", token]
-        except Exception as error:
-            report = ["NACK", job, "TOKEN", token, "REASON", repr(error)]
-        try:
-            call(*report)
+            call(command, job, "TOKEN", token, *options)
         except redis.ResponseError as error:
             logging.warning("cannot report %s: %s", job, error)

@@ -13,8 +13,13 @@ def perform(id, body)
 end
 
 def work(disque, id, body, token)
+  # Our packages write these two bodies, which `perform` would misread.
+  if body.start_with?('{"$after":')
+    return disque.call('NACK', id, 'TOKEN', token, 'DEAD', 'REASON', 'only a package can run this body')
+  end
+
   begin
-    perform(id, body)
+    perform(id, body) unless body == '{"$barrier":true}'
   rescue StandardError => e
     return disque.call('NACK', id, 'TOKEN', token, 'REASON', ["#{e.class}: #{e.message}", *e.backtrace].join("\n"))
   end

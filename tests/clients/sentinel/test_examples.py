@@ -42,6 +42,15 @@ def test_a_failing_job_is_retried_and_dead_lettered_with_its_error(node, app):
     assert b"the mail server is down" in fields(letter)["last-error"]
 
 
+def test_a_barrier_is_acknowledged_and_a_callback_is_dead_lettered_at_once(node, app):
+    app.start(node)
+    bodies = '{"$barrier":true}', '{"$after":[],"$body":{"to":"bob"}}'
+    jobs = [ask(node, "ADDJOB", "emails", body, 0, "MAXDELIVERIES", 2, "KEEP", "1h").decode() for body in bodies]
+    assert ([outcome(node, job) for job in jobs], app.started()) == ([b"acknowledged", b"dead"], [])
+    [letter] = ask(node, "JSCAN", "BUSYLOOP", "QUEUE", "emails.dead", "REPLY", "all")[1]
+    assert b"only a package" in fields(letter)["last-error"]
+
+
 def test_the_worker_continues_after_its_job_is_cancelled(node, app):
     app.start(node)
     job = add(node, to="carol", seconds=2)
