@@ -17,7 +17,9 @@ class Connection
     nodes = ENV.fetch('DISQUE_NODES', '127.0.0.1:7711').split(',').map { |node| node.split(':') }
     options = { username: ENV['DISQUE_USER'], password: ENV['DISQUE_PASSWORD'], connect_timeout: 1, reconnect_attempts: 0 }
     options.update(ssl: true, ssl_params: { ca_file: ENV['DISQUE_CA'] }) if ENV['DISQUE_CA']
-    @client = Library.connect(nodes.map { |host, port| { host: host, port: Integer(port) } }, options)
+    @nodes = nodes.map { |host, port| { host: host, port: Integer(port) } }
+    @options = options
+    @client = Library.connect(@nodes, options)
   end
 
   # Sends a command that is safe to repeat, and repeats it through an outage of up to 30 seconds.
@@ -25,6 +27,12 @@ class Connection
     start ||= Process.clock_gettime(Process::CLOCK_MONOTONIC)
     @client.call(*command)
   rescue Library::Error, SystemCallError, IOError, SocketError, OpenSSL::SSL::SSLError => e
+    # The library asks no other node after one that refuses the login, as a new node without users does.
+    if e.message.start_with?('WRONGPASS') && (refusals = refusals.to_i + 1) < @nodes.size
+      @client.close
+      @client = Library.connect(@nodes.rotate!, @options)
+      retry
+    end
     raise if e.is_a?(Library::Refusal) && !TEMPORARY.match?(e.message)
 
     warn "repeating: #{e.message}"
