@@ -1,4 +1,4 @@
-"""Runs the guide's lines for Spring Boot in the application of ../java."""
+"""Runs examples/workers/spring and the guide's lines for Spring Boot in the application of ../java."""
 
 import contextlib
 import json
@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from deployment import FAULTS, ask, connections
 from incidents.processes import Process
-from libraries import CLIENTS, JAVA, JAVA_BUILDS, ROOT, compile_java
+from libraries import CLIENTS, EXAMPLES, JAVA, JAVA_BUILDS, ROOT, compile_java
 from processes import PATIENCE, wait_until
 
 GUIDE = (ROOT / "docs/guides/clients.md").read_text()
@@ -28,7 +28,8 @@ def block(fence):
 def classes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("spring")
     shutil.copy(CLIENTS / "java/Application.java", folder)
-    (folder / "Disque.java").write_text(f"package example;\n{block('java spring')}")
+    shutil.copy(EXAMPLES / "spring/Disque.java", folder)
+    (folder / "MailWorker.java").write_text(f"package example;\n{block('java spring')}")
     (folder / "application.properties").write_text(block("properties"))
     return compile_java(folder, JAVA_BUILDS / "spring/target/dependency")
 
@@ -50,43 +51,58 @@ def attempt(function, *arguments):
 
 def start(cluster, classes, *options):
     master = cluster.start()
+    # The guide's worker takes the jobs of the other queue.
     for node in cluster.nodes:
-        ask(node, "ACL", "SETUSER", "mailer", "+info")
+        ask(node, "ACL", "SETUSER", "mailer", "~mine")
     # The hardest case is that the first sentinel fails together with the master.
     sentinels = ",".join(node.address for node in [master, *cluster.others(master)])
-    options = [f"--spring.data.redis.sentinel.nodes={sentinels}", *options]
-    words = [*JAVA, "-cp", classes, "example.Application", "--management.endpoint.health.show-details=always", *options]
-    cluster.launch(Process(words, cluster.folder / "spring.log", {"DISQUE_PASSWORD": "right"}))
+    words = [*JAVA, "-cp", classes, "example.Application", f"--disque.nodes={sentinels}", *options]
+    cluster.application = cluster.launch(Process(words, cluster.folder / "spring.log", {"DISQUE_PASSWORD": "right"}))
     wait_until(lambda: attempt(call, "PING"), "the application runs")
     return master
 
 
-def test_replies_are_decoded_and_the_health_check_passes(cluster, classes):
-    start(cluster, classes)
-    assert call("GETJOB", "TIMEOUT", "10", "FROM", "emails") is None
-    first, second = (call("ADDJOB", "emails", body, "2000", "ATTR", "a", "b") for body in ("größe ✓", "x"))
-    assert call("GETJOB", "COUNT", "2", "WITHATTRS", "WITHTOKEN", "FROM", "emails") == [
-        ["emails", first, "größe ✓", "token", 1, "attributes", ["a", "b"]],
-        ["emails", second, "x", "token", 1, "attributes", ["a", "b"]],
+def test_replies_are_decoded_and_the_health_check_passes_without_a_redis(cluster, classes):
+    start(cluster, classes, "--management.health.redis.enabled=false")
+    assert request("/actuator/health")["status"] == "UP"
+    assert call("GETJOB", "TIMEOUT", "10", "FROM", "mine") is None
+    first, second = (call("ADDJOB", "mine", body, "2000", "ATTR", "a", "b") for body in ("größe ✓", "x"))
+    assert call("GETJOB", "COUNT", "2", "WITHATTRS", "WITHTOKEN", "FROM", "mine") == [
+        ["mine", first, "größe ✓", "token", 1, "attributes", ["a", "b"]],
+        ["mine", second, "x", "token", 1, "attributes", ["a", "b"]],
     ]
     assert call("ACKJOB", first, "TOKEN", "1") == 1
-    assert request("/actuator/health")["components"]["redis"]["status"] == "UP"
+
+
+def test_the_application_keeps_its_own_redis(cluster, classes):
+    start(cluster, classes, "--spring.data.redis.host=cache")
+    assert request("/redis") == {"reply": "cache"}
+
+
+def test_a_deploy_lets_the_worker_finish_its_job_and_acknowledge_it(cluster, classes):
+    master = start(cluster, classes)
+    application = cluster.application
+    failing = ask(master, "ADDJOB", "emails", "fail", 0, "MAXDELIVERIES", 1, "KEEP", "1h")
+    job = ask(master, "ADDJOB", "emails", "wait", 0, "KEEP", "1h")
+    wait_until(lambda: "sending wait" in application.log.read_text(), "the job runs")
+    application.stop()
+    assert [row[2] for row in ask(master, "WAITJOB", "TIMEOUT", 1, failing, job)] == [b"dead", b"acknowledged"]
 
 
 def test_blocked_workers_hold_up_no_other_command(cluster, classes):
-    master = start(cluster, classes, f"--spring.data.redis.timeout={PATIENCE}s")
+    master = start(cluster, classes, f"--disque.timeout={PATIENCE}s")
     with ThreadPoolExecutor(WORKERS) as threads:
-        fetches = [threads.submit(call, "GETJOB", "FROM", "emails") for _ in range(WORKERS)]
-        wait_until(lambda: len(connections(master, "getjob")) == WORKERS, "each worker waits on its own connection")
-        assert request("/actuator/health")["status"] == "UP"
-        jobs = {call("ADDJOB", "emails", "x", "2000") for _ in fetches}
+        fetches = [threads.submit(call, "GETJOB", "FROM", "mine") for _ in range(WORKERS)]
+        # The guide's worker has one more.
+        wait_until(lambda: len(connections(master, "getjob")) > WORKERS, "each worker waits on its own connection")
+        jobs = {call("ADDJOB", "mine", "x", "2000") for _ in fetches}
         assert {fetch.result()[0][1] for fetch in fetches} == jobs
 
 
 @pytest.mark.parametrize("fault", [*FAULTS, "remove"])
 def test_the_application_moves(cluster, classes, fault):
     def adds_elsewhere():
-        job = attempt(call, "ADDJOB", "emails", "x", "2000")
+        job = attempt(call, "ADDJOB", "mine", "x", "2000")
         return job and cluster.creator_of(job) is not master
 
     master = start(cluster, classes)
