@@ -186,6 +186,13 @@ install_our_packages() {
     wait
 }
 
+install_rust_programs() {
+    # After `cargo test` there is nothing to compile.
+    provide faults-worker "cargo cannot build the example faults-worker" \
+        env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
+    provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
+}
+
 install_extended() {
     own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
     python_sets sqlmodel alembic
@@ -201,10 +208,7 @@ install_extended() {
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
     provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" \
         released_server "$RELEASE_WITHOUT_AFTER" released
-    # After `cargo test` there is nothing to compile.
-    provide faults-worker "cargo cannot build the example faults-worker" \
-        env --chdir ../.. cargo build --quiet --locked --profile test --example faults-worker
-    provide rust-tasks "cargo cannot build rust-tasks" rust_task_programs
+    install_rust_programs
     provide released-packages "the packages of the releases cannot be built" released_packages
 }
 
@@ -243,13 +247,31 @@ install_celery() {
     provide valkey "it needs valkey-server, or micromamba" valkey
 }
 
-install_sentinel() {
-    local packages=(nftables iproute2 debootstrap haproxy ruby ruby-redis php-cli php-redis php-predis
-        golang-github-gomodule-redigo-dev)
-    has_namespaces || return 0
-    debian_packages failover-tools "${packages[@]}"
-    provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
+# Installs what the examples in Java and Node.js need.
+install_examples() {
+    { javac -version && mvn --version; } >/dev/null 2>&1 || debian_packages java default-jdk-headless maven
+    provide java "Maven cannot install the libraries for Java" \
+        unless_current .venv/java.sum "$(checksum java ../../examples/workers/java)" java/install
+    provide node "npm cannot install package-lock.json" node_clients
+}
+
+# example_libraries NEED [PACKAGE...]: the same for Ruby, PHP and Go, with further Debian packages.
+example_libraries() {
+    debian_packages "$1" ruby ruby-redis php-cli php-redis php-predis golang-github-gomodule-redigo-dev "${@:2}"
     provide go-programs "go cannot build the programs in tests/clients/go" go/build
+}
+
+install_recovery() {
+    install_examples
+    example_libraries example-libraries
+    debian_packages postgresql postgresql
+    "$only_installs" || install_rust_programs
+}
+
+install_sentinel() {
+    has_namespaces || return 0
+    example_libraries failover-tools nftables iproute2 debootstrap haproxy
+    provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
     python_sets pytest
     provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
         released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel
@@ -262,11 +284,8 @@ install_third_party() {
     fi
     [ "${CI:-}" != true ] || example_languages
     python_sets redis8 redis7 hiredis pydisque django-q prometheus hosted-redis
-    { javac -version && mvn --version; } >/dev/null 2>&1 || debian_packages java default-jdk-headless maven
-    provide java "Maven cannot install the libraries for Java" \
-        unless_current .venv/java.sum "$(checksum java ../../examples/workers/java)" java/install
+    install_examples
     install_sentinel
-    provide node "npm cannot install package-lock.json" node_clients
     provide cargo "cargo cannot build rust" cargo build "${rust[@]}"
     provide redis-rs "cargo cannot build the tests of rust" cargo test --no-run "${rust[@]}"
 }

@@ -86,9 +86,13 @@ class Stage(contextlib.ExitStack):
         self.callback(kill_programs, "SCENARIO_DIR", directory)
 
     def start(self, tasks, *, nodes=1, server=None, **application):
-        """Start the servers, and declare the application. The task `probe` is always there."""
+        """Start the servers, and declare the application."""
         self.nodes = start_cluster(self, nodes, **server or {})
-        self.application = {"url": self.nodes[0].url, "slots": 4, "tasks": {"probe": {}, **tasks}, **application}
+        self.declare(tasks, **{"url": self.nodes[0].url, **application})
+
+    def declare(self, tasks, **application):
+        """The task `probe` is always there."""
+        self.application = {"slots": 4, "tasks": {"probe": {}, **tasks}, **application}
         self._producer = None
 
     def worker(self, *flags, wrapper=(), command=None, waits=True, **changes):
@@ -116,11 +120,11 @@ class Stage(contextlib.ExitStack):
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
         self._producer = self._program("producer", self.kind.producer, changes, **pipes)
 
-    def call(self, *words):
+    def call(self, *words, patience=PATIENCE):
         if not self._producer:
             self.new_producer()
         self._producer.stdin.write(f"{' '.join(words)}\n".encode())
-        assert select.select([self._producer.stdout], [], [], PATIENCE)[0], f"the producer hangs in {words}"
+        assert select.select([self._producer.stdout], [], [], patience)[0], f"the producer hangs in {words}"
         verdict, _, value = self._producer.stdout.readline().decode().strip().partition(" ")
         assert verdict, "the producer has exited"
         if verdict != "ok":
