@@ -1,5 +1,7 @@
 """The table of long-lived clients and faults. README.md states its rule."""
 
+import contextlib
+import fcntl
 import time
 
 import pytest
@@ -10,6 +12,8 @@ from rows import ROWS, Example, in_background
 FROZEN, DEAD = 12, 23
 #: Seconds for which calls go on after a node has returned. Clients compare the nodes every second.
 AFTER_RETURN = 3
+#: How many cells start their programs at once. With many more, a program takes longer to start than a test waits.
+STARTING_CELLS = 4
 
 #: Why a cell is not run, by its fault and its row.
 EXCLUDED = {
@@ -77,17 +81,28 @@ def cells():
 @pytest.fixture(scope="session")
 def installed(tmp_path_factory, worker_id):
     own = tmp_path_factory.getbasetemp()
-    return (own if worker_id == "master" else own.parent) / "installed"
+    folder = (own if worker_id == "master" else own.parent) / "installed"
+    folder.mkdir(exist_ok=True)
+    return folder
+
+
+@contextlib.contextmanager
+def turn_to_start(folder, worker_id):
+    number = 0 if worker_id == "master" else int(worker_id.removeprefix("gw"))
+    with (folder / f"{number % STARTING_CELLS}.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        yield
 
 
 @pytest.mark.parametrize(("worker", "fault", "starts"), list(cells()))
-def test_recovery(worker, fault, starts, installed, cleanup, tmp_path, pytestconfig):
+def test_recovery(worker, fault, starts, installed, worker_id, cleanup, tmp_path, pytestconfig):
     cluster = cleanup.enter_context(Cluster(tmp_path))
-    cluster.start()
-    row = ROWS[worker](worker, cluster, installed)
-    if starts == "before":
-        row.start()
-        row.check()
+    with turn_to_start(installed, worker_id):
+        cluster.start()
+        row = ROWS[worker](worker, cluster, installed)
+        if starts == "before":
+            row.start()
+            row.check()
     fault(cluster, row, row.start if starts == "during" else lambda: None)
     began = time.monotonic()
     row.check()
