@@ -517,7 +517,10 @@ impl Connections {
         self.monitors.retain(|monitor| *monitor != slot);
         self.end_subscriptions(slot);
         self.close(slot, Closing::AfterReply);
-        self.withdraw(slot)
+        let pending = self.withdraw(slot);
+        // The cancelled adds get no reply, so the connection must not wait for one.
+        self.client_mut(slot).awaiting.clear();
+        pending
     }
 
     pub(in crate::net) fn set_demands_login(&mut self, demands_login: bool) {

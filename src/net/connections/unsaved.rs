@@ -109,7 +109,6 @@ impl Connections {
             client.output.bytes_mut().extend(error_bytes(text));
             client.output_state = OutputState::Open;
             withdrawn.extend(self.revoke(slot));
-            self.client_mut(slot).awaiting.clear();
             self.unsaved.retain(|reply| reply.slot != slot);
         }
         withdrawn

@@ -320,3 +320,20 @@ fn a_job_that_left_only_its_dead_letter_is_its_tenants_on_every_node_and_nobody_
         wait_until("the dead letter is withdrawn", || worker.run("QLEN shop.q.dead") == Value::Int(0));
     }
 }
+
+#[test]
+fn deleting_a_user_closes_a_connection_whose_add_waits_for_replicas() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [first, second] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    join(&first, &second);
+    ok(&first, "ACL SETUSER ann on >secret ~q +@all");
+    let (mut ann, mut operator) = (log_in(&first, "ann"), first.connect());
+    wait_until("jobs get two replicas", || {
+        matches!(operator.run("ADDJOB other x 0 REPLICATE 2"), Value::Status(_))
+    });
+    let _frozen = freeze(&second);
+    ann.send(&["ADDJOB", "q", "x", "0", "REPLICATE", "2"]);
+    wait_until("the add waits", || info_number(&mut operator, "registered_jobs") == 2);
+    assert_eq!(operator.run("ACL DELUSER ann"), Value::Int(1));
+    assert_eq!(ann.rest(), b"");
+}
