@@ -75,19 +75,12 @@ impl Policies {
         self.due = self.due.map(|_| UnixMillis(0));
     }
 
-    /// Sets or deletes policy fields for a name. Returns the rows to send to the other nodes.
-    pub(crate) fn set_policy(
-        &mut self,
-        store: &mut Store,
-        name: &[u8],
-        values: Vec<FieldValue>,
-        stamp: Stamp,
-    ) -> Vec<PolicyRow> {
-        let rows = insert_rows(store, name, values, stamp);
+    /// Stores the rows of a change that is made to a name on this node.
+    pub(crate) fn set_policy(&mut self, store: &mut Store, name: &[u8], rows: &[PolicyRow]) {
+        rows.iter().for_each(|row| _ = store.queues.policies.merge(row, store.now));
         self.changed(store, name);
         self.save_now();
-        store.note_purges(&rows);
-        rows
+        store.note_purges(rows);
     }
 
     /// Sets or deletes fields of a schedule. Returns the rows to send to the other nodes.
@@ -100,7 +93,8 @@ impl Policies {
         let [.., run] = SCHEDULE_FIELDS;
         let only_last_run = values.iter().all(|(field, _)| **field == *run);
         let stamp = store.queues.policies.next_stamp(store.wall_now(), store.membership.me);
-        let rows = insert_rows(store, name, values, stamp);
+        let rows = rows_of(name, values, stamp);
+        rows.iter().for_each(|row| _ = store.queues.policies.insert(row));
         if only_last_run {
             self.save_by(store, store.now + RUNS_SAVE_DELAY);
         } else {
@@ -245,12 +239,8 @@ impl Local {
     }
 }
 
-/// Stores the values as rows with one stamp, and returns these rows.
-fn insert_rows(store: &mut Store, name: &[u8], values: Vec<FieldValue>, stamp: Stamp) -> Vec<PolicyRow> {
+/// Returns the values as rows with one stamp.
+pub(crate) fn rows_of(name: &[u8], values: Vec<FieldValue>, stamp: Stamp) -> Vec<PolicyRow> {
     let row = |(field, value)| PolicyRow { queue: name.into(), field, value, stamp: Some(stamp) };
-    let rows: Vec<PolicyRow> = values.into_iter().map(row).collect();
-    for row in &rows {
-        store.queues.policies.insert(row);
-    }
-    rows
+    values.into_iter().map(row).collect()
 }

@@ -83,7 +83,8 @@ pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &
             continue;
         }
         let name = (&*row.queue, is_of_schedule(&row.field));
-        if deletions.is_dropped(&local.store, row) || !local.store.queues.policies.insert(row) {
+        if deletions.is_dropped(&local.store, row) || !local.store.queues.policies.merge(row, local.store.now)
+        {
             continue;
         }
         if changed.last() != Some(&name) {

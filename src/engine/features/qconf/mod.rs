@@ -19,7 +19,7 @@ use crate::engine::features::topics;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
-use crate::engine::store::policy::map::{PolicyMap, Source, VALUE_BYTES, is_of_schedule};
+use crate::engine::store::policy::map::{PolicyMap, Resumption, Source, VALUE_BYTES, is_of_schedule};
 use crate::engine::store::{Cost, Purpose, Store};
 use crate::types::Millis;
 use crate::types::value::Value as _;
@@ -31,16 +31,16 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             if !has_capacity_for_values(&local.store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
-            // Resuming a queue also ends its timed pauses.
-            let ended = if values.chunks(1).any(resumes) {
-                end_of_timed_pauses(&local.store, queue)
+            let (resuming, others): (Vec<_>, Vec<_>) =
+                values.into_iter().partition(|value| resumes(std::slice::from_ref(value)));
+            let others =
+                others.into_iter().map(|(field, value)| (field.name().as_bytes().into(), Some(value)));
+            if resuming.is_empty() {
+                publish::change_policy(local, queue, others.collect(), out);
             } else {
-                Vec::new()
-            };
-            let values =
-                values.into_iter().map(|(field, value)| (field.name().as_bytes().into(), Some(value)));
-            let values = values.chain(ended).collect();
-            publish::change_policy(local, queue, values, out);
+                let values = others.chain(end_of_timed_pauses(&local.store, queue)).collect();
+                publish::resume(local, queue, Resumption::Lasting, values, out);
+            }
             local.save_policies(out);
             Reply::Ok
         }
@@ -123,22 +123,18 @@ pub(crate) fn pause(
     let Some(state) = change else {
         return Reply::Pause(local.store.queues.policies.policy_of(name).pause);
     };
-    if broadcast {
-        // A resumed queue needs no value of its own, unless a pattern would pause it.
-        let needs_none = state == PauseState::NONE
-            && local.store.queues.policies.inherited(name).pause == PauseState::NONE;
-        let value: Option<Box<[u8]>> = (!needs_none).then(|| state.word().as_bytes().into());
-        let field = PolicyField::Pause;
-        if !has_capacity_for_values(&local.store, name, &[(field, state.word().as_bytes().into())]) {
+    let ended = if state == PauseState::NONE { end_of_timed_pauses(&local.store, name) } else { Vec::new() };
+    if !broadcast {
+        local.policies.set_local_pause(&mut local.store, name, state);
+        publish::change_policy(local, name, ended, out);
+    } else if state == PauseState::NONE {
+        publish::resume(local, name, Resumption::Plain, ended, out);
+    } else {
+        let (field, value) = (PolicyField::Pause, state.word().as_bytes());
+        if !has_capacity_for_values(&local.store, name, &[(field, value.into())]) {
             return Reply::Refused(Refusal::PoliciesFull);
         }
-        publish::change_policy(local, name, vec![(field.name().as_bytes().into(), value)], out);
-    } else {
-        local.policies.set_local_pause(&mut local.store, name, state);
-    }
-    if state == PauseState::NONE {
-        let ended = end_of_timed_pauses(&local.store, name);
-        publish::change_policy(local, name, ended, out);
+        publish::change_policy(local, name, vec![(field.name().as_bytes().into(), Some(value.into()))], out);
     }
     local.policies.save_now();
     Reply::Pause(local.store.queues.policies.policy_of(name).pause)

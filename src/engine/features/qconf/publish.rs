@@ -3,50 +3,69 @@
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::input::UsersChange;
-use crate::engine::api::{Effects, PauseState, PolicyField};
+use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
-use crate::engine::local::policies::FieldValue;
+use crate::engine::local::policies::{FieldValue, rows_of};
 use crate::engine::local::users::Source;
 use crate::engine::replication::legacy;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::PolicyMap;
-use crate::types::{NodeSet, PolicyRow, Stamp};
+use crate::engine::store::policy::map::Resumption;
+use crate::engine::store::policy::map::timed_pauses::is_of_timed_pause;
+use crate::types::{NodeSet, PolicyRow};
 
 /// The maximum number of rows in one message.
 pub(super) const ROWS: usize = 200;
 
-/// Sets or deletes fields for a name. If that ends the pause of a prefix, it also ends the exemptions that were made
-/// during the pause.
-pub(crate) fn change_policy(local: &mut Local, name: &[u8], mut values: Vec<FieldValue>, out: &mut Effects) {
-    let pause = PolicyField::Pause.name().as_bytes();
-    // A new stamp would make an earlier exemption count as made during the pause.
-    let is_repeated = |(field, value): &FieldValue| {
-        let resumes = **field == *pause && value.as_deref() == Some(PauseState::NONE.word().as_bytes());
-        resumes && local.store.queues.policies.is_exempt(name)
-    };
-    values.retain(|value| !is_repeated(value));
-    let changes_pause = values.iter().any(|(field, _)| **field == *pause);
-    let exemptions =
-        if changes_pause { local.store.queues.policies.exemptions_from(name) } else { Vec::new() };
-    if values.is_empty() {
-        return;
-    }
-    let stamp = local.store.queues.policies.next_stamp(local.store.now, local.store.membership.me);
-    set_fields(local, name, values, stamp, out);
-    for exempted in exemptions {
-        // One that is still needed gets a new stamp, so that it counts as made during the changed pause too.
-        let is_needed = local.store.queues.policies.inherited(&exempted).pause != PauseState::NONE;
-        let value = is_needed.then(|| PauseState::NONE.word().as_bytes().into());
-        set_fields(local, &exempted, vec![(pause.into(), value)], PolicyMap::stamp_of_exemptions(stamp), out);
+/// Sets or deletes fields for a name.
+pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
+    if !values.is_empty() {
+        change(local, name, values, None, out);
     }
 }
 
-fn set_fields(local: &mut Local, name: &[u8], values: Vec<FieldValue>, stamp: Stamp, out: &mut Effects) {
-    let rows = local.policies.set_policy(&mut local.store, name, values, stamp);
-    let notified = send_rows(local, &rows, out);
+/// Resumes a name on all nodes, and also sets or deletes these other fields.
+pub(super) fn resume(
+    local: &mut Local,
+    name: &[u8],
+    resumption: Resumption,
+    values: Vec<FieldValue>,
+    out: &mut Effects,
+) {
+    change(local, name, values, Some(resumption), out);
+}
+
+/// Makes one change to a name. If that ends the pause of a prefix, it also ends the exemptions that were made during it.
+fn change(
+    local: &mut Local,
+    name: &[u8],
+    values: Vec<FieldValue>,
+    resumption: Option<Resumption>,
+    out: &mut Effects,
+) {
+    let policies = &mut local.store.queues.policies;
+    let changes_pause =
+        resumption.is_some() || values.iter().any(|(field, _)| is_pause(field) || is_of_timed_pause(field));
+    let exemptions = if changes_pause { policies.temporary_exemptions_below(name) } else { Vec::new() };
+    let stamp = policies.next_stamp(local.store.now, local.store.membership.me);
+    let mut rows = rows_of(name, values, stamp);
+    rows.extend(resumption.map(|resumption| policies.row_for_resuming(name, resumption, stamp)));
+    set_rows(local, name, &rows, out);
+    for exempted in exemptions {
+        let row = local.store.queues.policies.row_after_change(&exempted, stamp);
+        set_rows(local, &exempted, &[row], out);
+    }
+}
+
+fn is_pause(field: &[u8]) -> bool {
+    field == PolicyField::Pause.name().as_bytes()
+}
+
+fn set_rows(local: &mut Local, name: &[u8], rows: &[PolicyRow], out: &mut Effects) {
+    local.policies.set_policy(&mut local.store, name, rows);
+    let notified = send_rows(local, rows, out);
     // Members that do not support policies get a pause as a PAUSE message, which cannot name a pattern.
-    if rows.iter().any(|row| *row.field == *PolicyField::Pause.name().as_bytes()) && !name.ends_with(b"*") {
+    if rows.iter().any(|row| is_pause(&row.field)) && !name.ends_with(b"*") {
         legacy::send_pause(local, local.nodes.members().without(notified), name, out);
     }
     note_deletions(&mut local.store);

@@ -12,6 +12,7 @@
 pub(crate) mod bindings;
 mod entry;
 mod exemptions;
+mod pauses;
 mod purges;
 mod resolve;
 mod space;
@@ -29,6 +30,7 @@ use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 pub(crate) use bindings::Bindings;
 use entry::{Entry, Register};
+pub(crate) use exemptions::Resumption;
 use purges::PurgeIndex;
 pub(crate) use purges::StoredPurge;
 pub(crate) use resolve::{QueuePolicy, Source};
@@ -237,8 +239,7 @@ impl PolicyMap {
     /// Applies PAUSE on this node only. Returns false if that changes nothing.
     pub(crate) fn set_local_pause(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.replace_local_pause(name, None);
-        // A local pause is stored only if it differs from what applies without it.
-        let new = (self.untimed_pause(name) != state).then_some(state);
+        let new = self.is_local_state_needed(name, state).then_some(state);
         if new.is_some() {
             self.replace_local_pause(name, new);
         }
@@ -251,7 +252,7 @@ impl PolicyMap {
     /// Whether [`PolicyMap::set_local_pause`] would store a pause where there is none.
     pub(crate) fn needs_local_pause(&self, name: &[u8], state: PauseState) -> bool {
         self.entry(name).is_none_or(|entry| entry.local_pause.is_none())
-            && self.policy_of(name).pause != state
+            && self.is_local_state_needed(name, state)
     }
 
     /// Sets or clears the local pause of `name`, and returns the previous one.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::bindings::Bindings;
 use super::entry::Entry;
+use super::pauses::{Scope, pause_from};
 use super::{PolicyMap, split};
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
@@ -71,10 +72,10 @@ pub(crate) enum Source {
 }
 
 /// An entry that applies to a name.
-struct Match<'a> {
+pub(super) struct Match<'a> {
     text: &'a [u8],
     is_prefix: bool,
-    entry: &'a Entry,
+    pub(super) entry: &'a Entry,
 }
 
 impl Match<'_> {
@@ -111,14 +112,16 @@ impl PolicyMap {
             resolved.policy.has_tenant_rate |= resolved.policy.tenant_rate != Rate::NONE;
         }
         let policy = &mut resolved.policy;
-        self.apply_timed_pauses(queue, &mut policy.pause);
+        policy.pause = pause_from(self.matches(queue, false).map(|found| found.entry), Scope::Node);
         policy.has_admission_work = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
 
-    /// Adds the timed pauses of a name and of its prefixes to `state`. Returns the source of the one that ends last.
+    /// Adds the timed pauses that apply to a name to `state`. Returns the source of the one that ends last.
     fn apply_timed_pauses(&self, name: &[u8], state: &mut PauseState) -> Option<Source> {
-        let ends = self.matches(name, false).filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
+        let matches = Vec::from_iter(self.matches(name, false));
+        let first = matches.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
+        let ends = matches[first..].iter().filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
         ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
     }
 
@@ -144,7 +147,7 @@ impl PolicyMap {
     }
 
     /// The entries that apply to a name, the most specific last. The name may end with `*` itself.
-    fn matches<'a>(
+    pub(super) fn matches<'a>(
         &'a self,
         name: &'a [u8],
         less_specific_only: bool,
@@ -167,13 +170,6 @@ impl PolicyMap {
         let mut policy = Policy::DEFAULT;
         self.entry(name).filter(|entry| entry.is_tenant())?.apply(&mut policy);
         Some(policy)
-    }
-
-    /// The policy that a name would have without its own values.
-    pub(crate) fn inherited(&self, name: &[u8]) -> Policy {
-        let mut policy = Policy::DEFAULT;
-        self.matches(name, true).for_each(|found| found.entry.apply(&mut policy));
-        policy
     }
 
     /// The value of each of these fields, and where it comes from.

@@ -16,7 +16,7 @@
 use std::collections::BTreeMap;
 
 use super::entry::{Entry, Register};
-use super::{Name, PolicyMap};
+use super::{Name, PAUSE, PolicyMap};
 use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
 use crate::types::{HybridClock, NodeId, PolicyRow, Stamp, UnixMillis};
@@ -52,6 +52,12 @@ impl Entry {
         state.output |= output.is_some();
         input.max(output)
     }
+
+    /// The registers of its `pause` field and of its timed pauses.
+    pub(super) fn pause_registers(&self) -> impl Iterator<Item = &Register> {
+        let timed = [INPUT, OUTPUT].into_iter().flat_map(|start| self.values_from(start));
+        timed.map(|(field, _)| field).chain([PAUSE]).filter_map(|field| self.register(field))
+    }
 }
 
 impl PolicyMap {
@@ -79,20 +85,23 @@ impl PolicyMap {
         self.pause_ends.keys().next().map(|(end, ..)| *end)
     }
 
-    /// Ends one timed pause that is due, and returns its queue name or pattern.
+    /// Ends one timed pause that is due, with the exemptions from it, and returns its queue name or pattern.
     pub(crate) fn end_due_pause(&mut self, now: UnixMillis) -> Option<Name> {
         let first = self.pause_ends.first_entry().filter(|first| first.key().0 <= now)?;
         let ((_, name, field), needs_tombstone) = first.remove_entry();
-        if !needs_tombstone {
+        let exemptions = self.temporary_exemptions_below(&name);
+        if needs_tombstone {
+            let Stamp { clock, node } =
+                self.register(&name, &field).expect("the index has only registers").stamp;
+            let stamp = Stamp { clock: HybridClock(clock.0.saturating_add(1)), node };
+            let row = PolicyRow { queue: name.clone(), field, value: None, stamp: Some(stamp) };
+            self.set_register(&row, Register { value: None, stamp });
+            self.unsaved.iter_mut().for_each(|rows| rows.push(row.clone()));
+        } else {
             self.remove_register(&name, &field);
             self.invalidate(&name);
-            return Some(name);
         }
-        let Stamp { clock, node } = self.register(&name, &field).expect("the index has only registers").stamp;
-        let stamp = Stamp { clock: HybridClock(clock.0.saturating_add(1)), node };
-        let row = PolicyRow { queue: name.clone(), field, value: None, stamp: Some(stamp) };
-        self.set_register(&row, Register { value: None, stamp });
-        self.unsaved.iter_mut().for_each(|rows| rows.push(row.clone()));
+        exemptions.iter().for_each(|exempted| self.end_exemption_unless_needed(exempted, now));
         Some(name)
     }
 

@@ -91,6 +91,18 @@ pub struct Routes<'a> {
     pub must: BTreeSet<&'a str>,
 }
 
+/// Whether a prefix of the name in a QCONF SET may have been paused before it.
+fn may_follow_pause_of_prefix(history: &History, set: &Call) -> bool {
+    history.calls.iter().filter(|call| call.sent <= set.finished).any(|call| {
+        let name = match (call.name(), call.word(1)) {
+            ("PAUSE", name) => name,
+            ("QCONF", "SET") if call.has("pause") => call.word(2),
+            _ => return false,
+        };
+        name != set.word(2) && matches(name, set.word(2))
+    })
+}
+
 impl<'a> Policies<'a> {
     pub fn of(history: &'a History) -> Policies<'a> {
         let mut changes = Vec::new();
@@ -110,6 +122,10 @@ impl<'a> Policies<'a> {
                     call.words[3..]
                         .chunks(2)
                         .for_each(|pair| push(call.word(2), &pair[0], Some(pair[1].as_str()), true));
+                    // "An exemption that is made during such a pause ends when none is left."
+                    if call.option("pause") == Some("none") && may_follow_pause_of_prefix(history, call) {
+                        push(call.word(2), "pause", None, true);
+                    }
                 }
                 ("QCONF", "DEL") if call.words.len() == 3 => push(call.word(2), "*", None, true),
                 ("QCONF", "DEL") => {
@@ -200,10 +216,17 @@ impl<'a> Policies<'a> {
     /// wildcards and from `PAUSE … FOR`.
     pub fn values(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
         let values = self.values_of_field(queue, field, from, to);
-        match field {
-            "pause" => self.timed_pauses.add_to(values, queue, (from, to), self.may_be_idle(queue, to)),
-            _ => values,
+        if field != "pause" {
+            return values;
         }
+        // "`none` exempts a name from all pauses of shorter prefixes."
+        let may_be_exempt_from = |paused: &str| {
+            let mut below =
+                self.names_for(queue).into_iter().filter(|name| *name != paused && matches(paused, name));
+            below.any(|name| self.own(name, field, from, to).may_be(&["none"]))
+        };
+        let may_be_lifted = |paused: &str| self.may_be_idle(queue, to) || may_be_exempt_from(paused);
+        self.timed_pauses.add_to(values, queue, (from, to), may_be_lifted)
     }
 
     fn values_of_field(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {

@@ -51,20 +51,21 @@ impl<'a> TimedPauses<'a> {
         TimedPauses(pauses.collect())
     }
 
-    /// The states of a queue during some time, given those of its `pause` field. `may_be_idle`: its policy may have been removed.
+    /// The states of a queue during some time, given those of its `pause` field. `may_be_lifted` says whether the pause of a name
+    /// may have been removed with the queue's policy, or the queue be exempt from it.
     pub fn add_to(
         &self,
         mut values: Values<'a>,
         queue: &str,
         (from, to): (u64, u64),
-        may_be_idle: bool,
+        may_be_lifted: impl Fn(&str) -> bool,
     ) -> Values<'a> {
         let applies =
             |pause: &&TimedPause<'a>| matches(pause.name, queue) && pause.may.0 <= to && from <= pause.may.1;
         for pause in self.0.iter().filter(applies) {
             let paused: Vec<_> = values.0.iter().map(|value| Some(union(*value, pause.state))).collect();
             // The pause held all the time, so the states without it are impossible.
-            if pause.must.0 <= from && to < pause.must.1 && !may_be_idle {
+            if pause.must.0 <= from && to < pause.must.1 && !may_be_lifted(pause.name) {
                 values.0.clear();
             }
             values.0.extend(paused);
