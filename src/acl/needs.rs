@@ -122,7 +122,8 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         | QueueRequest::AskPages(_)
         | QueueRequest::FindQueues(_)
         | QueueRequest::CheckPurge(_)
-        | QueueRequest::CheckedPurge(_) => see(Need::AllQueues),
+        | QueueRequest::CheckedPurge(_)
+        | QueueRequest::SparingBoundQueues(_) => see(Need::AllQueues),
     }
 }
 

@@ -9,6 +9,8 @@ impl Level {
     /// Handles REPORTS and ASKENDS, sends NAMES unasked for limited queues, and repeats ASKNAMES early when it has used up
     /// the answers.
     pub(crate) const CHEAP_WAITS: Level = Level(1);
+    /// Delivers nothing from the bound queues of a paused topic.
+    pub(crate) const TOPIC_PAUSES: Level = Level(2);
     /// Sends its offers to all nodes during a partial partition.
     pub(crate) const OFFERS_TO_ALL: Level = Level(1);
     /// Handles PULL and SUPPLY.

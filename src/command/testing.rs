@@ -180,7 +180,8 @@ fn show(request: &Request<'_>) -> String {
             | QueueRequest::ShowGlobal(_)
             | QueueRequest::ReleaseKeys { .. }
             | QueueRequest::CheckPurge(_)
-            | QueueRequest::CheckedPurge(_)),
+            | QueueRequest::CheckedPurge(_)
+            | QueueRequest::SparingBoundQueues(_)),
         ) => {
             format!("{request:?}")
         }

@@ -281,6 +281,17 @@ impl PolicyView<'_> {
         policies.policy_of(job.queue).is_topic().then(|| queues.collect::<BTreeSet<_>>().len())
     }
 
+    /// Whether a pause of the output of `name` may hold back a bound queue that passes `test`.
+    pub(crate) fn may_hold_back(&self, name: &[u8], test: impl Fn(&[u8]) -> bool) -> bool {
+        self.0.store.queues.policies.queues_following(name).any(test)
+    }
+
+    /// Returns the paused topic that holds a queue back, and whether the queue's own output is paused too.
+    pub(crate) fn paused_topic_of(&self, queue: &[u8]) -> Option<(Vec<u8>, bool)> {
+        let policy = self.0.store.queues.policies.policy_of(queue);
+        Some((policy.paused_topic()?.to_vec(), policy.own_pause().output))
+    }
+
     /// Whether the queue `name` belongs to a tenant.
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
         !self.0.store.queues.policies.policy_of(name).tenants.is_empty()

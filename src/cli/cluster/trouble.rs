@@ -190,6 +190,8 @@ struct Sum {
     /// The jobs that workers have.
     in_flight: u64,
     paused: bool,
+    /// The paused topic that holds the queue back.
+    paused_topic: Option<Vec<u8>>,
     /// Whether jobs wait for earlier jobs of their groups.
     is_held_by_groups: bool,
     /// Whether jobs wait because of the queue's `rate` or `in-flight` limit.
@@ -209,6 +211,10 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
             sum.waiting += number(&stat, "blocked");
             sum.in_flight += number(&stat, "in-flight");
             sum.paused |= jobs > 0 && matches!(text(&stat, "pause").as_str(), "out" | "all");
+            sum.paused_topic = field(&stat, "paused-topic")
+                .and_then(Reply::bytes)
+                .map(Vec::from)
+                .or(sum.paused_topic.take());
             sum.is_held_by_groups |= text(&stat, "held-by") == "groups";
             sum.is_held_by_limits |= text(&stat, "held-by") == "limits";
         }
@@ -219,11 +225,14 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
         let wait = if sum.jobs == 1 { "waits" } else { "wait" };
         let jobs = format!("{} {wait}", counted(sum.jobs, "job", "jobs"));
         let oldest = span(sum.oldest);
-        let paused_name = if sum.paused { paused_name(nodes, &name) } else { Vec::new() };
+        let paused = if sum.paused { Some(&name) } else { sum.paused_topic.as_ref() };
+        let to_resume = paused.map(|paused| paused_name(nodes, paused)).unwrap_or_default();
         let command = |words: &[&[u8]]| hint::for_prompt(nodes[0].address(), words);
-        let why = if sum.paused {
-            let resume = command(&[b"PAUSE", &paused_name, b"none", b"BCAST"]);
-            format!("{jobs}, since the queue is paused. To let them go: {resume}")
+        let why = if let Some(paused) = paused {
+            let what =
+                if sum.paused { "the queue".to_owned() } else { format!("its topic {}", shown_name(paused)) };
+            let resume = command(&[b"PAUSE", &to_resume, b"none", b"BCAST"]);
+            format!("{jobs}, since {what} is paused. To let them go: {resume}")
         } else if sum.is_held_by_limits && sum.oldest >= LONG {
             let limits = command(&[b"QCONF", b"GET", &name, b"rate", b"in-flight"]);
             format!("{jobs}, the oldest for {oldest}, since the queue is at its limit. See {limits}")
@@ -428,8 +437,8 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     pairs.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
 }
 
-/// Returns the name to pass to PAUSE to resume `queue`. A timed pause ends only through the pattern that it was set on,
-/// whereas the queue's own name overrides any other pause.
+/// Returns the name to pass to PAUSE to resume `queue`. A timed pause ends through the name that it was set on. For any
+/// other, the queue's own name is enough.
 fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
     let reply = nodes[0].request(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
     // The reply's row is field, value and source. The source of a timed pause is `paused until TIME: NAME`.

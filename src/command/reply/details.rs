@@ -195,7 +195,7 @@ fn job_fields(job: &JobDetails) -> [(&'static str, Value); 14] {
 }
 
 /// Builds the reply to QSTAT: the 10 pairs of Disque 1.0-rc1, then the newer ones. Times are in seconds.
-pub(super) fn queue(queue: &QueueDetails) -> Value {
+pub(super) fn queue(queue: &QueueDetails, paused_topic: Option<&[u8]>) -> Value {
     let fields = [
         ("name", bulk(&queue.name)),
         ("len", count(queue.len)),
@@ -219,7 +219,8 @@ pub(super) fn queue(queue: &QueueDetails) -> Value {
         ("timed-out", count(queue.comings.timed_out)),
     ];
     let obstacles = [("held-by", bulk(queue.held_by.as_bytes())), ("groups", count(queue.groups))];
-    let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles);
+    let topic = paused_topic.map(|topic| ("paused-topic", bulk(topic)));
+    let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles).chain(topic);
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
 }
 

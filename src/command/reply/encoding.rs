@@ -53,7 +53,8 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         // The engine does not know connections. A caller that knows the worker encodes this reply itself.
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Status(report) => details::status_with(report, report.worker.as_ref(), effects, protocol, out),
-        Reply::Queue(queue) => details::queue(queue).encode(protocol, bytes),
+        Reply::Queue(queue) => details::queue(queue, None).encode(protocol, bytes),
+        Reply::QueueOfPausedTopic(queue, topic) => details::queue(queue, Some(topic)).encode(protocol, bytes),
         // These replies are for the server itself, and are never sent to a client.
         Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) | Reply::PurgeChecked { .. } => {
             write::null(bytes, protocol)

@@ -201,7 +201,8 @@ impl<'a> Convert<Option<Request<'a>>> for CoreRequest<'a> {
                 | QueueRequest::AskPages(_)
                 | QueueRequest::FindQueues(_)
                 | QueueRequest::CheckPurge(_)
-                | QueueRequest::CheckedPurge(_),
+                | QueueRequest::CheckedPurge(_)
+                | QueueRequest::SparingBoundQueues(_),
             ) => {
                 return None;
             }

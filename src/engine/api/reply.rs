@@ -83,6 +83,8 @@ pub enum Reply {
     Ends(Vec<(JobId, JobEnd)>),
     /// PAUSE: the resulting state.
     Pause(PauseState),
+    /// QSTAT of a queue that this paused topic holds back.
+    QueueOfPausedTopic(Box<QueueDetails>, Box<[u8]>),
     /// The refusal to pause a topic's output, with its bound queues.
     IsTopic(Vec<Box<[u8]>>),
     /// QCONF GET and LIST: rows of strings.

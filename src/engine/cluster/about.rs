@@ -23,6 +23,8 @@ pub(super) struct About {
     clock_ahead: [Option<i64>; 2],
     /// Its protocol level, once announced. It is reset with the link, since the member may come back as another version.
     pub(super) level: Option<Level>,
+    /// The level that it last announced, on any link.
+    last_level: Option<Level>,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -69,7 +71,7 @@ impl Cluster {
     ) {
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
-            row.about.level = Some(level);
+            (row.about.level, row.about.last_level) = (Some(level), Some(level));
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
@@ -88,6 +90,16 @@ impl Cluster {
         let unannounced =
             self.members_with(Features::OURS).filter(|node| self.table[node].about.level.is_none());
         self.members_at(level).union(unannounced)
+    }
+
+    /// Whether any member has a lower protocol level, or had one when it was last heard.
+    pub(in crate::engine) fn has_member_below(&self, level: Level) -> bool {
+        // Every node that has this feature sends ABOUT, and no other has a level.
+        self.has_member_without(Features::UNWRITTEN)
+            || self
+                .members()
+                .iter()
+                .any(|node| self.table[node].about.last_level.is_some_and(|last| last < level))
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

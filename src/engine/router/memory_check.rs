@@ -45,7 +45,9 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             | QueueRequest::Topic(..)
             | QueueRequest::Cron(_),
         ) => qconf::check_memory(local, request),
-        Request::Queue(QueueRequest::CheckedPurge(purge)) => check(local, purge),
+        Request::Queue(QueueRequest::CheckedPurge(inner) | QueueRequest::SparingBoundQueues(inner)) => {
+            check(local, inner)
+        }
         // These reserve memory when they block.
         Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
         // A failure reason or a progress report is dropped if it does not fit.

@@ -363,7 +363,9 @@ impl Engine {
                 self.flush(out);
                 Reply::Ok
             }
-            Request::Queue(request) => return self.queue_request(client, request, Guard::Pending, out),
+            Request::Queue(request) => {
+                return self.prepare_queue_request(client, request, Guard::Pending, out);
+            }
             Request::Query(request) => {
                 let reply = self.query(request, out);
                 self.local.store.jobs.request_bodies_for_reply(&reply, out);
@@ -378,6 +380,19 @@ impl Engine {
         features.add(local, replicator, searches, client, request, out);
     }
 
+    fn prepare_queue_request(
+        &mut self,
+        client: ClientId,
+        request: QueueRequest<'_>,
+        guard: Guard,
+        out: &mut Effects,
+    ) {
+        match topics::pauses::prepare(&mut self.local, request, out) {
+            Ok(request) => self.queue_request(client, request, guard, out),
+            Err(refusal) => out.reply(client, refusal),
+        }
+    }
+
     /// Handles the requests about whole queues, their policies and schedules.
     fn queue_request(
         &mut self,
@@ -389,7 +404,7 @@ impl Engine {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
             _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
-            _ if let Some(refusal) = topics::pauses::refusal_of(&local.store, &request) => refusal,
+            QueueRequest::SparingBoundQueues(_) => unreachable!("the caller has unwrapped it"),
             QueueRequest::Cron(request) => {
                 return features.schedules.cron(local, replicator, searches, client, &request, out);
             }
@@ -455,7 +470,7 @@ impl Engine {
 
     fn checked_purge(&mut self, client: ClientId, purge: Request<'_>, out: &mut Effects) {
         let Request::Queue(request) = purge else { unreachable!("only requests about queues purge") };
-        self.queue_request(client, request, Guard::Passed, out);
+        self.prepare_queue_request(client, request, Guard::Passed, out);
     }
 
     /// Handles the requests that only read this node's state.

@@ -270,14 +270,22 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     let prefix = name.strip_suffix(b"*").filter(|_| all.get(name).is_none());
     let sum = prefix.map(|prefix| Sum::of(prefix, &all.clone().seen_by(&caller.user).rows));
     let row = sum.as_ref().map(|sum| &sum.figures).or(all.get(name)).unwrap_or(&unknown);
-    let paused_until =
-        if row.paused_in + row.paused_out > 0 { policy::end_of_pause(name, app).await? } else { None };
+    let (mut paused_until, mut paused_topic) = (None, None);
+    if row.paused_in + row.paused_out > 0 {
+        let queue = name.to_vec();
+        paused_until = policy::end_of_pause(name, app).await?;
+        paused_topic =
+            app.event_loop.read(move |engine, _| engine.policies().paused_topic_of(&queue)).await?;
+    }
     let history = app.history.borrow();
     let interval = history.traffic();
     let line =
         sum.as_ref().map_or_else(|| Line::of_queue(row, interval), |sum| Line::of_sum(sum, interval, caller));
     let mut queue = line.to_json(interval);
     (queue["paused_until"], queue["may"]) = (paused_until.into(), caller.actions_on(name));
+    if let Some((topic, is_paused_itself)) = paused_topic {
+        (queue["paused_topic"], queue["paused_itself"]) = (json::bytes(&topic), is_paused_itself.into());
+    }
     Ok(json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }))
 }
 

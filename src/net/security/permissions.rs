@@ -180,6 +180,12 @@ impl Security {
         if !engine.policies().is_within_share(&request, is_own) {
             return Err(Denial::Error(SHARE_IS_FULL.into()));
         }
+        if let Request::Queue(pause) = &request
+            && let Some((name, _)) = pause.pause_of_output()
+            && engine.policies().may_hold_back(name, |queue| !is_own(queue))
+        {
+            request = Request::Queue(QueueRequest::SparingBoundQueues(Box::new(request)));
+        }
         // `Fenced` is an ACKJOB, NACK or WORKING with a fencing token.
         if let Request::Worker(WorkerRequest::Fenced(fenced, ..)) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()

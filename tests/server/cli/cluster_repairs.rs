@@ -214,3 +214,17 @@ fn a_node_that_cannot_write_its_aof_is_drained_once_that_is_turned_off() {
     assert_eq!(drain("60").0, Some(0));
     assert_eq!(bodies(&servers[1].connect().run("GETJOB TIMEOUT 20000 FROM q")), [body]);
 }
+
+#[test]
+fn stuck_names_the_paused_topic_of_a_queue() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    for command in ["QBIND orders invoices", "ADDJOB orders x 0", "PAUSE orders all bcast"] {
+        client.run(command);
+    }
+    let (_, output) = cluster(&["stuck", &address(&server)]);
+    assert!(
+        output.contains("its topic orders is paused") && output.contains("PAUSE orders none BCAST"),
+        "{output}"
+    );
+}

@@ -49,5 +49,10 @@ const BOUND_BY_WRITER: &[u8] = b"bound-by-writer/";
 
 /// Whether a policy field is a binding, or marks one as made by a writer.
 pub(crate) fn is_binding_field(field: &[u8]) -> bool {
-    field.starts_with(BIND) || field.starts_with(BOUND_BY_WRITER)
+    bound_queue_of(field).is_some()
+}
+
+/// Returns the queue that such a field is about.
+pub(crate) fn bound_queue_of(field: &[u8]) -> Option<&[u8]> {
+    field.strip_prefix(BIND).or_else(|| field.strip_prefix(BOUND_BY_WRITER))
 }

@@ -8,6 +8,7 @@ use super::{
 use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
 use crate::types::search::Search;
+use crate::types::value::Value as _;
 use crate::types::{ArgList, Filter, JobId, Millis};
 
 /// A request to add jobs. `FeatureSet::add` handles it. Its forms are at the top level of `Request`, because ADDJOB has
@@ -136,6 +137,24 @@ pub enum QueueRequest<'a> {
     CheckPurge(&'a [u8]),
     /// Internal: a purge that runs at once, because `CheckPurge` has allowed it.
     CheckedPurge(Box<super::Request<'a>>),
+    /// Internal: a pause of the output by a user who may not pause all bound queues of its topics.
+    SparingBoundQueues(Box<super::Request<'a>>),
+}
+
+impl<'a> QueueRequest<'a> {
+    /// Returns the name and its new state, if this request pauses an output.
+    pub(crate) fn pause_of_output(&self) -> Option<(&'a [u8], PauseState)> {
+        let (name, state) = match self {
+            QueueRequest::Pause { queue, change: Some(state), .. }
+            | QueueRequest::PauseFor { queue, state, .. } => (*queue, *state),
+            QueueRequest::QConf(QConf::Set { queue, values }) => {
+                let (_, word) = values.iter().rfind(|(field, _)| *field == PolicyField::Pause)?;
+                (*queue, PauseState::parse(&[word]).ok()?)
+            }
+            _ => return None,
+        };
+        state.output.then_some((name, state))
+    }
 }
 
 impl<'a> super::Request<'a> {

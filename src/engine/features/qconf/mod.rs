@@ -19,6 +19,7 @@ use crate::engine::features::topics;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
+use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
 use crate::engine::store::policy::map::{PolicyMap, Resumption, Source, VALUE_BYTES, is_of_schedule};
 use crate::engine::store::{Cost, Purpose, Store};
 use crate::types::Millis;
@@ -52,7 +53,10 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             let rows = local.store.queues.policies.rows();
             let rows = rows.filter(|row| {
                 // A row without a stamp applies only to this node.
-                row.stamp.is_some() && !is_of_schedule(row.field) && !is_binding_field(row.field)
+                row.stamp.is_some()
+                    && !is_of_schedule(row.field)
+                    && !is_binding_field(row.field)
+                    && row.field != SPARES_BOUND_QUEUES
             });
             let rows = rows.filter_map(|row| {
                 Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
@@ -121,7 +125,7 @@ pub(crate) fn pause(
     out: &mut Effects,
 ) -> Reply {
     let Some(state) = change else {
-        return Reply::Pause(local.store.queues.policies.policy_of(name).pause);
+        return Reply::Pause(local.store.queues.policies.policy_of(name).own_pause());
     };
     let ended = if state == PauseState::NONE { end_of_timed_pauses(&local.store, name) } else { Vec::new() };
     if !broadcast {
@@ -137,7 +141,7 @@ pub(crate) fn pause(
         publish::change_policy(local, name, vec![(field.name().as_bytes().into(), Some(value.into()))], out);
     }
     local.policies.save_now();
-    Reply::Pause(local.store.queues.policies.policy_of(name).pause)
+    Reply::Pause(local.store.queues.policies.policy_of(name).own_pause())
 }
 
 /// Handles PAUSE … FOR. An existing pause that ends later is kept, so that workers which report the same limit do not
@@ -157,7 +161,7 @@ pub(crate) fn pause_for(
         .filter(|field| policies.pause_end(name, field) < Some(end));
     let values = fields.map(|field| (field, Some(end.show().into()))).collect();
     publish::change_policy(local, name, values, out);
-    Reply::Pause(local.store.queues.policies.policy_of(name).pause)
+    Reply::Pause(local.store.queues.policies.policy_of(name).own_pause())
 }
 
 /// Returns how many bytes a timed pause adds to the policy map.

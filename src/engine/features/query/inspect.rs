@@ -69,7 +69,8 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     // Keep only members, because a node that was forgotten may no longer be in the node table.
     let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
     let blocked = local.store.queues.blocked(id, queue, &local.store.jobs);
-    Reply::Queue(Box::new(QueueDetails {
+    let policy = local.store.queues.policy(id);
+    let details = Box::new(QueueDetails {
         name: name.into(),
         len: queue.len() as u64,
         age: local.store.now.since(queue.created()),
@@ -79,7 +80,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
         import_rate,
         jobs_in: queue.jobs_in(),
         jobs_out: queue.jobs_out(),
-        pause: local.store.queues.policy(id).pause,
+        pause: policy.own_pause(),
         oldest: local.store.jobs.oldest_in(queue).map_or(Millis(0), |created| local.store.now.since(created)),
         in_flight: u64::from(local.store.queues.in_flight(id)),
         ended: queue.ended(),
@@ -87,5 +88,9 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
         moved: queue.moved(),
         held_by: queue.held_by(blocked),
         groups: queue.holdups(blocked).groups,
-    }))
+    });
+    match policy.paused_topic() {
+        Some(topic) => Reply::QueueOfPausedTopic(details, topic.into()),
+        None => Reply::Queue(details),
+    }
 }

@@ -1,19 +1,51 @@
-//! Refuses a pause of the output that would stop nothing, because it names only topics.
-//!
-//! A topic's jobs wait in its bound queues. Holding back the fan-out instead would leave the workers their backlog, and
-//! would starve a bound queue that is exempt from a pause of all queues.
+//! Handles a pause of the output that cannot stop the bound queues of its topics (`store/policy/map/topic_pauses.rs`):
+//! a member is too old for that, or the user may not pause them. It is refused if it would then stop nothing.
 
 use std::collections::BTreeSet;
 
-use crate::engine::api::request::{QConf, QueueRequest};
-use crate::engine::api::{PauseState, PolicyField, Reply};
+use crate::bus::level::Level;
+use crate::engine::api::request::QueueRequest;
+use crate::engine::api::{Effects, Reply, Request};
+use crate::engine::features::qconf::publish;
+use crate::engine::local::Local;
 use crate::engine::store::derived::derived_suffix;
+use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::TARGETS;
 
-/// Returns the refusal of a request that pauses only the output of topics. It has their bound queues.
-pub(crate) fn refusal_of(store: &Store, request: &QueueRequest<'_>) -> Option<Reply> {
-    let name = name_with_paused_output(request)?;
+/// Records whether a request that pauses an output spares the bound queues. Returns the request to run, or its refusal.
+pub(crate) fn prepare<'a>(
+    local: &mut Local,
+    request: QueueRequest<'a>,
+    out: &mut Effects,
+) -> Result<QueueRequest<'a>, Reply> {
+    let (request, spares) = match request {
+        QueueRequest::SparingBoundQueues(request) => match *request {
+            Request::Queue(request) => (request, true),
+            _ => unreachable!("only requests about queues pause"),
+        },
+        request => (request, false),
+    };
+    let Some((name, state)) = request.pause_of_output() else { return Ok(request) };
+    if !state.input
+        && (spares || local.nodes.has_member_below(Level::TOPIC_PAUSES))
+        && let Some(refusal) = refusal_of(&local.store, name)
+    {
+        return Err(refusal);
+    }
+    if spares != local.store.queues.policies.value(name, SPARES_BOUND_QUEUES).is_some() {
+        publish::change_policy(
+            local,
+            name,
+            vec![(SPARES_BOUND_QUEUES.into(), spares.then(Box::default))],
+            out,
+        );
+    }
+    Ok(request)
+}
+
+/// Returns the refusal to pause the output of `name`, if that names only topics. It has their bound queues.
+fn refusal_of(store: &Store, name: &[u8]) -> Option<Reply> {
     let policies = &store.queues.policies;
     let policy = policies.policy_of(name);
     // The request also resumes a paused input. The binding of a prefix skips dead-letter queues.
@@ -43,18 +75,4 @@ fn has_own_jobs(store: &Store, name: &[u8]) -> bool {
             && store.jobs.extras(job).get(TARGETS).is_none()
     };
     !queues.is_empty() && store.jobs.iter().any(|(_, job)| is_own(job))
-}
-
-/// Returns the name whose output the request pauses, unless it also pauses the input.
-fn name_with_paused_output<'a>(request: &QueueRequest<'a>) -> Option<&'a [u8]> {
-    const OUT: PauseState = PauseState { input: false, output: true };
-    match request {
-        QueueRequest::Pause { queue, change: Some(OUT), .. }
-        | QueueRequest::PauseFor { queue, state: OUT, .. } => Some(queue),
-        QueueRequest::QConf(QConf::Set { queue, values }) => {
-            let (_, word) = values.iter().rfind(|(field, _)| *field == PolicyField::Pause)?;
-            (**word == *OUT.word().as_bytes()).then_some(*queue)
-        }
-        _ => None,
-    }
 }

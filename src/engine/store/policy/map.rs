@@ -18,6 +18,7 @@ mod resolve;
 mod space;
 pub(crate) mod timed_pauses;
 mod tombstones;
+pub(crate) mod topic_pauses;
 mod walk;
 
 use std::borrow::Cow;
@@ -38,6 +39,7 @@ use space::Space;
 pub(crate) use space::VALUE_BYTES;
 use timed_pauses::{PauseEnds, is_of_timed_pause};
 use tombstones::{Tombstone, Tombstones};
+use topic_pauses::TopicPauses;
 pub(crate) use walk::Cursor;
 
 /// The fields of a schedule: its definition, its state, and its last run. No field of a queue starts with `cron`.
@@ -68,6 +70,7 @@ pub(crate) struct PolicyMap {
     /// Each binding as queue and topic.
     bound: BTreeSet<(Name, Name)>,
     pause_ends: PauseEnds,
+    topic_pauses: TopicPauses,
     /// The latest time seen in any stamp.
     clock: HybridClock,
     space: Space,
@@ -86,6 +89,7 @@ impl PolicyMap {
         for row in rows {
             map.insert(row);
         }
+        map.review_topic_pauses();
         map.unsaved = Some(Vec::new());
         map
     }
@@ -156,6 +160,7 @@ impl PolicyMap {
             set_member(&mut self.topics, name.clone(), is_topic);
         }
         if !is_of_schedule(field) {
+            self.topic_pauses.note_change(name, field);
             self.invalidate(name);
         }
     }
@@ -268,6 +273,7 @@ impl PolicyMap {
             entries.remove(text);
         }
         self.space.count_pause(name, old.is_some(), pause.is_some());
+        self.topic_pauses.note_change(name, PAUSE);
         self.invalidate(name);
         old
     }
@@ -373,7 +379,7 @@ impl PolicyMap {
     }
 
     pub(crate) fn is_bound_by_writer(&self, topic: &[u8], queue: &[u8]) -> bool {
-        self.value(topic, &Binding::writer_field_for(queue)).is_some()
+        self.entry(topic).is_some_and(|entry| entry.is_bound_by_writer(queue))
     }
 
     /// The topics and patterns that a queue is bound to.
@@ -411,6 +417,8 @@ impl PolicyMap {
                 !entry.is_empty()
             });
         }
+        self.topic_pauses.note_change_of_all();
+        self.review_topic_pauses();
         self.mark_all_unsaved();
     }
 

@@ -74,10 +74,15 @@ impl Store {
     /// Applies the current policy to the queues that `name` matches.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.follow_tenant(name);
+        for queue in self.queues.policies.review_topic_pauses() {
+            if let Some((id, _)) = self.queues.find_queue(&queue) {
+                self.follow_policy(id);
+            }
+        }
         if let Some(end) = self.next_pause_end() {
             self.agenda.work_by(end);
         }
-        if !name.ends_with(b"*") && self.queues.policies.policy_of(name).pause != PauseState::NONE {
+        if !name.ends_with(b"*") && self.queues.policies.policy_of(name).own_pause() != PauseState::NONE {
             // Create the paused queue, so that QSTAT and QSCAN show it.
             let id = self.queues.intern(name);
             self.queues.open(id, self.now);

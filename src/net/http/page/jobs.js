@@ -13,7 +13,7 @@ import { cards, healthCards, pauseWords } from './queues.js';
 import { resumeButton } from './resume.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
-import { setText } from './tables.js';
+import { queueLink, setText } from './tables.js';
 import { beginsWithLine, errorSection, errorText } from './traces.js';
 import { ask, clock, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 import { blamesMember, graphSection, loadWorkflow, recoverySection, showCurrentStep } from './workflow.js';
@@ -216,6 +216,7 @@ function drawQueue(queue, nodes, lines, now) {
   pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
   patch(el('queue-facts'),
     make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
+    ...(queue.paused_topic === undefined ? [] : [make('p', {}, 'This queue delivers nothing while its topic ', queueLink(queue.paused_topic), ' is paused.')]),
     ...(queue.may.pause ? [pauses] : []));
 }
 

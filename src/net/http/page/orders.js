@@ -193,7 +193,9 @@ const PAUSES = [
 ];
 
 export function pauseButtons(queue, after) {
-  const now = queue.paused_in > 0 ? (queue.paused_out > 0 ? 'all' : 'in') : queue.paused_out > 0 ? 'out' : 'none';
+  // These buttons do not change the pause of a topic that holds the queue back.
+  const output = queue.paused_itself ?? queue.paused_out > 0;
+  const now = queue.paused_in > 0 ? (output ? 'all' : 'in') : output ? 'out' : 'none';
   const buttons = PAUSES.map(([state, verb, text]) => {
     const button = make('button', { type: 'button', 'aria-pressed': String(state === now), 'data-state': state }, state === 'none' && now === 'none' ? 'Active' : verb);
     button.onclick = () => question(text(shown(queue.name)), verb, async () => {

@@ -206,7 +206,8 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             | QueueRequest::AskPages(_)
             | QueueRequest::FindQueues(_)
             | QueueRequest::CheckPurge(_)
-            | QueueRequest::CheckedPurge(_),
+            | QueueRequest::CheckedPurge(_)
+            | QueueRequest::SparingBoundQueues(_),
         ) => {
             unreachable!("it is no command")
         }

@@ -102,6 +102,11 @@ impl Entry {
         self.parsed.as_ref().map(|parsed| &parsed.bindings)
     }
 
+    /// Whether the binding of `queue` was made by a user who may only write to that queue.
+    pub(super) fn is_bound_by_writer(&self, queue: &[u8]) -> bool {
+        self.value(&Binding::writer_field_for(queue)).is_some()
+    }
+
     /// The maximum number of bytes that the entry's bindings add to a job of the topic.
     pub(super) fn binding_bytes(&self) -> usize {
         self.bindings().map_or(0, Bindings::bytes)

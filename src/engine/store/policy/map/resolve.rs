@@ -9,7 +9,7 @@ use std::sync::Arc;
 use super::bindings::Bindings;
 use super::entry::Entry;
 use super::pauses::{Scope, pause_from};
-use super::{PolicyMap, split};
+use super::{Name, PolicyMap, split};
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{PauseState, Policy, PolicyField};
@@ -20,17 +20,24 @@ use crate::types::{Stamp, UnixMillis};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueuePolicy(Option<Arc<Resolved>>);
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Resolved {
     policy: Policy,
     is_topic: bool,
     has_own_bindings: bool,
+    /// The paused topic that has paused the output in `policy`, and the state without that.
+    paused_topic: Option<(Name, PauseState)>,
+}
+
+impl Resolved {
+    const DEFAULT: Resolved =
+        Resolved { policy: Policy::DEFAULT, is_topic: false, has_own_bindings: false, paused_topic: None };
 }
 
 #[cfg(test)]
 impl From<Policy> for QueuePolicy {
     fn from(policy: Policy) -> QueuePolicy {
-        QueuePolicy(Some(Arc::new(Resolved { policy, is_topic: false, has_own_bindings: false })))
+        QueuePolicy(Some(Arc::new(Resolved { policy, ..Resolved::DEFAULT })))
     }
 }
 
@@ -57,6 +64,27 @@ impl QueuePolicy {
     pub(crate) fn has_own_bindings(&self) -> bool {
         self.0.as_ref().is_some_and(|resolved| resolved.has_own_bindings)
     }
+
+    /// The topic whose pause keeps this queue from delivering (`topic_pauses.rs`).
+    pub(crate) fn paused_topic(&self) -> Option<&[u8]> {
+        Some(&self.0.as_ref()?.paused_topic.as_ref()?.0)
+    }
+
+    /// The state that PAUSE reports and changes, which leaves out the pauses of topics.
+    pub(crate) fn own_pause(&self) -> PauseState {
+        self.0
+            .as_ref()
+            .and_then(|resolved| resolved.paused_topic.as_ref())
+            .map_or(self.pause, |(_, own)| *own)
+    }
+
+    /// Returns a changed copy, for a queue whose policy also depends on the rows of other names.
+    #[cold]
+    fn with(&self, change: impl FnOnce(&mut Resolved)) -> QueuePolicy {
+        let mut resolved = self.0.as_deref().map_or(Resolved::DEFAULT, Resolved::clone);
+        change(&mut resolved);
+        QueuePolicy(Some(Arc::new(resolved)))
+    }
 }
 
 /// Where the value of a field comes from.
@@ -82,6 +110,10 @@ impl Match<'_> {
     fn name(&self) -> Vec<u8> {
         [self.text, if self.is_prefix { b"*" } else { b"" }].concat()
     }
+
+    pub(super) fn covers(&self, queue: &[u8]) -> bool {
+        if self.is_prefix { queue.starts_with(self.text) } else { queue == self.text }
+    }
 }
 
 impl PolicyMap {
@@ -92,7 +124,19 @@ impl PolicyMap {
         if self.queues.is_empty() && self.prefixes.is_empty() {
             return QueuePolicy(None);
         }
-        self.cached_policy(queue)
+        self.linked_policy(queue)
+    }
+
+    /// Adds what the rows of other names mean for a queue to the policy of its own name and its prefixes.
+    fn linked_policy(&self, queue: &[u8]) -> QueuePolicy {
+        let mut policy = self.cached_policy(queue);
+        if let Some(topic) = self.topic_pauses.held.get(queue) {
+            policy = policy.with(|resolved| {
+                resolved.paused_topic = Some((topic.clone(), resolved.policy.pause));
+                resolved.policy.pause.output = true;
+            });
+        }
+        policy
     }
 
     fn cached_policy(&self, queue: &[u8]) -> QueuePolicy {
@@ -102,7 +146,7 @@ impl PolicyMap {
 
     /// Computes a queue's policy from all entries that apply to it, bypassing the cache.
     fn resolve(&self, queue: &[u8]) -> QueuePolicy {
-        let mut resolved = Resolved { policy: Policy::DEFAULT, is_topic: false, has_own_bindings: false };
+        let mut resolved = Resolved::DEFAULT;
         for found in self.matches(queue, false) {
             found.entry.apply(&mut resolved.policy);
             let has_bindings = found.entry.binding_bytes() > 0;

@@ -99,6 +99,7 @@ impl PolicyMap {
             self.unsaved.iter_mut().for_each(|rows| rows.push(row.clone()));
         } else {
             self.remove_register(&name, &field);
+            self.topic_pauses.note_change(&name, &field);
             self.invalidate(&name);
         }
         exemptions.iter().for_each(|exempted| self.end_exemption_unless_needed(exempted, now));

@@ -213,20 +213,40 @@ impl<'a> Policies<'a> {
     }
 
     /// Returns the values that `field` may have had for the queue between `from` and `to`, including those from
-    /// wildcards and from `PAUSE … FOR`.
+    /// wildcards, from `PAUSE … FOR` and from paused topics.
     pub fn values(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {
-        let values = self.values_of_field(queue, field, from, to);
         if field != "pause" {
-            return values;
+            return self.values_of_field(queue, field, from, to);
         }
+        let mut values = self.own_pause(queue, from, to);
+        values.0.extend(self.may_have_paused_topic(queue, from, to).then_some(Some("out")));
+        values
+    }
+
+    fn own_pause(&self, queue: &str, from: u64, to: u64) -> Values<'a> {
+        let values = self.values_of_field(queue, "pause", from, to);
         // "`none` exempts a name from all pauses of shorter prefixes."
         let may_be_exempt_from = |paused: &str| {
             let mut below =
                 self.names_for(queue).into_iter().filter(|name| *name != paused && matches(paused, name));
-            below.any(|name| self.own(name, field, from, to).may_be(&["none"]))
+            below.any(|name| self.own(name, "pause", from, to).may_be(&["none"]))
         };
         let may_be_lifted = |paused: &str| self.may_be_idle(queue, to) || may_be_exempt_from(paused);
         self.timed_pauses.add_to(values, queue, (from, to), may_be_lifted)
+    }
+
+    /// Whether the output of a topic that the queue may be bound to may be paused. The queue then "delivers nothing".
+    fn may_have_paused_topic(&self, queue: &str, from: u64, to: u64) -> bool {
+        let binds = |change: &&Change<'_>| {
+            change.field.strip_prefix("bind/") == Some(queue)
+                && self.own(change.name, &change.field, from, to).set().next().is_some()
+        };
+        self.changes.iter().filter(binds).any(|binding| {
+            let names = self.changes.iter().map(|change| change.name).chain(self.timed_pauses.names());
+            let mut topics =
+                BTreeSet::from_iter(names.filter(|name| matches(binding.name, name))).into_iter();
+            topics.any(|topic| topic != queue && self.own_pause(topic, from, to).may_be(&["out", "all"]))
+        })
     }
 
     fn values_of_field(&self, queue: &str, field: &str, from: u64, to: u64) -> Values<'a> {

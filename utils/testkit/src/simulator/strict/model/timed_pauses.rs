@@ -51,6 +51,10 @@ impl<'a> TimedPauses<'a> {
         TimedPauses(pauses.collect())
     }
 
+    pub fn names(&self) -> impl Iterator<Item = &'a str> {
+        self.0.iter().map(|pause| pause.name)
+    }
+
     /// The states of a queue during some time, given those of its `pause` field. `may_be_lifted` says whether the pause of a name
     /// may have been removed with the queue's policy, or the queue be exempt from it.
     pub fn add_to(

@@ -1,0 +1,29 @@
+// What the dashboard says about the pause and the policy of a topic.
+
+import { startCluster, stopAll } from './support/servers.js';
+import { click, expect, open, test } from './support/test.js';
+
+let nodes;
+test.beforeAll(async () => {
+  nodes = await startCluster();
+});
+test.afterAll(stopAll);
+
+const run = (line) => nodes[0].run(...line.split(' '));
+
+test('a queue names the paused topic that holds it back', async ({ page }) => {
+  await run('QBIND orders invoices');
+  await run('ADDJOB orders x 1000');
+  await run('PAUSE orders all bcast');
+  await open(page, `${nodes[0].url}#queue=invoices`);
+  const facts = page.locator('#queue-facts');
+  await expect(facts).toContainText('delivers nothing while its topic orders is paused');
+  await expect(facts.locator('[aria-pressed=true]')).toHaveText('Active');
+  await facts.getByRole('link', { name: 'orders' }).click();
+  await click(page, '#queue-facts [data-state=none]');
+  await click(page, '#question .yes');
+  await expect(facts.locator('[aria-pressed=true]')).toHaveText('Active');
+  await open(page, `${nodes[0].url}#queue=invoices`);
+  await expect(facts).toContainText('oldest job');
+  await expect(facts).not.toContainText('paused');
+});
