@@ -292,6 +292,11 @@ impl PolicyView<'_> {
         Some((policy.paused_topic()?.to_vec(), policy.own_pause().output))
     }
 
+    /// Whether all new jobs for this name fan out, so that only some policy fields act on it.
+    pub(crate) fn is_only_topic(&self, name: &[u8]) -> bool {
+        self.0.store.queues.policies.is_only_topic(name)
+    }
+
     /// Whether the queue `name` belongs to a tenant.
     pub(crate) fn has_tenant(&self, name: &[u8]) -> bool {
         !self.0.store.queues.policies.policy_of(name).tenants.is_empty()

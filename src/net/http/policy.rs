@@ -62,6 +62,8 @@ struct Binding {
 /// The policy that applies to a queue, and the bindings from and to it.
 pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Result<Value, Response> {
     let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.clone()), to)).await?;
+    let queue = name.clone();
+    let is_topic = app.event_loop.read(move |engine, _| engine.policies().is_only_topic(&queue)).await?;
     let fields = fields.iter().map(|[field, value, source]| {
         let known = PolicyField::named(field);
         json!({
@@ -71,6 +73,7 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
             "help": known.map(|field| field.doc().concat().trim().to_owned()),
             "unit": known.map(unit),
             "default": known.map(|field| json::bytes(&field.default_value())),
+            "ignored": is_topic && known.is_some_and(|field| !field.acts_on_topic()),
         })
     });
     let mut bindings = bindings(caller, app).await?;

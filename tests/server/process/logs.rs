@@ -5,7 +5,7 @@ use std::io::Read as _;
 
 use crate::http::endpoints::Http;
 use crate::support::{Connection, Scratch, free_port};
-use crate::tools::{launch, launch_piped, text, wait_until, words};
+use crate::tools::{launch, launch_piped, signal, text, wait_until, words};
 
 #[test]
 fn a_line_of_the_json_log_is_an_object_with_its_fields_at_the_top() {
@@ -127,4 +127,29 @@ fn a_refused_tick_of_a_schedule_is_logged_once_and_counted_each_time() {
     let log = fs::read_to_string(log).expect("it is text");
     let lines: Vec<&str> = log.lines().filter(|line| line.contains("schedule was refused")).collect();
     assert!(matches!(lines[..], [line] if line.contains("beat") && line.contains("paused")), "{log}");
+}
+
+#[test]
+fn policy_fields_that_do_not_act_on_a_topic_are_named() {
+    let dir = Scratch::new();
+    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log")));
+    let mut client = server.connect();
+    for command in [
+        "QCONF SET * max-deliveries 5",
+        "QBIND orders invoices",
+        "QCONF SET orders rate 1/h keep 1h",
+        "QCONF SET orders ttl 1h",
+        "QCONF SET invoices rate 1/h",
+        "QBIND invoices archive",
+        "QCONF SET news.* in-flight 1 fair yes",
+        "QBIND news.* archive",
+        "QBIND news.* index",
+    ] {
+        assert_eq!(text(&client.run(command)), "OK");
+    }
+    let log = fs::read_to_string(dir.path().join("log")).expect("it is text");
+    let named = Vec::from_iter(
+        log.lines().filter_map(|line| Some(line.split_once("set them on its bound queues ")?.1)),
+    );
+    assert_eq!(named, ["topic=orders fields=rate", "topic=news.* fields=in-flight,fair"]);
 }

@@ -212,6 +212,19 @@ impl PolicyField {
         PolicyField::TenantMaxConnections,
     ];
 
+    /// Whether the field acts on a topic, whose jobs neither wait in it nor reach a worker.
+    pub(crate) const fn acts_on_topic(self) -> bool {
+        use PolicyField::*;
+        match self {
+            Pause | Ttl | Replicate | DeadQueue | DeadTtl | DeadExpired | Keep | KeepBody | PurgedUntil => {
+                true
+            }
+            TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => true,
+            Retry | Backoff | MaxDeliveries | WorkingLimit | Order | Aging | Rate | InFlight => false,
+            GroupInFlight | GroupOrder | Fair | MaxLength | MaxBytes | Overflow | IdleDelete => false,
+        }
+    }
+
     /// Returns the value that applies unless one is set, as QCONF GET shows it.
     pub(crate) fn default_value(self) -> Vec<u8> {
         Policy::DEFAULT.show(self)
@@ -279,7 +292,9 @@ pub fn policy_manual() -> String {
         let doc: Vec<&str> = field.doc().iter().map(|line| line.trim()).collect();
         text += &format!("| `{}` | `{default}` | {} |\n", field.name(), doc.join(" "));
     }
-    text
+    let of_topics = PolicyField::ALL.iter().filter(|field| field.acts_on_topic());
+    let of_topics = Vec::from_iter(of_topics.map(|field| format!("`{}`", field.name())));
+    text + &format!("\nOnly these act on a [topic](../guides/topics.md): {}.\n", of_topics.join(", "))
 }
 
 impl Policy {

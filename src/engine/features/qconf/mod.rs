@@ -32,6 +32,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             if !has_capacity_for_values(&local.store, queue, &values) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }
+            let fields = Vec::from_iter(values.iter().map(|(field, _)| *field));
             let (resuming, others): (Vec<_>, Vec<_>) =
                 values.into_iter().partition(|value| resumes(std::slice::from_ref(value)));
             let others =
@@ -42,6 +43,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
                 let values = others.chain(end_of_timed_pauses(&local.store, queue)).collect();
                 publish::resume(local, queue, Resumption::Lasting, values, out);
             }
+            topics::ignored_fields::warn(local, queue, &fields);
             local.save_policies(out);
             Reply::Ok
         }

@@ -8,7 +8,6 @@ use crate::engine::api::request::QueueRequest;
 use crate::engine::api::{Effects, Reply, Request};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
-use crate::engine::store::derived::derived_suffix;
 use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::TARGETS;
@@ -47,18 +46,8 @@ pub(crate) fn prepare<'a>(
 /// Returns the refusal to pause the output of `name`, if that names only topics. It has their bound queues.
 fn refusal_of(store: &Store, name: &[u8]) -> Option<Reply> {
     let policies = &store.queues.policies;
-    let policy = policies.policy_of(name);
-    // The request also resumes a paused input. The binding of a prefix skips dead-letter queues.
-    if !policy.is_topic()
-        || policy.pause.input
-        || (derived_suffix(name).is_some() && !policy.has_own_bindings())
-    {
-        return None;
-    }
-    // A topic delivers jobs itself if it is bound to another topic, or has jobs from before its first binding.
-    let is_named =
-        |queue: &[u8]| name.strip_suffix(b"*").map_or(queue == name, |start| queue.starts_with(start));
-    if policies.bound_queues().any(is_named) || has_own_jobs(store, name) {
+    // The request also resumes a paused input. A topic delivers the jobs from before its first binding itself.
+    if !policies.is_only_topic(name) || policies.policy_of(name).pause.input || has_own_jobs(store, name) {
         return None;
     }
     let bound: BTreeSet<&[u8]> = policies.bindings(name).flat_map(|bindings| bindings.queues()).collect();

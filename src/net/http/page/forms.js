@@ -136,12 +136,13 @@ export const withoutMarkdown = (text) => text.replace(/\[(.*?)\]\(.*?\)/g, '$1')
 
 /**
  * @param {Name} queue
- * @param {{ field: string, value: Name, help: string, unit: string, default: Name }} row
+ * @param {{ field: string, value: Name, help: string, unit: string, default: Name, ignored: boolean }} row
  * @param {() => void} refresh
  */
 export function editPolicy(queue, row, refresh) {
   const { field, value } = row;
   const help = [withoutMarkdown(row.help), `Value: ${row.unit}. Default: ${shown(row.default)}.`];
+  if (row.ignored) help.unshift('This field has no effect on a topic. Set it on the bound queues.');
   openForm(
     `Policy of ${shown(queue)}, on all nodes`,
     [{ name: 'value', label: field, value, help, kind: 'required' }],

@@ -25,7 +25,7 @@ export const path = (queue) => `api/policy?name=${queue}`;
 const filterCell = (filter) =>
   filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter));
 
-/** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name }} PolicyField */
+/** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name, ignored: boolean }} PolicyField */
 
 /**
  * Setting `purged-until` deletes jobs, which the job list does after a confirmation.
@@ -94,7 +94,12 @@ export function draw({ fields, bindings }, queue, refresh) {
           { 'data-key': row.field, title: withoutMarkdown(row.help) },
           cell('', 'name', row.field),
           cell('', 'mono', valueText(row)),
-          cell('', 'soft', sourceText(row)),
+          cell(
+            '',
+            'soft',
+            sourceText(row),
+            ...(row.ignored ? [' ', make('span', { class: 'badge warn' }, 'no effect on a topic')] : []),
+          ),
           cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])),
         ),
       ),

@@ -13,6 +13,7 @@ use super::{Name, PolicyMap, split};
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{PauseState, Policy, PolicyField};
+use crate::engine::store::derived::derived_suffix;
 use crate::types::value::Value as _;
 use crate::types::{Stamp, UnixMillis};
 
@@ -280,6 +281,17 @@ impl PolicyMap {
     /// The bindings of a topic, by its name and by patterns.
     pub(crate) fn bindings<'a>(&'a self, topic: &'a [u8]) -> impl Iterator<Item = &'a Bindings> {
         self.matches(topic, false).filter_map(|found| found.entry.bindings())
+    }
+
+    /// Whether all new jobs for a name or a prefix fan out, so that no worker gets them there.
+    pub(crate) fn is_only_topic(&self, name: &[u8]) -> bool {
+        let (policy, (text, is_prefix)) = (self.policy_of(name), split(name));
+        let first_bound = self.bound.range((Name::from(text), Name::default())..).next();
+        // The binding of a prefix skips dead-letter queues, and a topic that is bound to another keeps that one's jobs.
+        policy.is_topic()
+            && (derived_suffix(name).is_none() || policy.has_own_bindings())
+            && !first_bound
+                .is_some_and(|(queue, _)| if is_prefix { queue.starts_with(text) } else { **queue == *text })
     }
 
     /// The stamp of the oldest binding of a topic.
