@@ -216,7 +216,7 @@ pub(super) fn retry_dead_letter_fan_out(
 
 /// Whether a job may become a dead letter: it is not one already, is committed, and its queue's name fits in the
 /// metadata.
-fn can_dead_letter(store: &Store, job: &Job) -> bool {
+pub(super) fn can_dead_letter(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A dead letter that passed through an older node has lost its metadata, and is recognized by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()

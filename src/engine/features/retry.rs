@@ -55,7 +55,7 @@ pub(crate) fn nack_job(
     }
     // An at-most-once job has had its only delivery.
     if attempt == Attempt::Uncounted && !failure.dead && !local.store.jobs[index].is_at_most_once() {
-        return postpone(local, replicator, index, failure.delay.unwrap_or(Millis(0)), out);
+        return postpone(local, replicator, index, failure, out);
     }
     record_attempt(&mut local.store, index, FailureCause::Nack, failure.reason.unwrap_or_default());
     let queue_id = local.store.jobs[index].queue;
@@ -93,17 +93,21 @@ fn postpone(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,
-    delay: Millis,
+    failure: Failure<'_>,
     out: &mut Effects,
 ) -> NackState {
+    let delay = failure.delay.unwrap_or(Millis(0));
     // A job that was cancelled while its worker had it ends instead of returning.
     if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
         let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
         return if has_ended { NackState::Cancelled } else { NackState::Unchanged };
     }
     if local.store.now + delay >= local.store.jobs[index].expires_at()
-        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
+        && dead_letter::can_dead_letter(&local.store, &local.store.jobs[index])
     {
+        // This delivery has failed after all. A repeated NACK is recognized by its entry in the history.
+        record_attempt(&mut local.store, index, FailureCause::Nack, failure.reason.unwrap_or_default());
+        dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out);
         return NackState::Dead;
     }
     local.store.count_postponement(index);
