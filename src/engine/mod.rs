@@ -76,6 +76,7 @@ pub(crate) use stored::RowWalk;
 /// The types that the server itself uses. Unlike the released facade in `compat`, they may gain variants and
 /// fields.
 pub(crate) mod internal {
+    pub(crate) use super::admission::unique::resolve::allow_only_as_repetition;
     #[cfg(test)]
     pub(crate) use super::api::body::{BodyView, JobBody};
     pub use super::api::effect::{Effect, Effects, Outgoing};

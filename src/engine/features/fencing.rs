@@ -12,7 +12,7 @@ use super::{replacing, retry, worker};
 use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedThen;
-use crate::engine::admission::unique::resolve::UNVERIFIED_TOKEN;
+use crate::engine::admission::unique::resolve::{UNVERIFIED_TOKEN, refusal_unless_repeated};
 use crate::engine::api::reply::NackState;
 use crate::engine::api::request::fenced::{Fenced, FencedAct};
 use crate::engine::api::request::{Attempt, Failure, NackReply};
@@ -169,7 +169,9 @@ impl Forwards {
             return Some(request);
         };
         let id = *id;
-        if needs_holder(cx.local, &id) {
+        if refusal_unless_repeated(request.job.extras.number(TOKEN)).is_some() {
+            return Some(request);
+        } else if needs_holder(cx.local, &id) {
             let command = WorkerCommand(Extras::NONE.with(COMMAND, VERIFY).with(TOKEN, token));
             let worker = ForwardedCommand::new(
                 Caller::Client(client),

@@ -5,7 +5,9 @@
 //! key can be computed from its queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::internal::{Engine, QConf, QueueRequest, Refusal, Reply, Request, WorkerRequest};
+use crate::engine::internal::{
+    Engine, QConf, QueueRequest, Reply, Request, WorkerRequest, allow_only_as_repetition,
+};
 use crate::engine::{JobEnd, OnceAdded, ScheduleDetails, TopicRequest};
 use crate::types::extras::ENDED_IN;
 use crate::types::{JobId, Span};
@@ -16,7 +18,7 @@ pub(super) fn without_unknown_jobs<'a>(
     mut request: Request<'a>,
     is_unknown: impl Fn(&JobId) -> bool,
     spans: &'a mut Vec<Span>,
-) -> Result<Request<'a>, Refusal> {
+) -> Request<'a> {
     match &mut request {
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }
@@ -29,12 +31,12 @@ pub(super) fn without_unknown_jobs<'a>(
         }
         Request::AddUnique(add) => {
             if matches!(&add.unique.once_added, Some(OnceAdded::EndJob { id, .. }) if is_unknown(id)) {
-                return Err(Refusal::UnknownJob);
+                allow_only_as_repetition(add);
             }
         }
         _ => {}
     }
-    Ok(request)
+    request
 }
 
 /// If a request lists rows of all queues, returns the permission needed to see a row. It applies to the queue in

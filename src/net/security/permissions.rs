@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use super::{Security, filter};
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
-use crate::command::internal::{CommandError, CommandSpec, Runs, refusal_text};
+use crate::command::internal::{CommandError, CommandSpec, Runs};
 use crate::config::Configuration;
 use crate::engine::internal::{
     Binder, Engine, PolicyField, Query, QueueRequest, Reply, Request, WorkerRequest,
@@ -193,8 +193,7 @@ impl Security {
             return Err(Denial::UnknownJob(fenced.id));
         }
         let is_unknown = |id: &JobId| self.lookups.queue_of(id, engine).is_none();
-        let request = filter::without_unknown_jobs(request, is_unknown, spans)
-            .map_err(|why| refusal_text(why).into_owned())?;
+        let request = filter::without_unknown_jobs(request, is_unknown, spans);
         Ok(Authorized { request, listing })
     }
 

@@ -14,5 +14,6 @@ pub mod password_leaks;
 pub mod protected_bus;
 pub mod secrets;
 pub mod tenant_permissions;
+mod tenant_repeats;
 pub mod tls;
 pub mod unauthenticated;

@@ -18,7 +18,9 @@ use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::reply::PartialCause;
-use crate::engine::api::{AddJob, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique};
+use crate::engine::api::{
+    AddJob, AddUnique, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique,
+};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
@@ -29,7 +31,7 @@ use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::extras::{PREPARED, REPEATABLE, REPLACES};
+use crate::types::extras::{PREPARED, REPEATABLE, REPLACES, TOKEN};
 use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
 impl KeyLookups {
@@ -101,6 +103,11 @@ impl KeyLookups {
             let is_own = search.derived_id == Some(id);
             let (client, operation) = self.pop_front(local, key);
             match operation {
+                KeyOperation::Add(addition)
+                    if !is_own && let Some(why) = refusal_unless_repeated(addition.token) =>
+                {
+                    answer_key(client, Reply::Refused(why), out)
+                }
                 KeyOperation::Add(addition) => {
                     // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
                     let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
@@ -446,6 +453,24 @@ fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
 
 /// Replaces the token of a THEN whose predecessor is unknown to all nodes that have answered.
 pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
+/// These replace the token, or its absence, if the user's permission for the predecessor is unknown.
+const HIDDEN_WITH_TOKEN: u64 = u64::MAX - 1;
+const HIDDEN_WITHOUT_TOKEN: u64 = u64::MAX - 2;
+
+/// Makes a THEN succeed only as the repetition of one that has succeeded, and was therefore permitted.
+pub(crate) fn allow_only_as_repetition(then: &mut AddUnique<'_>) {
+    let token = then.job.extras.get(TOKEN).map_or(HIDDEN_WITHOUT_TOKEN, |_| HIDDEN_WITH_TOKEN);
+    then.job.extras.set(TOKEN, &token.to_le_bytes());
+}
+
+/// Returns the refusal for a THEN with this token if it is allowed only as a repetition, and is none.
+pub(crate) fn refusal_unless_repeated(token: Option<u64>) -> Option<Refusal> {
+    match token? {
+        HIDDEN_WITH_TOKEN => Some(Refusal::Stale),
+        HIDDEN_WITHOUT_TOKEN => Some(Refusal::UnknownJob),
+        _ => None,
+    }
+}
 
 /// Checks that THEN may add its job: the predecessor was not cancelled, and was not delivered to another
 /// worker.
@@ -456,6 +481,9 @@ pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bo
     let Some(id) = addition.predecessor() else { return Ok(()) };
     if store.tombstones.cancelled.contains(&id, store.now) {
         return Err(Refusal::Cancelled);
+    }
+    if let Some(why) = refusal_unless_repeated(addition.token) {
+        return if is_new { Err(why) } else { Ok(()) };
     }
     let alive = store.jobs.find_live(&id);
     let is_stale = addition.token.is_some_and(|token| {
