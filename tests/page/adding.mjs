@@ -58,3 +58,16 @@ test('waiting jobs are listed by priority over all nodes and pages', async ({ pa
   await click(page, '#jobs-next');
   await shows(page, '#jobs .mono', 'receipt | receipt | newsletter');
 });
+
+test('a job whose key is known is not reported as added', async ({ page }) => {
+  await run(0, 'QBIND keyed.topic keyed.bound');
+  await open(page, nodes[0].url);
+  await addJob(page, 'keyed', 'DEDUP k ATTR a b');
+  await expect(page.locator('#told')).toContainText('is in keyed.');
+  await addJob(page, 'keyed', 'DEDUP k ATTR a b');
+  await expect(page.locator('#told')).toContainText(/Nothing was added: job D-\S+ of keyed has this key\./);
+  await addJob(page, 'keyed.topic', 'DEDUP k WINDOW 1h WITHSTATE');
+  await expect(page.locator('#told')).toContainText('goes to 1 queue');
+  await addJob(page, 'keyed.topic', 'DEDUP k WINDOW 1h WITHSTATE');
+  await expect(page.locator('#told')).toContainText(/Nothing was added: job D-\S+ of keyed.topic has this key\./);
+});

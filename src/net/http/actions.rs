@@ -32,15 +32,25 @@ pub(super) async fn run(
     command: fn(&[u8]) -> Option<Words>,
     usage: &'static str,
 ) -> Result<Value, Response> {
-    let words = parse(request, command, usage)?;
+    let mut words = parse(request, command, usage)?;
+    if words[0] == b"ADDJOB" && lacks_state(words.clone()) {
+        // The options begin after the queue, the body and the timeout.
+        words.insert(4, b"WITHSTATE".to_vec());
+    }
     match run_all(std::slice::from_ref(&words), caller, app).await?.remove(0) {
         Reply::Error(text) => Err(refusal(&with_advice(text, words))),
         _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
         reply if words[0] == b"ADDJOB" => {
-            // The reply is the job's ID, or a list that begins with it.
-            let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(&reply);
+            let (id, is_known) = match reply.elements() {
+                Some([id, state]) => (id, state.bytes() == Some(b"known")),
+                _ => (&reply, false),
+            };
             let mut answer = json!({ "id": id.bytes().map(String::from_utf8_lossy) });
-            if let Ok(Some(count)) = app.event_loop.read(|engine, _| bound_queues_for(engine, words)).await {
+            if is_known {
+                answer["known"] = true.into();
+            } else if let Ok(Some(count)) =
+                app.event_loop.read(|engine, _| bound_queues_for(engine, words)).await
+            {
                 answer["bound_queues"] = count.into();
             }
             Ok(answer)
@@ -57,6 +67,14 @@ fn with_request<T>(
     let Runs::InEngine(parse) = lookup(words.first()?)?.runs else { return None };
     let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
     read(parse(Args::new(&spans, &[], &mut words)))
+}
+
+/// Whether an ADDJOB has a key, but does not ask whether that is known.
+fn lacks_state(words: Words) -> bool {
+    with_request(words, |parsed| match parsed.ok()? {
+        engine::internal::Request::AddUnique(add) => Some(!add.unique.with_state),
+        _ => None,
+    }) == Some(true)
 }
 
 /// Appends the word that is wrong to an error that does not name it.

@@ -98,9 +98,10 @@ export function addJob(queue, refresh) {
     ],
     'Add',
     async (values) => {
-      const { id, bound_queues: bound } = await post('api/add-job', values);
+      const { id, known, bound_queues: bound } = await post('api/add-job', values);
       refresh();
       const name = shown(values.queue);
+      if (known) return `Nothing was added: job ${id} of ${name} has this key.`;
       if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, and is dropped.`;
       return bound ? `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.` : `Job ${id} is in ${name}.`;
     },
