@@ -4,7 +4,7 @@ use std::io::{self, Write};
 
 use super::node::{self, Node};
 use super::progress::{Progress, wait};
-use super::{Cluster, Exit, Fault};
+use super::{Cluster, Exit, Fault, hint};
 use crate::types::counted;
 
 /// Joins standalone nodes into one cluster. It can be run again after a failure, and then resumes.
@@ -32,6 +32,10 @@ pub(super) fn add(cluster: &Cluster, new: &String, existing: &String) -> Result<
     if nodes.iter().any(|node| node.id == new.id) {
         return Err(Fault::Refused(format!("{} belongs to that cluster already", new.name())));
     }
+    let is_listed = nodes.iter().flat_map(Node::others).any(|member| member.id == new.id);
+    if !is_listed && nodes.iter().any(|member| new.others().any(|known| known.id == member.id)) {
+        return Err(was_removed(&new));
+    }
     knows_no_others(&new, std::slice::from_ref(&new.id))?;
     for (member, reason) in &missing {
         writeln!(io::stdout(), "Not waiting for {} ({}): {reason}", member.address, node::short(&member.id))?;
@@ -48,6 +52,7 @@ pub(super) fn add(cluster: &Cluster, new: &String, existing: &String) -> Result<
 fn knows_no_others(node: &Node, ids: &[String]) -> Result<(), Fault> {
     match node.others().find(|member| !ids.contains(&member.id)) {
         None => Ok(()),
+        Some(_) if node.conditions().any(|condition| condition.is_removal()) => Err(was_removed(node)),
         Some(member) => Err(Fault::Refused(format!(
             "{} belongs to a cluster already: it knows {} ({}). Two clusters that meet become one. Add nodes to that \
              cluster with --cluster add, or take the node out of it with CLUSTER RESET, which deletes its jobs",
@@ -56,6 +61,16 @@ fn knows_no_others(node: &Node, ids: &[String]) -> Result<(), Fault> {
             node::short(&member.id)
         ))),
     }
+}
+
+/// The refusal of a node that still lists the members that have forgotten it.
+fn was_removed(node: &Node) -> Fault {
+    let reset = hint::for_shell(node.address(), &[b"CLUSTER", b"RESET", b"HARD"]);
+    let stay = if node.is_leaving() { format!("; {}", node.command_to_stay()) } else { String::new() };
+    Fault::Refused(format!(
+        "{} was removed from its cluster. Reset it, which deletes its jobs, and then repeat this command: {reset}{stay}",
+        node.name()
+    ))
 }
 
 /// Waits until every node knows exactly the nodes in `ids`.

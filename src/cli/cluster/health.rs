@@ -35,6 +35,10 @@ impl Condition<'_> {
         offers.filter_map(|offer| offer.split(' ').next())
     }
 
+    pub(super) fn is_removal(&self) -> bool {
+        self.code == "removed"
+    }
+
     pub(super) fn is_not_joined(&self) -> bool {
         self.code == "not-joined"
     }

@@ -216,6 +216,24 @@ fn a_node_that_cannot_write_its_aof_is_drained_once_that_is_turned_off() {
 }
 
 #[test]
+fn add_says_how_to_reset_a_node_that_was_removed() {
+    let servers: [Server; 3] = start();
+    created(&servers);
+    let (removed, member) = (address(&servers[2]), address(&servers[0]));
+    assert_eq!(cluster(&["remove", &removed]).0, Some(0));
+    let (code, output) = cluster(&["add", &removed, &member]);
+    assert!(code == Some(1) && output.contains("was removed from"), "{output}");
+    let client = format!("disque -h 127.0.0.1 -p {} ", servers[2].port);
+    for advice in output.trim_end().split(&client).skip(1) {
+        assert_eq!(text(&servers[2].connect().run(advice.trim_end_matches("; "))), "OK", "{output}");
+    }
+    let (code, output) = cluster(&["add", &removed, &member]);
+    assert_eq!(code, Some(0), "{output}");
+    let (code, output) = cluster(&["wait", "--wait", "60", &member]);
+    assert!(code == Some(0) && output.contains("3 nodes are up"), "{output}");
+}
+
+#[test]
 fn stuck_names_the_paused_topic_of_a_queue() {
     let server = Server::start(&[]);
     let mut client = server.connect();
