@@ -16,6 +16,9 @@ use crate::types::limits::{DEFAULT_REPLICATE_MAX, TIME_TO_CONFIRM};
 /// and a job that has just been created is not reported yet.
 const STEADY_FOR: Duration = Duration::from_secs(1);
 const _: () = assert!(STEADY_FOR.as_millis() > TIME_TO_CONFIRM.0 as u128);
+/// An empty node that has replaced a member looks like a single server until a member connects to it, which takes up to five
+/// seconds.
+const CONTACT_TIME: Duration = Duration::from_secs(7);
 
 /// Waits, without limit unless one is given, until all members are linked and can store jobs, and every job has its replicas.
 pub(super) fn wait(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
@@ -77,7 +80,8 @@ fn caveats(nodes: &[Node]) -> Vec<String> {
                 node.name()
             ))
         } else {
-            node.unreplicated_note()
+            // A single node has nowhere to drain to.
+            node.unreplicated_note().filter(|_| nodes.len() > 1)
         }
     };
     let too_few = match count_staying(nodes) {
@@ -95,7 +99,9 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
     if let Some((member, reason)) = missing.iter().find(|(member, _)| !is_written_off(member, nodes)) {
         return Some(format!("{} ({}) cannot be reached: {reason}", member.address, short(&member.id)));
     }
-    if let [only] = nodes {
+    if let [only] = nodes
+        && !stays_alone(only)
+    {
         return Some(format!("{} is alone", only.name()));
     }
     if let Some(warning) = too_few_stay_warning(nodes) {
@@ -120,6 +126,14 @@ fn obstacle(nodes: &[Node], missing: &[(Member, String)]) -> Option<String> {
         }
     }
     replica_obstacle(nodes, missing)
+}
+
+/// Whether a node is a single server, rather than one that has yet to join its cluster.
+fn stays_alone(node: &Node) -> bool {
+    node.others().next().is_none()
+        && node.field("cluster_unmet_seeds") == Some("0")
+        && node.number("uptime_in_seconds") >= CONTACT_TIME.as_secs()
+        && !node.conditions().any(|condition| condition.is_not_joined())
 }
 
 /// Returns the advice of a node that has found a non-member at the address of a member, unless that one is meant to stay alone.

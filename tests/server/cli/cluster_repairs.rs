@@ -234,6 +234,18 @@ fn add_says_how_to_reset_a_node_that_was_removed() {
 }
 
 #[test]
+fn wait_returns_for_a_single_node_unless_that_is_to_join_others() {
+    let seed = format!("127.0.0.1:{}", crate::support::free_port());
+    let (joining, single) = (Server::start(&["--cluster-seeds", &seed]), Server::start(&[]));
+    single.connect().run("ADDJOB q x 0");
+    let (code, output) = cluster(&["wait", "--wait", "30", &address(&single)]);
+    assert!(code == Some(0) && output.contains("Do not take that node away"), "{output}");
+    assert!(!output.contains("drain") && !output.contains("can be taken away"), "{output}");
+    let (code, output) = cluster(&["wait", "--wait", "2", &address(&joining)]);
+    assert!(code == Some(1) && output.contains("is alone"), "{output}");
+}
+
+#[test]
 fn stuck_names_the_paused_topic_of_a_queue() {
     let server = Server::start(&[]);
     let mut client = server.connect();
