@@ -223,7 +223,7 @@ pub(super) const FAMILIES: &[Family] = &[
         "Attempts of this node to add a job for a schedule that were refused. `CRON GET` shows why.",
         |source, out| out.int(source.refused_scheduled_jobs)),
     family!(Gauge "disque_tls_certificate_expiry_timestamp_seconds" [""]
-        "When the certificate in use, or that of its issuer, expires, in seconds since 1970. No sample without TLS.",
+        "When the certificate in use, its issuer or its authority in tls-ca-cert-file expires, in seconds since 1970. No sample without TLS.",
         |source, out| source.certificate_expiry.iter().for_each(|expiry| out.float(expiry.secs() as f64))),
     family!(Gauge "disque_spill_blocked" [""]
         "1 while no body can spill: `spill_status` is `full`, `disk-full` or `error`.",

@@ -36,6 +36,7 @@ use lookups::Lookups;
 use saving::Saving;
 
 pub(super) use acl::AclChange;
+pub(in crate::net) use certificates::Expiry;
 pub(super) use certificates::HttpTls;
 pub(super) use lookups::HeldCommand;
 pub(super) use permissions::{Access, Authorized, Denial, HttpDenial};

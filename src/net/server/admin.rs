@@ -421,7 +421,7 @@ impl Server {
                     self.update_conditions();
                     self.telemetry.refresh(&self.engine, self.reactor.now());
                     let mailbox = self.http.as_ref().expect("the call came from it");
-                    let expiry = self.security.certificate_expiry();
+                    let expiry = self.security.certificate_expiry().map(|expiry| expiry.at);
                     (mailbox.node_metrics(self.info_source(), &self.engine, expiry), self.telemetry.started())
                 }),
                 Call::Report(report, to) => to.answer(|| (self.engine.me(), self.report(report))),

@@ -4,6 +4,7 @@ use crate::admin::internal::{Condition, ConditionCode};
 use crate::config::Configuration;
 use crate::engine::MemoryLevel;
 use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
+use crate::net::security::Expiry;
 use crate::net::storage::{Stall, Storage};
 
 use crate::command::internal::{CommandError, refusal_text};
@@ -31,7 +32,7 @@ pub(super) fn diagnose(
     engine: &Engine,
     storage: &Storage,
     config: &Configuration,
-    certificate_expiry: Option<UnixMillis>,
+    certificate_expiry: Option<Expiry>,
     now: UnixMillis,
 ) -> Vec<Condition> {
     let mut findings = Findings { now, list: Vec::new() };
@@ -186,7 +187,7 @@ impl Node<'_> {
         );
     }
 
-    fn diagnose_time(&self, certificate_expiry: Option<UnixMillis>, findings: &mut Findings) {
+    fn diagnose_time(&self, certificate_expiry: Option<Expiry>, findings: &mut Findings) {
         let monitoring = self.engine.monitoring();
         if let Some((id, ahead)) =
             monitoring.skewed_peers().into_iter().max_by_key(|(_, ahead)| ahead.unsigned_abs())
@@ -199,11 +200,11 @@ impl Node<'_> {
                 "Synchronize the clocks with NTP. Until then, schedules and AT are off by that time",
             );
         }
-        if certificate_expiry.is_some_and(|expiry| expiry < monitoring.wall_now()) {
+        if let Some(expired) = certificate_expiry.filter(|expiry| expiry.at < monitoring.wall_now()) {
             findings.add(
                 ConditionCode::CertificateExpired,
                 "has a TLS certificate that has expired, so new connections to it fail",
-                "Renew tls-cert-file; the node reloads it by itself",
+                format!("Renew {}; the node reloads it by itself", expired.file.name()),
             );
         }
     }

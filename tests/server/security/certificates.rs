@@ -11,6 +11,7 @@ use disque::resp::Value;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject as _;
 
+use crate::cli::cluster::{address, cluster};
 use crate::clusters::join;
 use crate::security::tls::{connect_as, file, is_served};
 use crate::support::{Scratch, Server, free_port};
@@ -78,6 +79,28 @@ fn changed_files_are_reloaded_unless_the_certificate_is_invalid() {
     assert!(presents(port, "server"));
     mount(dir, "renewed", "renewed");
     wait_until("the next one is reloaded", || presents(port, "renewed"));
+}
+
+#[test]
+fn the_expiry_includes_the_authority_that_has_signed_the_certificate() {
+    let (scratch, http_port) = (Scratch::new(), free_port());
+    let dir = scratch.path();
+    let trust = |names: &[&str]| {
+        let files = names.iter().map(|name| fs::read(file(&format!("{name}.crt"))).unwrap());
+        fs::write(dir.join("ca.new"), files.collect::<Vec<_>>().concat()).unwrap();
+        fs::rename(dir.join("ca.new"), dir.join("ca.crt")).unwrap();
+    };
+    mount(dir, "outliving", "outliving");
+    trust(&["stranger", "lapsed-authority"]);
+    let (server, _) =
+        start(dir, &format!("--tls-ca-cert-file ca.crt --tls-reload-interval 1 --http-port {http_port}"));
+    let check = || cluster(&["check", &address(&server)]);
+    assert_eq!(expiry(http_port), "1577836800");
+    wait_until("check names the file", || check().1.contains("Renew tls-ca-cert-file"));
+    // Neither the earlier certificate of a renewed authority counts, nor an expired one that has signed nothing.
+    trust(&["lapsed-authority", "renewed-authority", "expired"]);
+    wait_until("the authority is reloaded", || expiry(http_port) == "4417977600");
+    wait_until("all is well", || check().0 == Some(0));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use rustls::pki_types::CertificateDer;
 use x509_cert::certificate::{CertificateInner, Raw, Version};
 use x509_cert::der::Decode as _;
 use x509_cert::der::asn1::ObjectIdentifier;
-use x509_cert::ext::pkix::BasicConstraints;
+use x509_cert::ext::pkix::{AuthorityKeyIdentifier, BasicConstraints, SubjectKeyIdentifier};
 use x509_cert::time::Time;
 
 use crate::types::UnixMillis;
@@ -82,6 +82,43 @@ impl Chain {
         let own = self.certificates.first().map(CertificateInner::tbs_certificate);
         matches!(own.map(|own| own.get_extension::<BasicConstraints>()), Some(Ok(Some((_, constraints)))) if constraints.ca)
     }
+}
+
+/// Returns when the first of the `authorities` expires that have signed `chain`, directly or through others. Of several
+/// certificates of one authority, the latest counts, since the file has the old and the new one during a renewal.
+pub(super) fn expiry_of_authorities(
+    chain: &[CertificateDer<'_>],
+    authorities: &[CertificateDer<'_>],
+) -> Option<UnixMillis> {
+    /// Ends the search if certificates have signed each other.
+    const MAX_DEPTH: usize = 8;
+    let [chain, authorities] = [chain, authorities].map(|list| {
+        Vec::from_iter(list.iter().filter_map(|der| CertificateInner::<Raw>::from_der(der).ok()))
+    });
+    let end =
+        |certificate: &CertificateInner<Raw>| millis(certificate.tbs_certificate().validity().not_after);
+    let (mut current, mut expiry) = (chain.first()?, None);
+    for _ in 0..MAX_DEPTH {
+        let trusted = authorities.iter().filter(|issuer| has_issued(issuer, current));
+        let trusted = trusted.max_by_key(|issuer| end(issuer));
+        expiry = expiry.into_iter().chain(trusted.map(end)).min();
+        match trusted.or_else(|| chain.iter().find(|issuer| has_issued(issuer, current))) {
+            Some(issuer) if !has_issued(issuer, issuer) => current = issuer,
+            _ => break,
+        }
+    }
+    expiry
+}
+
+/// Compares the names, and the key identifiers if both certificates have them.
+fn has_issued(issuer: &CertificateInner<Raw>, certificate: &CertificateInner<Raw>) -> bool {
+    let (issuer, certificate) = (issuer.tbs_certificate(), certificate.tbs_certificate());
+    let key = issuer.get_extension::<SubjectKeyIdentifier>().ok().flatten().map(|(_, key)| key.0);
+    let signer = certificate.get_extension::<AuthorityKeyIdentifier>().ok().flatten();
+    issuer.subject() == certificate.issuer()
+        && key
+            .zip(signer.and_then(|(_, signer)| signer.key_identifier))
+            .is_none_or(|(key, signer)| key == signer)
 }
 
 fn millis(time: Time) -> UnixMillis {

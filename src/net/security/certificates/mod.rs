@@ -18,7 +18,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
 use super::Security;
-use crate::config::{Configuration, TlsAuthClients, TlsCluster, TlsProtocols};
+use crate::config::{Configuration, Setting, TlsAuthClients, TlsCluster, TlsProtocols};
 use crate::net::peers::{LinkTls, NodeVerifier, Peers};
 use crate::net::socket::tls::Acceptor;
 use crate::types::UnixMillis;
@@ -42,8 +42,31 @@ pub(in crate::net) struct Certificates {
 #[derive(Debug)]
 struct Loaded {
     chain: Vec<CertificateDer<'static>>,
-    expiry: Option<UnixMillis>,
+    expiry: Option<Expiry>,
     files: reload::Fingerprint,
+}
+
+/// When clients begin to refuse the certificate in use.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::net) struct Expiry {
+    pub(in crate::net) at: UnixMillis,
+    /// The setting that names the file with the certificate that expires then.
+    pub(in crate::net) file: Setting,
+}
+
+impl Expiry {
+    fn of(chain: &[CertificateDer<'_>], config: &Configuration) -> Option<Expiry> {
+        // Where the file is needed, its errors are reported when the TLS configurations are built.
+        let authorities = config.tls_ca_cert_file.as_ref();
+        let authorities =
+            authorities.and_then(|path| pem::certificates("tls-ca-cert-file", &config.path_of(path)).ok());
+        let of_authorities = inspect::expiry_of_authorities(chain, &authorities.unwrap_or_default());
+        let ends =
+            [(Chain::parse(chain).expiry(), Setting::TlsCertFile), (of_authorities, Setting::TlsCaCertFile)];
+        ends.into_iter()
+            .filter_map(|(at, file)| Some(Expiry { at: at?, file }))
+            .min_by_key(|expiry| expiry.at)
+    }
 }
 
 /// The TLS configuration for new HTTP connections.
@@ -76,7 +99,7 @@ impl Certificates {
                 tracing::warn!("{}", about_certificate(config, CA_AS_OWN_CERTIFICATE));
             }
         }
-        Ok(((chain.clone(), key), Loaded { chain, expiry: parsed.expiry(), files }))
+        Ok(((chain.clone(), key), Loaded { expiry: Expiry::of(&chain, config), chain, files }))
     }
 }
 
@@ -115,8 +138,8 @@ impl Security {
         self.certificates.http.clone()
     }
 
-    /// Returns when the certificate in use expires.
-    pub(in crate::net) fn certificate_expiry(&self) -> Option<UnixMillis> {
+    /// Returns when the certificate in use expires, or one of its authorities.
+    pub(in crate::net) fn certificate_expiry(&self) -> Option<Expiry> {
         self.certificates.loaded.as_ref()?.expiry
     }
 }

@@ -69,10 +69,11 @@ impl Security {
             }
             self.certificates.watch.failure = failure;
         }
-        let has_expired = self.certificate_expiry().is_some_and(|expiry| expiry < super::wall_clock());
-        if has_expired && now.since(self.certificates.watch.reminded_at) >= EXPIRY_LOG_INTERVAL {
+        if let Some(expired) = self.certificate_expiry().filter(|expiry| expiry.at < super::wall_clock())
+            && now.since(self.certificates.watch.reminded_at) >= EXPIRY_LOG_INTERVAL
+        {
             self.certificates.watch.reminded_at = now;
-            tracing::error!("the certificate in use has expired; renew tls-cert-file");
+            tracing::error!("the certificate in use has expired; renew {}", expired.file.name());
         }
         has_changed
     }
