@@ -155,6 +155,20 @@ macro_rules! parameters {
                 }
             }
 
+            /// Whether `other` has another value for `parameter`.
+            pub(crate) fn differs(&self, other: &Configuration, parameter: Setting) -> bool {
+                match parameter {
+                    $($( Setting::$variant => self.$field != other.$field, )+)+
+                }
+            }
+
+            /// Takes the values of `parameters` from `other`.
+            pub(crate) fn copy_settings(&mut self, other: &Configuration, parameters: SettingSet) {
+                $($( if parameters.contains(Setting::$variant) {
+                    self.$field.clone_from(&other.$field);
+                } )+)+
+            }
+
             /// The value of `parameter` as written in a file, or `None` if the line should be omitted.
             pub(super) fn write(&self, parameter: Setting) -> Option<Vec<u8>> {
                 match parameter {

@@ -23,7 +23,7 @@ mod storage;
 mod telemetry;
 
 use std::os::unix::process::CommandExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -130,6 +130,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     let mut config = loaded.config.clone();
     let commands = renamed_commands(&loaded)?;
     let start_dir = setup("cannot tell the current directory", std::env::current_dir())?;
+    let config_file = ConfigFile::new(loaded.file.as_ref().map(|path| start_dir.join(path)), &start_dir);
     enter_dir(&config)?;
     let log = open_log(&config)?;
     log_panics();
@@ -145,7 +146,7 @@ pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
     process::warn_of_memory_limit(config.maxmemory.0);
-    let mut server = Server::new(assemble(config, commands, log, loaded.file)?).map_err(ServeError::Loop)?;
+    let mut server = Server::new(assemble(config, commands, log, config_file)?).map_err(ServeError::Loop)?;
     server.start().map_err(ServeError::Secret)?;
     run_loop(server, &start_dir)
 }
@@ -204,7 +205,7 @@ fn assemble(
     config: Configuration,
     commands: CommandTable,
     log: LogFile,
-    config_path: Option<PathBuf>,
+    config_file: ConfigFile,
 ) -> Result<Parts, ServeError> {
     let poll = setup("cannot create the event loop", Poll::new())?;
     // A `Poll` supports only one waker, so all other threads share it.
@@ -257,7 +258,7 @@ fn assemble(
     let storage = Storage::open(nodes_file, &config, &reactor).map_err(ServeError::Aof)?;
     let security = Security::new(commands, tls.clone());
     let connections = Connections::new(listeners, tls, &config, &reactor).map_err(ServeError::Loop)?;
-    let (telemetry, config_file) = (Telemetry::new(&config, now, log, run_id), ConfigFile::new(config_path));
+    let telemetry = Telemetry::new(&config, now, log, run_id);
     Ok(Parts { reactor, engine, config, config_file, connections, peers, storage, security, telemetry, http })
 }
 

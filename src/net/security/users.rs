@@ -54,6 +54,30 @@ impl Security {
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
     }
 
+    /// Warns if `aclfile` was edited since this node last read or saved it, and then calls `done`. A thread reads the file,
+    /// which may be large.
+    pub(in crate::net) fn warn_of_aclfile_edits(
+        &self,
+        engine: &Engine,
+        config: &Configuration,
+        done: impl FnOnce() + Send + 'static,
+    ) {
+        // During ACL SAVE or ACL LOAD, the file may differ without an edit.
+        let Some(path) = aclfile(config).ok().filter(|_| !self.uses_aclfile()) else { return done() };
+        let known = engine.stored().users_in_file().clone();
+        let compare = move || {
+            match read_users(&path) {
+                Ok(file) if file.users == known => {}
+                Ok(_) => tracing::warn!("a reload does not apply the edits of aclfile; run ACL LOAD"),
+                Err(error) => tracing::warn!(error, "aclfile is unusable, so the next start will fail"),
+            }
+            done();
+        };
+        if let Err(error) = std::thread::Builder::new().name("acl-file".to_owned()).spawn(compare) {
+            tracing::info!(%error, "aclfile was not checked for edits");
+        }
+    }
+
     /// Warns of each user who still has the commands that `+@read` included before 0.2.0.
     pub(in crate::net) fn warn_of_earlier_categories(&self) {
         for user in self.users.iter().filter(|user| user.has_earlier_read_category()) {

@@ -114,18 +114,28 @@ impl Server {
         if let Err(error) = self.security.open_audit_log(&self.config) {
             tracing::error!(%error, "the audit log cannot be opened again");
         }
-        if let Err(error) = self.read_password_again() {
-            tracing::error!(%error, "the password stays as it was");
+        let mut read = Vec::new();
+        match self.read_password_again() {
+            Ok(()) => read.extend(self.config.requirepass_file.as_ref().map(|_| "requirepass-file")),
+            Err(error) => tracing::error!(%error, "the password stays as it was"),
         }
-        if let Err(error) = self.configure_bus_encryption(&self.config.clone()) {
-            tracing::error!(%error, "the secret of the cluster stays as it was");
+        match self.configure_bus_encryption(&self.config.clone()) {
+            Ok(()) => read.extend(self.config.cluster_secret_file.as_ref().map(|_| "cluster-secret-file")),
+            Err(error) => tracing::error!(%error, "the secret of the cluster stays as it was"),
         }
         match self.load_certificates(&self.config.clone()) {
-            Ok(()) => {}
+            Ok(()) => read.extend(self.security.certificate_expiry().map(|_| "certificates")),
             Err(error) => {
                 tracing::error!(%error, "encrypted connections keep the certificates that they had")
             }
         }
+        self.config_file.warn_of_edits(&self.config);
+        let read = if read.is_empty() { "nothing".to_owned() } else { read.join(",") };
+        self.security.warn_of_aclfile_edits(
+            &self.engine,
+            &self.config,
+            move || tracing::info!(%read, "reload finished; it reads only secret files and certificates"),
+        );
     }
 
     fn read_password_again(&mut self) -> Result<(), String> {

@@ -130,6 +130,50 @@ fn a_refused_tick_of_a_schedule_is_logged_once_and_counted_each_time() {
 }
 
 #[test]
+fn a_reload_says_what_it_has_read_and_which_edits_need_a_command() {
+    let dir = Scratch::new();
+    let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).expect("it can be written");
+    let base = "logfile log\naclfile users.acl\nrequirepass-file password\ntimeout 7\n";
+    write("disque.conf", &format!("{base}maxmemory 100mb\n"));
+    write("users.acl", "user shop on >old ~* +@all\n");
+    write("password", "secret");
+    let server =
+        launch(dir.path(), |port| words(&format!("disque.conf --port {port} --bind 127.0.0.1 --timeout 9")));
+    let reload = || {
+        fs::remove_file(dir.path().join("log")).expect("it exists");
+        signal(&server, "HUP");
+        let log = || fs::read_to_string(dir.path().join("log")).unwrap_or_default();
+        wait_until("the reload is logged", || log().contains("reload finished"));
+        log()
+    };
+    let log = reload();
+    assert!(log.contains("read=requirepass-file") && !log.contains("WARN"), "{log}");
+
+    write("disque.conf", &format!("{base}maxmemory 200mb\ntcp-backlog 77\n"));
+    write("users.acl", "user shop on >new ~* +@all\n");
+    let log = reload();
+    for line in
+        ["use CONFIG SET settings=maxmemory\n", "restart the node settings=tcp-backlog\n", "run ACL LOAD"]
+    {
+        assert!(log.contains(line), "{line}: {log}");
+    }
+
+    write("disque.conf", &format!("{base}maxmemory 200mb\n"));
+    let mut client = server.connect();
+    for command in ["AUTH secret", "CONFIG SET maxmemory 200mb", "ACL LOAD", "CONFIG REWRITE"] {
+        assert_eq!(text(&client.run(command)), "OK", "{command}");
+    }
+    let log = reload();
+    assert!(!log.contains("WARN"), "{log}");
+    write("disque.conf", &format!("{base}maxmemory 100mb\n"));
+    assert!(reload().contains("settings=maxmemory"));
+    write("disque.conf", "maxmemory much\n");
+    write("users.acl", "nonsense\n");
+    let log = reload();
+    assert_eq!(log.matches("the next start will fail").count(), 2, "{log}");
+}
+
+#[test]
 fn policy_fields_that_do_not_act_on_a_topic_are_named() {
     let dir = Scratch::new();
     let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log")));
