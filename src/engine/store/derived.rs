@@ -36,6 +36,12 @@ pub(crate) fn dead_letter_source<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]>
     Pairs::new(extras.get(DEAD_LETTER)?).find(|(name, _)| *name == b"from").map(|(_, queue)| queue)
 }
 
+/// Whether a job is the dead letter of a queue under `prefix`. The partitions `sync/*` include their task's queue `sync`.
+pub(crate) fn is_dead_letter_of(prefix: &[u8], extras: &Extras<'_>) -> bool {
+    dead_letter_source(extras)
+        .is_some_and(|source| source.starts_with(prefix) || prefix.strip_suffix(b"/") == Some(source))
+}
+
 /// Returns the predecessor of a job created by `ACKJOB … THEN`, unless that job was given a key of its own.
 pub(crate) fn predecessor_of(extras: &Extras<'_>) -> Option<JobId> {
     JobId::parse(key_of(extras)?.strip_prefix(limits::THEN_KEY_PREFIX.as_bytes())?).ok()

@@ -6,6 +6,7 @@ mod damaged_policies;
 mod dashboard_pages;
 mod filters;
 mod global_statistics;
+mod partitions;
 mod pauses;
 mod policy;
 mod policy_space;

@@ -10,6 +10,7 @@
 //! not replicated.
 
 pub(crate) mod bindings;
+mod dead_queues;
 mod entry;
 mod exemptions;
 mod pauses;
@@ -71,6 +72,10 @@ pub(crate) struct PolicyMap {
     bound: BTreeSet<(Name, Name)>,
     pause_ends: PauseEnds,
     topic_pauses: TopicPauses,
+    /// The values of `dead-queue`, each with the number of names that have it.
+    dead_queues: BTreeMap<Name, usize>,
+    /// The queues that have entered or left `dead_queues` since `take_relinked_queues`.
+    changed_dead_queues: Vec<Name>,
     /// The latest time seen in any stamp.
     clock: HybridClock,
     space: Space,
@@ -89,7 +94,7 @@ impl PolicyMap {
         for row in rows {
             map.insert(row);
         }
-        map.review_topic_pauses();
+        map.take_relinked_queues();
         map.unsaved = Some(Vec::new());
         map
     }
@@ -129,6 +134,9 @@ impl PolicyMap {
         self.space.add(name, field, &register);
         if is_of_timed_pause(field) {
             self.index_pause_end(row);
+        }
+        if **field == *PolicyField::DeadQueue.name().as_bytes() {
+            self.index_dead_queue(row);
         }
         let ends_local_pause = **field == *PAUSE && stamp.node != exemptions::AUTOMATIC;
         let (entries, key) = self.entries_for(name, field);

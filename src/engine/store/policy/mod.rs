@@ -74,7 +74,7 @@ impl Store {
     /// Applies the current policy to the queues that `name` matches.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.follow_tenant(name);
-        for queue in self.queues.policies.review_topic_pauses() {
+        for queue in self.queues.policies.take_relinked_queues() {
             if let Some((id, _)) = self.queues.find_queue(&queue) {
                 self.follow_policy(id);
             }

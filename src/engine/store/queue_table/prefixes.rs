@@ -14,7 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::QueueTable;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::derived::{derived_suffix, is_derived, is_derived_queue_hidden_from};
+use crate::engine::store::derived::{
+    derived_suffix, is_dead_letter_of, is_derived, is_derived_queue_hidden_from,
+};
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;
 use crate::engine::store::queue::limiter::Limits;
@@ -181,6 +183,8 @@ impl QueueTable {
         let (mut plain, mut limited) = (Vec::new(), Vec::new());
         for &id in index.into_iter().flat_map(|index| index.members.keys()) {
             match self.queue(id).filter(|queue| !is_hidden_from(prefix, self.name(id), queue, jobs)) {
+                // Its next job may be a dead letter that is hidden from the pattern.
+                Some(queue) if queue.policy().is_dead_queue() => {}
                 Some(queue) if queue.limiter().is_some() => limited.push(id),
                 Some(_) => plain.push(id),
                 None => {}
@@ -272,6 +276,7 @@ impl QueueTable {
                     (*age).min(PARKED) <= age_for(prefix, name, queue, jobs)
                         || queue.is_purging()
                         || derived_suffix(name).is_some()
+                        || queue.policy().is_dead_queue()
                 });
                 if !is_found || !queue.line.is_watched() {
                     return Err(format!("queue {id:?} is missing from the index of a prefix"));
@@ -294,7 +299,14 @@ fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime 
 /// Whether a queue of dead letters or status checks is hidden from a pattern. Such a queue has a suffix like `.dead`,
 /// and matches only a pattern that reaches into that suffix. A client may have given an ordinary queue such a name,
 /// so the oldest job must also be derived: made by the server from another job.
+///
+/// A queue that `dead-queue` names is hidden if its oldest job has failed in one of the pattern's own queues.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
+    if queue.policy().is_dead_queue()
+        && queue.oldest(jobs).is_some_and(|job| is_dead_letter_of(prefix, jobs.extras(&jobs[job])))
+    {
+        return true;
+    }
     is_derived_queue_hidden_from(prefix, name)
         && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))
 }

@@ -26,13 +26,19 @@ struct Resolved {
     policy: Policy,
     is_topic: bool,
     has_own_bindings: bool,
+    is_dead_queue: bool,
     /// The paused topic that has paused the output in `policy`, and the state without that.
     paused_topic: Option<(Name, PauseState)>,
 }
 
 impl Resolved {
-    const DEFAULT: Resolved =
-        Resolved { policy: Policy::DEFAULT, is_topic: false, has_own_bindings: false, paused_topic: None };
+    const DEFAULT: Resolved = Resolved {
+        policy: Policy::DEFAULT,
+        is_topic: false,
+        has_own_bindings: false,
+        is_dead_queue: false,
+        paused_topic: None,
+    };
 }
 
 #[cfg(test)]
@@ -64,6 +70,11 @@ impl QueuePolicy {
     /// idle.
     pub(crate) fn has_own_bindings(&self) -> bool {
         self.0.as_ref().is_some_and(|resolved| resolved.has_own_bindings)
+    }
+
+    /// Whether a policy names this queue as its `dead-queue`.
+    pub(crate) fn is_dead_queue(&self) -> bool {
+        self.0.as_ref().is_some_and(|resolved| resolved.is_dead_queue)
     }
 
     /// The topic whose pause keeps this queue from delivering (`topic_pauses.rs`).
@@ -137,7 +148,15 @@ impl PolicyMap {
                 resolved.policy.pause.output = true;
             });
         }
+        if self.dead_queues.contains_key(queue) {
+            policy = policy.with(|resolved| resolved.is_dead_queue = true);
+        }
         policy
+    }
+
+    /// Returns the queues whose policies the rows of other names have changed since the last call.
+    pub(crate) fn take_relinked_queues(&mut self) -> Vec<Name> {
+        [self.review_topic_pauses(), std::mem::take(&mut self.changed_dead_queues)].concat()
     }
 
     fn cached_policy(&self, queue: &[u8]) -> QueuePolicy {

@@ -57,7 +57,7 @@ fn stops_bound_queues(entry: &Entry) -> bool {
 
 impl PolicyMap {
     /// Follows the changes since the last call. Returns the queues that are now held back, or no longer, or by another topic.
-    pub(crate) fn review_topic_pauses(&mut self) -> Vec<Name> {
+    pub(super) fn review_topic_pauses(&mut self) -> Vec<Name> {
         let mut queues = std::mem::take(&mut self.topic_pauses.changed_queues);
         for name in std::mem::take(&mut self.topic_pauses.changed_names) {
             queues.extend(self.queues_following(&name).map(Name::from));

@@ -1,0 +1,28 @@
+//! The dead letters of queues that share a prefix, seen from nodes that do not hold them.
+
+use disque::types::Millis;
+
+use crate::net::Net;
+use crate::support::cluster;
+
+/// Makes a dead letter that only the first node has.
+fn fail_job(net: &mut Net, queue: &str) {
+    let id = net.add_job(0, &format!("ADDJOB {queue} x 0 REPLICATE 1"));
+    net.fetch(0, &format!("FROM {queue}"));
+    net.call_ok(0, &format!("NACK {id} DEAD"));
+}
+
+#[test]
+fn no_node_delivers_the_dead_letters_of_a_patterns_own_queues() {
+    let mut net = cluster(3);
+    net.call_ok(0, "QCONF SET sync/* dead-queue sync/dead replicate 1");
+    fail_job(&mut net, "sync/acme");
+    // A node that has the empty queue must not ask for its jobs either.
+    net.call(1, "GETJOB TIMEOUT 1 FROM sync/dead");
+    net.run(Millis(100));
+    fail_job(&mut net, "sync/acme");
+    let workers = [0, 1, 2].map(|place| (place, net.send(place, "GETJOB FROM PATTERN sync/*")));
+    net.run(Millis(10_000));
+    assert_eq!(workers.map(|(place, worker)| net.answer(place, worker)), [None, None, None]);
+    assert!(net.fetch_anywhere("sync/dead").is_some());
+}
