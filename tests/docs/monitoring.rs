@@ -72,6 +72,18 @@ fn every_alert_says_what_is_wrong_and_what_to_do() {
     assert_eq!(names.len(), rules.len(), "names are unique");
 }
 
+/// The label `queue` may be a prefix such as `sync/*`, which these commands take for the name of one queue.
+#[test]
+fn alerts_advise_no_command_that_ignores_a_prefix() {
+    let alerts = read("utils/monitoring/alerts.yml");
+    for line in alerts.lines().filter(|line| line.contains("description: ")) {
+        assert!(
+            ["QPEEK", "QLEN", "QSTAT", "MOVE", "QPURGE"].iter().all(|name| !line.contains(name)),
+            "{line}"
+        );
+    }
+}
+
 /// The manual links them.
 #[test]
 fn the_debian_package_has_the_files_for_monitoring() {

@@ -2,7 +2,7 @@
 //!
 //! `Effects` is the output of one call of the engine, and holds the jobs (rows) to which a reply refers.
 
-use super::refusal::{refusal_text, topic_pause_text};
+use super::refusal::{dead_letter_purge_text, refusal_text, topic_pause_text};
 use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::internal::{Effects, Reply, With};
 use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows};
@@ -83,6 +83,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         }
         Reply::ClusterInfo(info) => write::bulk(bytes, cluster_info(info).as_bytes()),
         Reply::IsTopic(bound) => write::error(bytes, topic_pause_text(bound).as_bytes()),
+        Reply::NamesDeadLetters(pattern) => write::error(bytes, dead_letter_purge_text(pattern).as_bytes()),
         Reply::Refused(refusal) => write::error(bytes, &refusal_text(*refusal)),
     }
 }

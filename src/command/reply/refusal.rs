@@ -75,6 +75,15 @@ pub(super) fn topic_pause_text(bound: &[Box<[u8]>]) -> String {
     text
 }
 
+/// Returns the error text for a QPURGE that means the dead letters of `pattern`.
+#[cold]
+pub(super) fn dead_letter_purge_text(pattern: &[u8]) -> String {
+    let pattern = printable(pattern).map_or_else(|| pattern.escape_ascii().to_string(), str::to_owned);
+    format!(
+        "ERR No queue has this name. To delete the dead letters of a prefix, run: CANCEL IN {pattern} STATE dead"
+    )
+}
+
 /// Returns the error text of a refusal, including its error code.
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
     let text = match refusal {

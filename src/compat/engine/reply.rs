@@ -78,7 +78,7 @@ released_enum! {
     from_core -> Reply {
         CoreReply::Nacked(state) => Reply::Int(state.is_returned().into()),
         CoreReply::QueueOfPausedTopic(queue, _) => Reply::Queue(queue.clone()),
-        CoreReply::IsTopic(_) => Reply::Refused(Refusal::TooManyBindings),
+        CoreReply::IsTopic(_) | CoreReply::NamesDeadLetters(_) => Reply::Refused(Refusal::TooManyBindings),
         CoreReply::Status(_) | CoreReply::Pages { .. } | CoreReply::FoundQueues(_) | CoreReply::PurgeChecked { .. } => {
             unreachable!("no released request has this reply")
         },

@@ -87,6 +87,8 @@ pub enum Reply {
     QueueOfPausedTopic(Box<QueueDetails>, Box<[u8]>),
     /// The refusal to pause a topic's output, with its bound queues.
     IsTopic(Vec<Box<[u8]>>),
+    /// The refusal to purge the dead letters of this pattern by their name in the metrics.
+    NamesDeadLetters(Box<[u8]>),
     /// QCONF GET and LIST: rows of strings.
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.

@@ -4,12 +4,13 @@
 use super::FeatureSet;
 use super::bulk::moving::Moves;
 use super::bulk::purge_guard::{Guard, Purge};
+use super::bulk::purge_names::{pattern_in, queue_meant_by};
 use crate::engine::admission::unique::KeyLookups;
-use crate::engine::api::{ClientId, Effects};
+use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::{Bulk, Lifecycle};
-use crate::types::UnixMillis;
+use crate::types::{Filter, UnixMillis};
 
 impl FeatureSet {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
@@ -78,6 +79,41 @@ impl FeatureSet {
         out: &mut Effects,
     ) {
         self.purge_guard.begin(local, &mut self.purges, client, (name, purge), guard, out);
+    }
+
+    /// Runs QPURGE, unless its name is meant as that of a prefix's dead letters.
+    pub(crate) fn purge_jobs(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        (name, filter): (&[u8], Option<Box<Filter>>),
+        guard: Guard,
+        out: &mut Effects,
+    ) {
+        let is_other = |id| local.store.queues.name(id) != name;
+        match pattern_in(name) {
+            Some(_) if guard == Guard::Pending && !local.nodes.is_alone() => {
+                self.global_queries.check_purge_name(local, client, (name, filter), out)
+            }
+            // A transaction cannot wait for other nodes.
+            Some(pattern) if queue_meant_by(&local.store, name).is_some_and(is_other) => {
+                out.reply(client, Reply::NamesDeadLetters(pattern.into()))
+            }
+            _ => self.purge(local, client, (name, Purge::Jobs(filter)), guard, out),
+        }
+    }
+
+    /// Continues a QPURGE whose name all nodes have checked, unless its client has disconnected.
+    pub(crate) fn purge_named(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        (name, filter): (&[u8], Option<Box<Filter>>),
+        out: &mut Effects,
+    ) {
+        if local.rt.blocked.remove(client).is_some() {
+            self.purge(local, client, (name, Purge::Jobs(filter)), Guard::Pending, out);
+        }
     }
 
     /// Applies a purge of the queues that match `name`, from this or another node.

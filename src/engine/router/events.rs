@@ -128,6 +128,9 @@ impl Engine {
             Event::Dependency(event) => {
                 features.waiting_jobs.on_event(local, replicator, &features.bulk, event, out)
             }
+            Event::PurgeNameChecked { client, name, filter } => {
+                features.purge_named(local, client, (&name, filter), out)
+            }
             Event::Purged(name) => {
                 searches.refuse_purged(local, out);
                 features.queues_were_purged(local, replicator, &name, out)

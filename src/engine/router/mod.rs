@@ -458,7 +458,7 @@ impl Engine {
                 return features.purges.reply_when_purged(client, None);
             }
             QueueRequest::QPurge { queue, filter } => {
-                return features.purge(local, client, (queue, Purge::Jobs(filter)), guard, out);
+                return features.purge_jobs(local, client, (queue, filter), guard, out);
             }
             QueueRequest::CheckPurge(queue) => {
                 return features.purge(local, client, (queue, Purge::CheckOnly), guard, out);

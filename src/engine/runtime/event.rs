@@ -5,7 +5,7 @@
 use super::handles::QueueId;
 use crate::bus::Counts;
 use crate::engine::api::{ClientId, OnceAdded, Refusal};
-use crate::types::{Ctime, EndReason, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, EndReason, Filter, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// An event for a component in a higher layer. `router/events.rs` maps each to its handler.
 #[derive(Debug)]
@@ -71,6 +71,8 @@ pub(crate) enum Event {
     JobIsOpen(JobId),
     /// Something has happened to a job that waits for other jobs, or to one of those.
     Dependency(Dependency),
+    /// The name in a client's QPURGE is not meant as that of a prefix's dead letters, so the purge may run.
+    PurgeNameChecked { client: ClientId, name: Box<[u8]>, filter: Option<Box<Filter>> },
     /// The queues with this name or pattern were purged.
     Purged(Box<[u8]>),
     /// A purge has reached this queue after it was deferred to the background pass over changed policies.

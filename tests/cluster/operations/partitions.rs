@@ -26,3 +26,18 @@ fn no_node_delivers_the_dead_letters_of_a_patterns_own_queues() {
     assert_eq!(workers.map(|(place, worker)| net.answer(place, worker)), [None, None, None]);
     assert!(net.fetch_anywhere("sync/dead").is_some());
 }
+
+#[test]
+fn a_purge_of_a_prefixs_dead_letters_is_refused_unless_some_node_has_that_queue() {
+    let mut net = cluster(3);
+    net.call_ok(0, "QCONF SET sync/* replicate 1");
+    fail_job(&mut net, "sync/acme");
+    for place in 0..3 {
+        let reply = net.call(place, "QPURGE sync/*.dead");
+        assert!(reply.ends_with("CANCEL IN sync/* STATE dead"), "{reply}");
+    }
+    net.add_job(2, "ADDJOB sync/*.dead x 0 REPLICATE 1");
+    assert_eq!(net.call(0, "QPURGE sync/*.dead"), "+OK");
+    net.run(Millis(100));
+    assert_eq!([net.call(2, "QLEN sync/*.dead"), net.call(0, "QLEN sync/acme.dead")], [":0", ":1"]);
+}

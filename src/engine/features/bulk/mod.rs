@@ -7,5 +7,6 @@ pub(crate) mod moving;
 mod names;
 pub(crate) mod purge;
 pub(crate) mod purge_guard;
+pub(crate) mod purge_names;
 pub(crate) mod purge_retirement;
 pub(crate) mod turns;

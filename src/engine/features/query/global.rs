@@ -16,16 +16,19 @@ use crate::bus::internal::Message;
 use crate::engine::api::reply::{GlobalAbout, GlobalFigures};
 use crate::engine::api::request::Global;
 use crate::engine::api::{ClientId, Effects, Outgoing, Reply};
+use crate::engine::features::bulk::purge_names::{pattern_in, queue_meant_by};
 use crate::engine::local::Local;
-use crate::engine::runtime::{Gather, Gathered, QueueId, WaitsFor};
+use crate::engine::runtime::{Event, Gather, Gathered, QueueId, WaitsFor};
 use crate::engine::store::queue_table::scan_order::scan_position;
 use crate::engine::store::{Queue, Store};
-use crate::types::{Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
+use crate::types::{Filter, Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.
 const ANSWER_TIMEOUT: Millis = Millis(1000);
 /// The most queues in one answer.
 const MOST_QUEUES: usize = 10_000;
+/// In a request for one queue, this count asks for the queue that a purge of the name may mean. Older nodes ignore it.
+const FOR_PURGE: u32 = 2;
 /// How many slots of the queue table one step indexes.
 const INDEX_SLOTS: usize = 4096;
 /// How long the index is kept after the last scan.
@@ -44,6 +47,8 @@ struct PendingRequest {
     name: Option<Box<[u8]>>,
     /// The scan position up to which all answers so far are complete.
     scanned: u64,
+    /// The QPURGE that waits for the answers (`bulk/purge_names.rs`), with its filter.
+    purge: Option<Option<Box<Filter>>>,
 }
 
 /// A request for the next queues of a scan, from another node or from this one.
@@ -91,16 +96,31 @@ impl GlobalQueries {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
+        self.ask(local, PendingRequest::new(client, about, queue, local.store.now), (after, count), out);
+    }
+
+    /// Asks all nodes what the name in a client's QPURGE means. Then refuses the purge, or emits `PurgeNameChecked`.
+    pub(crate) fn check_purge_name(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        (name, filter): (&[u8], Option<Box<Filter>>),
+        out: &mut Effects,
+    ) {
+        let request = PendingRequest::new(client, GlobalAbout::Len, Some(name), local.store.now);
+        self.ask(local, PendingRequest { purge: Some(filter), ..request }, (0, FOR_PURGE), out);
+    }
+
+    fn ask(
+        &mut self,
+        local: &mut Local,
+        merged: PendingRequest,
+        (after, count): (u64, u32),
+        out: &mut Effects,
+    ) {
         let (asked, deadline) = (local.nodes.query_recipients(), local.store.now + ANSWER_TIMEOUT);
-        let merged = PendingRequest {
-            client,
-            asked_at: local.store.now,
-            answered: 0,
-            queues: BTreeMap::new(),
-            about,
-            name: queue.map(Into::into),
-            scanned: u64::MAX,
-        };
+        let (client, name) = (merged.client, merged.name.clone());
+        let queue = name.as_deref();
         let request_id = self.asked.begin(merged, local.nodes.members(), asked, deadline);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         local.store.agenda.work_by(deadline);
@@ -127,7 +147,12 @@ impl GlobalQueries {
     ) {
         if let Some(name) = queue {
             // A queue whose jobs are all delayed has a name entry, but no `Queue` yet.
-            let found = local.store.queues.find(name).map(|id| match local.store.queues.queue(id) {
+            let id = if count == FOR_PURGE {
+                queue_meant_by(&local.store, name)
+            } else {
+                local.store.queues.find(name)
+            };
+            let found = id.map(|id| match local.store.queues.queue(id) {
                 Some(queue) => statistics_of(&local.store, id, queue),
                 None => statistics_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
@@ -202,10 +227,23 @@ impl GlobalQueries {
 }
 
 fn answer_request(local: &mut Local, gathered: Gathered<PendingRequest>, out: &mut Effects) {
-    let (pending, silent) = match gathered {
+    let (mut pending, silent) = match gathered {
         Gathered::Complete(pending) => (pending, 0),
         Gathered::Partial(pending, missing) => (pending, missing.len()),
     };
+    if let (Some(name), Some(filter)) = (&pending.name, pending.purge.take()) {
+        let has_queue = pending.queues.values().any(|queue| queue.name == *name);
+        return match pattern_in(name).filter(|_| !has_queue && !pending.queues.is_empty()) {
+            Some(pattern) => {
+                local.rt.blocked.answer(pending.client, Reply::NamesDeadLetters(pattern.into()), out)
+            }
+            None => local.store.emit(Event::PurgeNameChecked {
+                client: pending.client,
+                name: name.clone(),
+                filter,
+            }),
+        };
+    }
     local.rt.blocked.answer(pending.client, pending.answer(silent, local.store.now), out);
 }
 
@@ -239,6 +277,20 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
 }
 
 impl PendingRequest {
+    fn new(client: ClientId, about: GlobalAbout, queue: Option<&[u8]>, now: UnixMillis) -> PendingRequest {
+        let (name, queues) = (queue.map(Into::into), BTreeMap::new());
+        PendingRequest {
+            client,
+            asked_at: now,
+            answered: 0,
+            queues,
+            about,
+            name,
+            scanned: u64::MAX,
+            purge: None,
+        }
+    }
+
     /// Merges a node's answer.
     fn take(&mut self, queues: Vec<QueueFigures>, whole: bool) {
         self.answered += 1;

@@ -225,7 +225,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "About {{ $value | humanize }} jobs of {{ $labels.queue }} were dead-lettered in 15 minutes."
-          description: "disque --cluster failed lists them with their last error. Fix the workers, then redrive them with MOVE or the dashboard."
+          description: "disque --cluster failed lists them with their last error. Fix the workers, then redrive them in the dashboard, or with ENQUEUE IN {{ $labels.queue }} STATE dead. CANCEL IN {{ $labels.queue }} STATE dead deletes them."
 
       - alert: DisqueScheduleFailing
         expr: time() - max by (job, namespace, service, cluster, env, schedule) (disque_schedule_last_dead_letter_timestamp_seconds) < 3600
@@ -250,7 +250,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "The oldest job in {{ $labels.queue }} was created {{ $value | humanizeDuration }} ago."
-          description: "Either the workers cannot keep up, or a job keeps failing. QPEEK shows the job."
+          description: "Either the workers cannot keep up, or a job keeps failing. disque --cluster stuck says which, and the dashboard shows the job."
 
       # These metrics come from disque-worker --health-port. Scrape the workers under another job name than the nodes.
       - alert: DisqueOutboxStuck
@@ -279,7 +279,7 @@ groups:
         labels: { severity: info }
         annotations:
           summary: "{{ $labels.queue }} has been paused ({{ $labels.direction }}) for an hour."
-          description: "PAUSE {{ $labels.queue }} none bcast resumes it on all nodes."
+          description: "PAUSE {{ $labels.queue }} none bcast resumes it on all nodes. If its topic or single partitions are paused, disque --cluster stuck prints their commands."
 
       - alert: DisqueConnectionsRejected
         expr: increase(disque_connections_rejected_total[5m]) > 0
