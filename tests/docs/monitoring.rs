@@ -72,6 +72,37 @@ fn every_alert_says_what_is_wrong_and_what_to_do() {
     assert_eq!(names.len(), rules.len(), "names are unique");
 }
 
+/// The conditions that no alert selects by their code, each with the alert that covers it by another metric.
+const WITHOUT_OWN_ALERT: [(&str, &str); 9] = [
+    ("memory-full", "DisqueMemoryCritical"),
+    ("refusing-replicas", "DisqueMemoryHigh"),
+    ("disk-full", "DisqueDiskLow"),
+    ("rewrite-failing", "DisqueAofRewriteFailed"),
+    ("spill-failing", "DisqueSpillBlocked"),
+    ("peer-failed", "DisqueNodeFailing"),
+    // The member that was replaced counts as down until it is removed.
+    ("peer-replaced", "DisqueNodeFailing"),
+    ("under-replicated", "DisqueJobsUnderReplicated"),
+    ("certificate-expired", "DisqueCertificateExpiring"),
+];
+
+#[test]
+fn every_condition_has_an_alert() {
+    let (alerts, source) = (read("utils/monitoring/alerts.yml"), read("src/admin/conditions.rs"));
+    let arms =
+        source.lines().filter_map(|line| line.trim().strip_prefix("ConditionCode::")?.split_once(" => \""));
+    let codes = Vec::from_iter(arms.map(|(_, code)| code.trim_end_matches("\",")));
+    assert!(
+        source.contains(&format!("const ALL: [ConditionCode; {}]", codes.len())),
+        "{codes:?} are all codes"
+    );
+    let has_alert = |code: &str| match WITHOUT_OWN_ALERT.iter().find(|(covered, _)| *covered == code) {
+        Some((_, alert)) => alerts.contains(&format!("- alert: {alert}\n")),
+        None => alerts.contains(&format!("disque_condition{{code=\"{code}\"}}")),
+    };
+    assert_eq!(Vec::from_iter(codes.into_iter().filter(|code| !has_alert(code))), [""; 0]);
+}
+
 /// The label `queue` may be a prefix such as `sync/*`, which these commands take for the name of one queue.
 #[test]
 fn alerts_advise_no_command_that_ignores_a_prefix() {

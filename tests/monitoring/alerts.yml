@@ -66,6 +66,32 @@ tests:
           - { labels: '{alertname="DisquePeerLagging"}', value: 1 }
           - { labels: '{alertname="DisquePeerUnstable"}', value: 1 }
 
+  - name: conditions without a metric of their own fire, and a failing AOF fires once
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_condition{instance="a",code="aof-damaged"}', values: 1x20 }
+      - { series: 'disque_condition{instance="a",code="clock-skew"}', values: 1x20 }
+      - { series: 'disque_condition{instance="b",code="clock-skew"}', values: 0x12 1x8 }
+      - { series: 'disque_condition{instance="a",code="duplicate-id"}', values: 1x20 }
+      - { series: 'disque_condition{instance="a",code="not-joined"}', values: 1x20 }
+      - { series: 'disque_condition{instance="a",code="not-ready"}', values: 1x20 }
+      - { series: 'disque_condition{instance="a",code="disk-failing"}', values: 1x20 }
+      - { series: 'disque_aof_write_failing{instance="a"}', values: 0x20 }
+      - { series: 'disque_condition{instance="b",code="disk-failing"}', values: 1x20 }
+      - { series: 'disque_aof_write_failing{instance="b"}', values: 1x20 }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - { labels: '{alertname="DisqueAofDamaged",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueClockSkew",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueDuplicateId",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeNotJoined",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeNotReady",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueNodeTableFailing",instance="a"}', value: 1 }
+          - { labels: '{alertname="DisqueAofFailing",instance="b"}', value: 1 }
+
   - name: the records of a healthy Celery are no backlog
     interval: 1m
     input_series:

@@ -49,6 +49,22 @@ groups:
           summary: "{{ $labels.instance }} cannot write its AOF and refuses new jobs."
           description: "The log has the reason, usually a full, read-only or failed disk. The node recovers as soon as writes succeed."
 
+      - alert: DisqueNodeTableFailing
+        expr: disque_condition{code="disk-failing"} == 1 unless ignoring (code) disque_aof_write_failing == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot save nodes.conf."
+          description: "A restart would lose changes of policies, users and members. The log has the reason, usually a full, read-only or failed disk."
+
+      - alert: DisqueAofDamaged
+        expr: disque_condition{code="aof-damaged"} == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has skipped damage in its AOF, so jobs may be missing and backups fail."
+          description: "Save its files and check the disk, then remove the damage with BGREWRITEAOF."
+
       - alert: DisqueDiskNearReserve
         expr: disque_aof_disk_free_bytes < 2 * disque_aof_disk_reserve_bytes and disque_aof_disk_low == 0
         for: 10m
@@ -132,6 +148,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} was removed from its cluster, but is still running."
           description: "It refuses new jobs and holds back its replicated ones. Stop it."
+
+      - alert: DisqueNodeNotJoined
+        expr: disque_condition{code="not-joined"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs alone with a new ID, where its cluster expects a member."
+          description: "Its jobs have no replicas. disque --cluster check prints the command that adds it to the cluster."
+
+      - alert: DisqueDuplicateId
+        expr: disque_condition{code="duplicate-id"} == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has the same ID as one of its seeds, and cannot join it."
+          description: "Keep one of these nodes. Stop the others, and delete their nodes.conf before you start them again."
+
+      - alert: DisqueNodeNotReady
+        expr: disque_condition{code="not-ready"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} still waits for its replicas, which stops a rollout."
+          description: "/health/ready says what it waits for. Take no other node away meanwhile."
+
+      - alert: DisqueClockSkew
+        expr: disque_condition{code="clock-skew"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is more than five seconds from another node's."
+          description: "Synchronize the clocks with NTP. Until then, schedules and AT are off by that time. disque --cluster check names the nodes."
 
       # Only a majority marks a node as failing, so this first counts the members that even the best-connected node misses.
       - alert: DisqueNodeFailing
