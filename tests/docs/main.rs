@@ -13,6 +13,7 @@ mod length;
 mod links;
 mod monitoring;
 mod pages;
+mod retries;
 mod tables;
 
 use testkit::support;
