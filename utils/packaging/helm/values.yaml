@@ -48,6 +48,10 @@ tls:
   existingSecret: ""
   # Whether clients need a certificate from ca.crt. The pods' own must then allow clientAuth.
   clientCertificates: false
+  # A further port of the service NAME-clients, for TLS. 0 means none.
+  port: 0
+  # Keeps port 7711 and the HTTP port unencrypted while clients move to tls.port: see docs/operations/kubernetes.md.
+  plaintext: false
 
 announce:
   # Whether each pod gives clients its DNS name instead of its IP address. Redis libraries in Sentinel mode need that for TLS.

@@ -133,21 +133,30 @@ server's buffers and for commands in kubectl exec, such as a backup.
 {{ min (div (mul $mebibytes 2) 3) (sub $mebibytes 64) }}mb
 {{- end }}
 
+{{/* The Secret for TLS, unless the client port and the HTTP port are unencrypted. */}}
+{{- define "disque.tlsOnly" -}}
+{{- if not .Values.tls.plaintext }}{{ .Values.tls.existingSecret }}{{ end -}}
+{{- end }}
+
 {{- define "disque.conf" -}}
 appendonly yes
 appendfsync everysec
 maxmemory {{ include "disque.maxmemory" . }}
 http-page yes
 {{- if .Values.tls.existingSecret }}
+{{- if .Values.tls.plaintext }}
+tls-port {{ .Values.tls.port | default nil | required "tls.plaintext needs tls.port" }}
+{{- else }}
 port 0
 tls-port 7711
 tls-http yes
+{{- end }}
 tls-cert-file /etc/disque-tls/tls.crt
 tls-key-file /etc/disque-tls/tls.key
 tls-ca-cert-file /etc/disque-tls/ca.crt
 tls-auth-clients {{ ternary "yes" "no" .Values.tls.clientCertificates }}
-{{- else if .Values.tls.clientCertificates }}
-{{- fail "tls.clientCertificates needs tls.existingSecret" }}
+{{- else if or .Values.tls.clientCertificates .Values.tls.port }}
+{{- fail "tls.clientCertificates and tls.port need tls.existingSecret" }}
 {{- end }}
 {{- with .Values.config }}
 {{ trim . }}

@@ -14,7 +14,7 @@ data:
       *" --user"[\ =]* | *" --password"[\ =]* | *" -a "* | *" --url"[\ =]* | *" -u "*) ;;
       *) set -- ${DISQUE_USER:+--user "$DISQUE_USER"} "$@" ;;
     esac
-    {{- if .Values.tls.existingSecret }}
+    {{- if include "disque.tlsOnly" . }}
     case " $* " in *" -h "*) ;; *) set -- -h localhost "$@" ;; esac
     set -- --tls --cacert /etc/disque-tls/ca.crt
     {{- if .Values.tls.clientCertificates }} --cert /etc/disque-tls/tls.crt --key /etc/disque-tls/tls.key{{ end }} "$@"

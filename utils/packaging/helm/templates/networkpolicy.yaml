@@ -14,7 +14,7 @@ spec:
       from:
         - podSelector:
             matchLabels: {{ include "disque.selector" . }}
-    - ports: [{ port: 7711 }, { port: 8711 }]
+    - ports: [{ port: 7711 }, { port: 8711 }{{ with .Values.tls.port }}, { port: {{ . }} }{{ end }}]
       {{- with .Values.networkPolicy.clientsFrom }}
       from:
         {{- toYaml . | nindent 8 }}

@@ -38,7 +38,7 @@ spec:
       # A pod's address changes with each restart, which would begin new time series.
       relabelings:
         - { sourceLabels: [__meta_kubernetes_pod_name], targetLabel: instance }
-      {{- with .Values.tls.existingSecret }}
+      {{- with include "disque.tlsOnly" . }}
       scheme: https
       tlsConfig:
         serverName: {{ include "disque.name" $ }}-clients

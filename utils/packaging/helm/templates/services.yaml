@@ -41,3 +41,8 @@ spec:
     {{- if ne (int ($service.port | default 7711)) 7711 }}
     - { name: clients-custom, port: {{ $service.port }}, targetPort: 7711 }
     {{- end }}
+    {{- with .Values.tls.port }}
+    {{- if eq (int .) (int $service.port) }}{{ fail "tls.port must differ from service.port" }}{{ end }}
+    # Each pod gives this name to its TLS port, so the clients stay served while the end of tls.plaintext moves that.
+    - { name: clients-tls, port: {{ . }}, targetPort: clients }
+    {{- end }}

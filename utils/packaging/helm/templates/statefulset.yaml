@@ -1,7 +1,7 @@
 {{- include "disque.checkScaleDown" . -}}
 {{- $name := include "disque.name" . -}}
 {{- $secret := include "disque.secret" . | quote -}}
-{{- $scheme := ternary "" ", scheme: HTTPS" (empty .Values.tls.existingSecret) -}}
+{{- $scheme := ternary "" ", scheme: HTTPS" (empty (include "disque.tlsOnly" .)) -}}
 {{- $announce := .Values.announce | default dict -}}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -139,7 +139,12 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           ports:
+            {{- if and .Values.tls.existingSecret .Values.tls.plaintext }}
+            - { name: plaintext, containerPort: 7711 }
+            - { name: clients, containerPort: {{ .Values.tls.port }} }
+            {{- else }}
             - { name: clients, containerPort: 7711 }
+            {{- end }}
             - { name: nodes, containerPort: 17711 }
             - { name: http, containerPort: 8711 }
           # Not ready while it loads or waits for its replicas, while its disk cannot be written, and when it leaves the
