@@ -17,7 +17,7 @@ test('a queue names the paused topic that holds it back', async ({ page }) => {
   await run('PAUSE orders all bcast');
   await open(page, `${nodes[0].url}#queue=invoices`);
   const facts = page.locator('#queue-facts');
-  await expect(facts).toContainText('delivers nothing while its topic orders is paused');
+  await expect(facts).toContainText('paused (delivery) delivers nothing while its topic orders is paused');
   await expect(facts.locator('[aria-pressed=true]')).toHaveText('Active');
   await facts.getByRole('link', { name: 'orders' }).click();
   await click(page, '#queue-facts [data-state=none]');

@@ -1,6 +1,6 @@
 //! Gives each command that takes a queue a plain name, a prefix, a topic and a dead-letter queue.
 //!
-//! The command must reach the job behind the name, refuse the name, or have a reason in this table why it takes the name
+//! The command must reach the job behind the name, or have a reason in this table why it takes the name
 //! literally. "Names" in `docs/reference/commands/queues.md` says the same to users.
 
 use disque::internals::COMMANDS;
@@ -17,11 +17,10 @@ const NAMES: [(&str, &str); 4] =
 #[derive(Clone, Copy, Debug)]
 enum Expected {
     Acts,
-    Refuses,
     /// The command reaches no job behind the name, for this reason.
     Literal(&'static str),
 }
-use Expected::{Acts, Literal, Refuses};
+use Expected::{Acts, Literal};
 
 const RC1: Expected = Literal("RC1 takes any bytes for a name");
 const OWN_JOBS: Expected = Literal("a bound queue has its own jobs and policy, and may serve other topics");
@@ -48,7 +47,7 @@ const ROWS: [Row; 22] = [
     ("CANCEL KEY N key", "QLEN Q", ":0", [Acts, ONE_QUEUE, OWN_JOBS, NO_KEY]),
     ("CANCEL IN N STATE waiting", "QLEN Q", ":0", [Acts, Acts, OWN_JOBS, Acts]),
     ("GETJOB FROM Q; ENQUEUE IN N STATE working", "QLEN Q", ":1", [Acts, Acts, OWN_JOBS, Acts]),
-    ("PAUSE N out bcast", "QSTAT Q", "\"pause\" \"out\"", [Acts, Acts, Refuses, Acts]),
+    ("PAUSE N out bcast", "QSTAT Q", "\"held-by\" \"pause\"", [Acts; 4]),
     ("QCONF SET N in-flight 7", "QCONF GET Q in-flight", "7", [Acts, Acts, OWN_JOBS, Acts]),
     ("QPURGE N", "QLEN Q", ":0", [Acts, Acts, OWN_JOBS, Acts]),
     ("MOVE N target", "QLEN target", ":1", [Acts, ONE_QUEUE, OWN_JOBS, Acts]),
@@ -106,7 +105,7 @@ impl Node {
 }
 
 #[test]
-fn each_command_acts_on_a_name_refuses_it_or_has_a_reason_to_take_it_literally() {
+fn each_command_acts_on_a_name_or_has_a_reason_to_take_it_literally() {
     let mut wrong = Vec::new();
     for (commands, probe, sign, expectations) in ROWS {
         for (names, expected) in NAMES.into_iter().zip(expectations) {
@@ -116,7 +115,6 @@ fn each_command_acts_on_a_name_refuses_it_or_has_a_reason_to_take_it_literally()
             let (is_refused, has_acted) = (matches!(reply, Value::Error(_)), shown.contains(sign));
             let holds = match expected {
                 Acts => !is_refused && has_acted,
-                Refuses => is_refused && !has_acted,
                 Literal(reason) => !reason.is_empty() && !is_refused && !has_acted,
             };
             if !holds {

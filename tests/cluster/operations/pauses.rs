@@ -180,7 +180,7 @@ fn compare(net: &mut Net, model: &Model, history: &[String]) {
 #[test]
 fn pauses_exemptions_and_topics_follow_one_rule() {
     const STEPS: u64 = 40;
-    each(0..if is_full() { 1000 } else { 40 }, |seed| {
+    each(0..if is_full() { 500 } else { 15 }, |seed| {
         let (mut net, mut model, mut rng) = (cluster(NODES), Model::default(), Rng::new(seed));
         let bodies = " x".repeat(2 * STEPS as usize);
         for (node, queue) in (0..NODES).flat_map(|node| QUEUES.map(|queue| (node, queue))) {

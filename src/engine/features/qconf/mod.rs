@@ -99,8 +99,9 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
             });
         }
         // Purges, tenant limits and bindings are kept: purged jobs must not return, a tenant's users must not lift its
-        // limits, and bindings are removed with QUNBIND.
+        // limits, and bindings are removed with QUNBIND. The mark of a sparing pause stays, since a local pause may too.
         !is_purge_field(name)
+            && name != SPARES_BOUND_QUEUES
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
             && !is_binding_field(name)
     };

@@ -66,15 +66,23 @@ impl Store {
         // New jobs must be dated after every stored purge, or it would cover them.
         self.creation.date_jobs_after(self.queues.policies.last_purge_within(b""), self.now);
         for name in self.queues.policies.paused_queues() {
-            let id = self.queues.intern(&name);
-            self.queues.open(id, self.now);
+            self.show_paused(&name);
         }
+    }
+
+    /// Creates a paused queue, so that QSTAT and QSCAN show it.
+    fn show_paused(&mut self, name: &[u8]) {
+        let id = self.queues.intern(name);
+        self.queues.open(id, self.now);
     }
 
     /// Applies the current policy to the queues that `name` matches.
     pub(crate) fn policy_changed(&mut self, name: &[u8]) {
         self.follow_tenant(name);
         for queue in self.queues.policies.take_relinked_queues() {
+            if self.queues.policies.policy_of(&queue).paused_topic().is_some() {
+                self.show_paused(&queue);
+            }
             if let Some((id, _)) = self.queues.find_queue(&queue) {
                 self.follow_policy(id);
             }
@@ -83,9 +91,7 @@ impl Store {
             self.agenda.work_by(end);
         }
         if !name.ends_with(b"*") && self.queues.policies.policy_of(name).own_pause() != PauseState::NONE {
-            // Create the paused queue, so that QSTAT and QSCAN show it.
-            let id = self.queues.intern(name);
-            self.queues.open(id, self.now);
+            self.show_paused(name);
         }
         match name.strip_suffix(b"*") {
             Some(prefix) if self.queues.needs_sweep(name) => {

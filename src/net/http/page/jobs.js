@@ -212,11 +212,11 @@ function drawQueue(queue, nodes, lines, now) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
   const pause = pauseWords(queue, nodes);
+  const topic = queue.paused_topic === undefined ? [] : ['delivers nothing while its topic ', queueLink(queue.paused_topic), ' is paused · '];
   const pauses = pauseButtons(queue, lookAgain);
   pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
   patch(el('queue-facts'),
-    make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), facts.join(' · ')),
-    ...(queue.paused_topic === undefined ? [] : [make('p', {}, 'This queue delivers nothing while its topic ', queueLink(queue.paused_topic), ' is paused.')]),
+    make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), ...topic, facts.join(' · ')),
     ...(queue.may.pause ? [pauses] : []));
 }
 

@@ -262,9 +262,10 @@ impl PolicyMap {
         values
     }
 
-    /// The paused queues that have an entry of their own.
+    /// The paused queues that have an entry of their own, and those that a paused topic holds back.
     pub(crate) fn paused_queues(&self) -> Vec<Box<[u8]>> {
-        self.queues.keys().filter(|name| self.resolve(name).pause != PauseState::NONE).cloned().collect()
+        let paused = self.queues.keys().filter(|name| self.resolve(name).pause != PauseState::NONE);
+        paused.chain(self.topic_pauses.held.keys()).cloned().collect()
     }
 
     /// The time of the last purge of any name that begins with the prefix.
