@@ -30,7 +30,7 @@ impl Patterns {
             if let Some(pattern) = self.by_prefix.get_mut(prefix)
                 && pattern.supplied.len() < MAX_SUPPLIED
                 && !pattern.supplied.contains(&queue_id)
-                && !is_derived_queue_hidden_from(prefix, store.queues.name(queue_id))
+                && !may_be_hidden(store, prefix, store.queues.name(queue_id))
             {
                 pattern.supplied.push(queue_id);
             }
@@ -99,6 +99,11 @@ impl Delivery {
         shares::divide(shares, wait.count);
         (!shares.is_empty()).then_some(has_local_jobs)
     }
+}
+
+/// Whether a pattern may pass over a queue's jobs, because they are dead letters or status checks. No worker waits for those.
+pub(super) fn may_be_hidden(store: &Store, prefix: &[u8], queue: &[u8]) -> bool {
+    is_derived_queue_hidden_from(prefix, queue) || store.queues.policies.policy_of(queue).is_dead_queue()
 }
 
 /// Returns the position that the jobs of other nodes give a queue, unless its local jobs decide that.

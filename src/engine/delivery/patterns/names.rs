@@ -13,7 +13,7 @@
 
 use std::collections::BTreeSet;
 
-use super::gathering::MAX_SUPPLIED;
+use super::gathering::{MAX_SUPPLIED, may_be_hidden};
 use super::prefixes::{Indexing, Pattern};
 use super::{MAX_LIMITED_QUEUES, MAX_QUEUES, open_queue};
 use crate::bus::Features;
@@ -26,7 +26,6 @@ use crate::engine::delivery::routing::watching::watchable_nodes;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
-use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::queue::pulls;
 use crate::engine::store::queue_table::prefixes::Position;
@@ -194,7 +193,7 @@ impl Delivery {
                 .queues
                 .find(name)
                 .is_some_and(|id| self.patterns.get(prefix).supplied.contains(&id));
-            let fits = (is_listed || room > 0) && !is_derived_queue_hidden_from(prefix, name);
+            let fits = (is_listed || room > 0) && !may_be_hidden(&local.store, prefix, name);
             let Some(queue_id) = fits.then(|| intern_if_capacity(&mut local.store, name)).flatten() else {
                 return at;
             };
