@@ -25,7 +25,9 @@ type Client struct {
 	capture *Capture
 	// Each kind of command has its own share of the connections, so that none waits for another kind.
 	producers, loneWaits, renewals, reports lane
-	waits                                   *waits
+	// abandoned limits the commands that finish after their callers have left.
+	abandoned lane
+	waits     *waits
 	// isProbing says that a producer's call has timed out, and that no node has answered since.
 	isProbing atomic.Bool
 	policies  policyCache
@@ -56,6 +58,7 @@ func Open(address string, options ...Option) (*Client, error) {
 	c := &Client{
 		settings: chosen, nodes: map[string]*pool{},
 		producers: make(lane, 32), loneWaits: make(lane, 256), renewals: make(lane, 16), reports: make(lane, 32),
+		abandoned: make(lane, 256),
 	}
 	c.dialer = &dialer{
 		seeds: parsed.seeds, login: login{parsed.user, parsed.password, connectionName()}, tls: chosen.tls,
@@ -97,7 +100,10 @@ func (c *Client) Do(ctx context.Context, command string, arguments ...any) (any,
 				return nil, fmt.Errorf("disque: an argument of %s: %w", command, err)
 			}
 			words[index] = milliseconds(value)
-		case string, []byte, int, int8, int16, int32, int64, uint, uint8, uint16, uint32, uint64, float32, float64:
+		case []byte:
+			// The command may still be written after a cancelled call has returned.
+			words[index] = string(value)
+		case string, int, int8, int16, int32, int64, uint, uint8, uint16, uint32, uint64, float32, float64:
 			words[index] = value
 		default:
 			return nil, fmt.Errorf("disque: an argument of %s has the type %T, which cannot be sent", command, value)

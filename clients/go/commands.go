@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -16,6 +18,9 @@ const (
 
 // unfitNode has the codes of a node that cannot serve a command, although another one may.
 var unfitNode = []string{"LEAVING", "LOADING", "IDONTKNOW", "NOREPL", "MISCONF", "IOERR"}
+
+// waitingCommands wait for an event instead of having an effect, so they are of no use once their caller has left.
+var waitingCommands = []string{"GETJOB", "QREAD", "WAITJOB"}
 
 var errCallTimeout = errors.New("the call's timeout has passed")
 
@@ -30,13 +35,13 @@ type route struct {
 	endsOnlyAtDeadline bool
 }
 
-// interruption returns the context that ends the wait for a reply.
-func (r route) interruption(ctx context.Context) context.Context {
-	// Watching a context takes a tenth of an enqueue's CPU time, and is needless if the node's silence would show first.
+// isInterruptible reports whether the end of ctx must end the caller's wait for a reply.
+func (r route) isInterruptible(ctx context.Context) bool {
+	// Watching a context costs CPU time, and is needless if the node's silence would show first.
 	if r.awaitsReply || r.endsOnlyAtDeadline && timeLeft(ctx) > r.blocks+2*silenceLimit {
-		return context.Background()
+		return false
 	}
-	return ctx
+	return ctx.Done() != nil
 }
 
 // send sends a command once. An error wraps ErrUnreachable, ErrReplyLost or ErrClosed, or is a *ServerError.
@@ -58,23 +63,45 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 			route.via.put(taken)
 			break
 		}
-		interruption := route.interruption(ctx)
-		reply, err := taken.exchange(interruption, route.blocks+silenceLimit, command, arguments...)
-		if err == nil {
-			route.via.put(taken)
-			return reply, nil
+		var reply any
+		var finish func() error
+		if timeout := route.blocks + silenceLimit; route.isInterruptible(ctx) {
+			reply, finish, err = taken.exchangeUntil(ctx, timeout, command, arguments...)
+		} else {
+			reply, err = taken.exchange(timeout, command, arguments...)
+		}
+		if finish != nil {
+			c.abandon(route.via, taken, command, finish)
+			return nil, &endedError{ErrReplyLost, ctx.Err()}
 		}
 		// The node may have closed a connection while that was idle. The next one is tried at once.
-		if isReply(err) || taken.socket.isWritten || isNew {
-			return nil, c.settle(interruption, route.via, taken, err)
+		if err == nil || isReply(err) || taken.socket.isWritten || isNew {
+			return reply, c.settle(route.via, taken, err)
 		}
 		taken.close()
 	}
 	return nil, endedUnsent(ctx)
 }
 
-// settle disposes of the connection of a failed command, and returns the error of send.
-func (c *Client) settle(ctx context.Context, pool *pool, used *connection, err error) error {
+// abandon lets a command whose caller has left finish in the background, within its timeout. Closing the connection
+// would cost a new one, and would make the node drop the jobs that it is still replicating.
+func (c *Client) abandon(pool *pool, used *connection, command string, finish func() error) {
+	if slices.Contains(waitingCommands, strings.ToUpper(command)) || !c.abandoned.tryEnter() {
+		used.abort()
+		return
+	}
+	go func() {
+		defer c.abandoned.leave()
+		c.settle(pool, used, finish())
+	}()
+}
+
+// settle keeps or closes the connection of a command that has ended, and returns the error of send.
+func (c *Client) settle(pool *pool, used *connection, err error) error {
+	if err == nil {
+		pool.put(used)
+		return nil
+	}
 	if isReply(err) {
 		if hasCode(err, unfitNode...) {
 			pool.retire(used)
@@ -91,11 +118,6 @@ func (c *Client) settle(ctx context.Context, pool *pool, used *connection, err e
 		return fmt.Errorf("%w: %w", ErrReplyLost, ErrClosed)
 	case c.isClosed():
 		return ErrClosed
-	case ctx.Err() != nil && isWritten:
-		pool.reviewSoon()
-		return &endedError{ErrReplyLost, ctx.Err()}
-	case ctx.Err() != nil:
-		return endedUnsent(ctx)
 	case isWritten:
 		pool.discard(used, err)
 		return fmt.Errorf("%w: %w", ErrReplyLost, err)
@@ -224,12 +246,20 @@ func sleep(ctx context.Context, duration time.Duration) bool {
 // A lane is a semaphore that limits the connections of one kind of command.
 type lane chan struct{}
 
-func (l lane) enter(ctx context.Context) error {
-	// A select with a single channel costs far less.
+// tryEnter reports whether the lane had a free place, and takes it.
+func (l lane) tryEnter() bool {
 	select {
 	case l <- struct{}{}:
-		return nil
+		return true
 	default:
+		return false
+	}
+}
+
+func (l lane) enter(ctx context.Context) error {
+	// A select with a single channel costs far less.
+	if l.tryEnter() {
+		return nil
 	}
 	select {
 	case l <- struct{}{}:

@@ -34,6 +34,8 @@ type connection struct {
 	generation int
 	// hasFetched says that the last reply was that of a GETJOB.
 	hasFetched bool
+	// followsFetch says that the present command is the first after a GETJOB.
+	followsFetch bool
 }
 
 func newConnection(address string, socket *socket, login login) *connection {
@@ -49,27 +51,21 @@ func newConnection(address string, socket *socket, login login) *connection {
 	return &connection{address: address, socket: socket, client: client, openedAt: time.Now()}
 }
 
-// exchange sends a command, and waits for its reply until the timeout or the end of ctx. An error reply is returned as
-// a *ServerError. After any other error, or once isOpen reports false, the connection is of no further use.
-func (c *connection) exchange(ctx context.Context, timeout time.Duration, command string, arguments ...any) (any, error) {
-	c.socket.begin(timeout)
-	if ctx.Done() != nil {
-		interrupt := c.socket.Close
-		// A node that sees a reset soon after a delivery takes those jobs back, although they are running.
-		if c.hasFetched {
-			interrupt = c.socket.closeWithoutReset
-		}
-		stop := context.AfterFunc(ctx, func() { interrupt() })
-		defer func() {
-			if !stop() {
-				interrupt()
-			}
-		}()
-	}
-	c.hasFetched = strings.EqualFold(command, "GETJOB")
+// exchange sends a command, and waits for its reply until the timeout. An error reply is returned as a *ServerError.
+// After any other error, or once isOpen reports false, the connection is of no further use.
+func (c *connection) exchange(timeout time.Duration, command string, arguments ...any) (any, error) {
+	return c.roundTrip(c.prepare(timeout, command, arguments))
+}
 
-	words := append(make([]any, 0, 1+len(arguments)), command)
-	reply, err := c.client.Do(context.Background(), append(words, arguments...)...).Result()
+// prepare begins a command's timeout, and returns its words.
+func (c *connection) prepare(timeout time.Duration, command string, arguments []any) []any {
+	c.socket.begin(timeout)
+	c.followsFetch, c.hasFetched = c.hasFetched, strings.EqualFold(command, "GETJOB")
+	return append(append(make([]any, 0, 1+len(arguments)), command), arguments...)
+}
+
+func (c *connection) roundTrip(words []any) (any, error) {
+	reply, err := c.client.Do(context.Background(), words...).Result()
 	if err == nil || err == redis.Nil {
 		return reply, nil
 	}
@@ -101,20 +97,29 @@ type socket struct {
 	isClosed atomic.Bool
 	// firstByte is the first one that the node has sent, or else 0.
 	firstByte byte
+	// woken says that the end of a context has moved the deadline of a read.
+	woken chan struct{}
 
 	// These fields describe the current command.
 	timeout   time.Duration
+	deadline  time.Time
 	isWritten bool
 	received  atomic.Int64
+	// interruption is nil, or else the context that ends the wait for the reply. isInterrupted says that it has done so.
+	interruption  context.Context
+	isInterrupted bool
 }
 
 func (s *socket) begin(timeout time.Duration) {
-	s.timeout, s.isWritten = timeout, false
+	s.timeout, s.isWritten, s.isInterrupted = timeout, false, false
 	s.received.Store(0)
 	s.allow(timeout)
 }
 
-func (s *socket) allow(timeout time.Duration) { s.tcp.SetDeadline(time.Now().Add(timeout)) }
+func (s *socket) allow(timeout time.Duration) {
+	s.deadline = time.Now().Add(timeout)
+	s.tcp.SetDeadline(s.deadline)
+}
 
 func (s *socket) Write(data []byte) (int, error) {
 	// Each step of a login, and each part of a large command, gets the whole time.
@@ -127,6 +132,13 @@ func (s *socket) Write(data []byte) (int, error) {
 }
 
 func (s *socket) Read(buffer []byte) (int, error) {
+	if s.interruption != nil {
+		return s.readUntil(s.interruption, buffer)
+	}
+	return s.read(buffer)
+}
+
+func (s *socket) read(buffer []byte) (int, error) {
 	count, err := s.Conn.Read(buffer)
 	if s.firstByte == 0 && count > 0 {
 		s.firstByte = buffer[0]

@@ -82,7 +82,7 @@ func (d *dialer) dialAndAsk(ctx context.Context, address string) (asked *connect
 }
 
 func askForMaster(asked *connection) (string, error) {
-	reply, err := asked.exchange(context.Background(), silenceLimit, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
+	reply, err := asked.exchange(silenceLimit, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", masterName)
 	return net.JoinHostPort(text(item(reply, 0)), text(item(reply, 1))), err
 }
 
@@ -168,7 +168,7 @@ func (d *dialer) dialNode(ctx context.Context, address string) (*connection, err
 	}
 	opened := newConnection(address, socket, d.login)
 	// go-redis logs in before the first command.
-	others, err := opened.exchange(context.Background(), silenceLimit, "SENTINEL", "SENTINELS", masterName)
+	others, err := opened.exchange(silenceLimit, "SENTINEL", "SENTINELS", masterName)
 	if err == nil || hasCode(err, unfitNode...) {
 		d.learn(addressesOf(list(others)))
 		return opened, nil
@@ -199,7 +199,8 @@ func (d *dialer) dialSocket(ctx context.Context, address string) (*socket, error
 		}
 		stream = encrypted
 	}
-	return &socket{Conn: stream, tcp: tcp, forget: context.AfterFunc(d.open, func() { tcp.Close() })}, nil
+	forget := context.AfterFunc(d.open, func() { tcp.Close() })
+	return &socket{Conn: stream, tcp: tcp, forget: forget, woken: make(chan struct{}, 1)}, nil
 }
 
 // addressesOf reads the records of SENTINEL SENTINELS.

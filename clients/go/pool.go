@@ -165,13 +165,6 @@ func (p *pool) close() {
 	p.retireLocked()
 }
 
-// reviewSoon checks the master after a call has given up waiting for it, too early to tell whether it is silent.
-func (p *pool) reviewSoon() {
-	p.mutex.Lock()
-	defer p.mutex.Unlock()
-	p.startReview()
-}
-
 // startReview needs the lock.
 func (p *pool) startReview() {
 	if !p.followsMaster || p.isReviewing {

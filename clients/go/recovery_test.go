@@ -143,6 +143,7 @@ func TestACancellationEndsTheWaitForAReply(t *testing.T) {
 	err := receive(t, replied)
 	check(t, "matches", errors.Is(err, ErrReplyLost) && errors.Is(err, context.Canceled) && !errors.Is(err, ErrUnreachable), true)
 	checkContains(t, err, "the call was cancelled")
+	eventually(t, "the command has ended", func() bool { return fieldsOf(s.server.ask("QSTAT", "empty")).number("blocked") == 0 })
 	check(t, "the next call", must(s.client.Do(s.ctx, "PING")), any("PONG"))
 }
 
@@ -160,8 +161,8 @@ func TestACancellationReturnsNoJobThatItsConnectionHasDelivered(t *testing.T) {
 	fetcher.socket.Conn = lossyConn{fetcher.socket.Conn}
 	ctx, cancel := context.WithTimeout(s.ctx, 10*time.Millisecond)
 	defer cancel()
-	fetcher.exchange(ctx, patience, "PING")
-	fetcher.close()
+	fetcher.exchangeUntil(ctx, patience, "PING")
+	fetcher.abort()
 	eventually(t, "the node has closed the connection", func() bool { return s.connections() == 0 })
 	check(t, "waiting jobs", s.server.ask("QLEN", "running"), any(int64(0)))
 }
