@@ -99,10 +99,12 @@ func (c *Client) abandon(pool *pool, used *connection, command string, finish fu
 // settle keeps or closes the connection of a command that has ended, and returns the error of send.
 func (c *Client) settle(pool *pool, used *connection, err error) error {
 	if err == nil {
+		c.dialer.noteReply()
 		pool.put(used)
 		return nil
 	}
 	if isReply(err) {
+		c.dialer.noteReply()
 		if hasCode(err, unfitNode...) {
 			pool.retire(used)
 		}
@@ -204,11 +206,18 @@ func (c *Client) ask(ctx context.Context, command string, arguments ...any) (rep
 // produce runs the commands of a producer's call under one deadline. The time begins once the call has its turn, so a
 // burst fails no call while the cluster answers. Once a call has timed out and no node answers, the others fail at once.
 func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(context.Context) error) error {
-	if err := c.producers.enter(ctx); err != nil {
-		return err
+	isQueued := !c.producers.tryEnter()
+	if isQueued {
+		if err := c.producers.enter(ctx); err != nil {
+			return err
+		}
 	}
 	defer c.producers.leave()
-	if c.isProbing.Load() && c.master.foundNoNode.Load() {
+	// A call that takes the place of one that has timed out would otherwise wait for a second timeout.
+	if isQueued && c.isProbing.Load() {
+		c.dialer.awaitCheck(ctx)
+	}
+	if c.isProbing.Load() && c.dialer.foundNoNode.Load() {
 		return fmt.Errorf("%w: an earlier call has timed out, and no node has answered since", ErrUnreachable)
 	}
 	if timeout > 0 {
@@ -218,8 +227,11 @@ func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(c
 	}
 	err := call(ctx)
 	hasNoAnswer := errors.Is(err, ErrUnreachable) || errors.Is(err, ErrReplyLost)
-	if hasNoAnswer && context.Cause(ctx) == errCallTimeout && c.isProbing.CompareAndSwap(false, true) {
-		go c.probe()
+	if hasNoAnswer && context.Cause(ctx) == errCallTimeout {
+		c.dialer.startCheck()
+		if c.isProbing.CompareAndSwap(false, true) {
+			go c.probe()
+		}
 	}
 	return err
 }
@@ -229,7 +241,6 @@ func (c *Client) probe() {
 	defer c.isProbing.Store(false)
 	ctx, cancel := context.WithTimeout(c.dialer.open, probeLimit)
 	defer cancel()
-	c.master.foundNoNode.Store(!c.dialer.isAnyNodeUp())
 	c.ask(ctx, "PING")
 }
 

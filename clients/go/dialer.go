@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -36,10 +37,15 @@ type dialer struct {
 	tls   *tls.Config
 	// open ends when the client is closed, and all connections end with it.
 	open context.Context
+	// foundNoNode says that no node has answered the last attempt to connect, nor any command since.
+	foundNoNode atomic.Bool
 
 	mutex     sync.Mutex
 	members   []string
 	avoidedAt map[string]time.Time
+	// checkedAt is when the latest check of all nodes began, and checked is closed when it has ended.
+	checkedAt time.Time
+	checked   chan struct{}
 }
 
 // dialMaster connects to the node that the preferred one names as the Sentinel master.
@@ -122,6 +128,35 @@ func (d *dialer) dialAny(preferred string, dial func(context.Context, string) (*
 	return nil, cmp.Or(temporary, refused, unanswered)
 }
 
+// startCheck updates foundNoNode in the background, unless it has just begun to do so.
+func (d *dialer) startCheck() {
+	d.mutex.Lock()
+	defer d.mutex.Unlock()
+	if time.Since(d.checkedAt) < silenceLimit {
+		return
+	}
+	checked := make(chan struct{})
+	d.checkedAt, d.checked = time.Now(), checked
+	go func() {
+		defer close(checked)
+		d.foundNoNode.Store(!d.isAnyNodeUp())
+	}()
+}
+
+// awaitCheck waits for the latest check, unless an outage is known already or ctx ends. Call startCheck first.
+func (d *dialer) awaitCheck(ctx context.Context) {
+	if d.foundNoNode.Load() {
+		return
+	}
+	d.mutex.Lock()
+	checked := d.checked
+	d.mutex.Unlock()
+	select {
+	case <-checked:
+	case <-ctx.Done():
+	}
+}
+
 // isAnyNodeUp tries all nodes at once. If they are all silent, dialAny takes much longer to find that out.
 func (d *dialer) isAnyNodeUp() bool {
 	nodes := d.candidates(d.seeds[0])
@@ -134,7 +169,7 @@ func (d *dialer) isAnyNodeUp() bool {
 			if err == nil {
 				opened.close()
 			}
-			d.noteFailure(address, err)
+			d.avoidIfUnfit(address, err)
 			answers <- err == nil || isReply(err)
 		}()
 	}
@@ -220,8 +255,25 @@ func (d *dialer) learn(members []string) {
 	}
 }
 
-// noteFailure avoids a node that has been silent, or has refused the login. Other failures cost little to repeat.
+// noteFailure records a node's failure. After a silence it checks the other nodes, so that an outage is known by the
+// time that the first call times out.
 func (d *dialer) noteFailure(address string, err error) {
+	d.avoidIfUnfit(address, err)
+	if isSilence(err) {
+		d.startCheck()
+	}
+}
+
+// noteReply records that a node has answered a command.
+func (d *dialer) noteReply() {
+	// Reading first keeps the cores from competing for the flag.
+	if d.foundNoNode.Load() {
+		d.foundNoNode.Store(false)
+	}
+}
+
+// avoidIfUnfit avoids a node that has been silent, or has refused the login. Other failures cost little to repeat.
+func (d *dialer) avoidIfUnfit(address string, err error) {
 	if isSilence(err) || isReply(err) && !isTemporary(err) {
 		d.mutex.Lock()
 		defer d.mutex.Unlock()

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -25,8 +24,6 @@ type pool struct {
 	followsMaster bool
 	// dials limits the attempts to connect, which may outlast their callers.
 	dials lane
-	// foundNoNode says that no node has answered the last attempt to connect.
-	foundNoNode atomic.Bool
 
 	mutex   sync.Mutex
 	address string
@@ -104,7 +101,7 @@ func (p *pool) dial() (opened *connection, err error) {
 	} else {
 		opened, err = p.dialer.dialAny(preferred, p.dialer.dialNode)
 	}
-	p.foundNoNode.Store(errors.Is(err, ErrUnreachable))
+	p.dialer.foundNoNode.Store(errors.Is(err, ErrUnreachable))
 	if err == nil {
 		p.adopt(opened)
 	}

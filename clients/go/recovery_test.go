@@ -7,6 +7,8 @@ import (
 	"net"
 	"path/filepath"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -173,4 +175,36 @@ func TestTheTimeoutEndsACallThatNothingCanCancel(t *testing.T) {
 	s.server.freeze()
 	_, err := echo.Enqueue(context.WithoutCancel(s.ctx), s.client, "b", EnqueueTimeout(silenceLimit/2))
 	check(t, "text", fmt.Sprint(err), "disque: the call has timed out, and may have taken effect: context deadline exceeded")
+}
+
+func TestCallsThatAwaitTheirTurnFailWithTheFirstTimeoutInASilentCluster(t *testing.T) {
+	// The shorter timeout passes before the client knows that all nodes are silent.
+	for _, timeout := range []time.Duration{defaultEnqueueTimeout, silenceLimit} {
+		t.Run(timeout.String(), func(t *testing.T) {
+			t.Parallel()
+			nodes := startCluster(t, 3, "", nil)
+			s := stageAt(t, nodes[0], addressOf(nodes...))
+			enqueue(s, echo, "a", EnqueueTimeout(patience))
+			// Each call begins on an open connection, as in a client that is in use.
+			for range cap(s.client.producers) {
+				s.client.master.put(must(s.client.master.dial()))
+			}
+			for _, node := range nodes {
+				node.freeze()
+			}
+			var calls sync.WaitGroup
+			var timeouts atomic.Int32
+			for range 4 * cap(s.client.producers) {
+				calls.Go(func() {
+					_, err := echo.Enqueue(s.ctx, s.client, "b", EnqueueTimeout(timeout))
+					check(t, fmt.Sprint(err), errors.Is(err, ErrUnreachable) || errors.Is(err, ErrReplyLost), true)
+					if !strings.Contains(fmt.Sprint(err), "an earlier call has timed out") {
+						timeouts.Add(1)
+					}
+				})
+			}
+			calls.Wait()
+			check(t, "calls that have timed out", int(timeouts.Load()), cap(s.client.producers))
+		})
+	}
 }
