@@ -6,19 +6,27 @@ package disque
 // and half the timeout of the level before. A job that no level names takes the first free level at once, together with
 // all jobs that only later levels name. Long waits thus gather in the first level, and a new call waits at most for the
 // short timeout of the last.
+//
+// A cluster finds that no node knows a job only after most of a second of one WAITJOB, and that does not end a WAITJOB
+// ANY. So audits, which are WAITJOBs without ANY, name each job soon after it has joined, and again if it waits long.
 
 import (
 	"context"
 	"errors"
+	"maps"
 	"math/bits"
+	"slices"
 	"sync"
 	"time"
 )
 
 const (
-	// waitTimeout is the longest TIMEOUT of WAITJOB. A cluster needs most of a second to find that no node knows a job.
+	// waitTimeout is the longest TIMEOUT of WAITJOB.
 	waitTimeout = 2 * time.Second
 	waitLevels  = 8
+	// New jobs gather for firstAuditDelay, in which many end, and then share an audit of firstAuditTimeout.
+	firstAuditDelay, firstAuditTimeout = 250 * time.Millisecond, time.Second
+	maxFirstAudits                     = int(firstAuditTimeout / firstAuditDelay)
 	// restPerJob is the pause of a level for each job that it has named. Without it, a steady stream of ends would keep
 	// the node busy with sending all the other jobs back.
 	restPerJob = 10 * time.Microsecond
@@ -29,7 +37,8 @@ type levelSet uint
 
 // waits has the jobs whose ends a client's callers await.
 type waits struct {
-	client *Client
+	client      *Client
+	firstAudits lane
 
 	mutex sync.Mutex
 	jobs  map[string]*wait
@@ -37,6 +46,9 @@ type waits struct {
 	unnamed    map[*wait]struct{}
 	open       levelSet
 	isAuditing bool
+	// unaudited has the jobs for the next first audit, and isGathering says that one is planned.
+	unaudited   map[*wait]struct{}
+	isGathering bool
 }
 
 // A wait is one job with its callers. The lock of waits guards it until done is closed.
@@ -51,7 +63,10 @@ type wait struct {
 }
 
 func newWaits(client *Client) *waits {
-	return &waits{client: client, jobs: map[string]*wait{}, unnamed: map[*wait]struct{}{}}
+	return &waits{
+		client: client, firstAudits: make(lane, maxFirstAudits),
+		jobs: map[string]*wait{}, unnamed: map[*wait]struct{}{}, unaudited: map[*wait]struct{}{},
+	}
 }
 
 // await returns the row of WAITJOB once the job has ended, or is unknown. It keeps trying through an outage.
@@ -97,6 +112,7 @@ func (w *waits) join(id string) *wait {
 		w.jobs[id] = joined
 		w.unnamed[joined] = struct{}{}
 		w.openLevel()
+		w.planFirstAudit(joined)
 	}
 	joined.callers++
 	return joined
@@ -118,6 +134,7 @@ func (w *waits) remove(job *wait) bool {
 	}
 	delete(w.jobs, job.id)
 	delete(w.unnamed, job)
+	delete(w.unaudited, job)
 	return true
 }
 
@@ -199,8 +216,33 @@ func (w *waits) finish(named []*wait, rows []any) (count int) {
 	return count
 }
 
-// auditIfDue sends a WAITJOB without ANY for the jobs that have waited long. While other jobs keep ending, no level
-// lasts long enough for a cluster to find that it does not know a job.
+// planFirstAudit adds a new job to the next audit. The caller has the lock.
+func (w *waits) planFirstAudit(job *wait) {
+	w.unaudited[job] = struct{}{}
+	if !w.isGathering {
+		w.isGathering = true
+		go w.runFirstAudit()
+	}
+}
+
+func (w *waits) runFirstAudit() {
+	open := w.client.dialer.open
+	if !sleep(open, firstAuditDelay) || w.firstAudits.enter(open) != nil {
+		return
+	}
+	defer w.firstAudits.leave()
+	w.mutex.Lock()
+	named := slices.Collect(maps.Keys(w.unaudited))
+	clear(w.unaudited)
+	w.isGathering = false
+	w.mutex.Unlock()
+	if len(named) > 0 {
+		w.ask(named, firstAuditTimeout)
+	}
+}
+
+// auditIfDue audits the jobs that have waited long. While other jobs keep ending, no level lasts long enough to find a
+// job that has become unknown, or for which the first audit was too short.
 func (w *waits) auditIfDue(named []*wait) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()

@@ -32,7 +32,7 @@ func TestManyWaitsShareAFewConnections(t *testing.T) {
 	eventually(t, "one command names all jobs", func() bool {
 		return strings.Contains(text(s.server.ask("INFO", "clients")), "blocked_clients:1\r")
 	})
-	check(t, "few connections", s.connections() <= waitLevels+1, true)
+	check(t, "few connections", s.connections() <= waitLevels+maxFirstAudits+1, true)
 
 	finished := enqueue(s, echo, "finished")
 	s.server.ask("ACKJOB", finished.ID(), "RESULT", `"at once"`)
@@ -98,9 +98,9 @@ func TestCallersWaitAloneIfTheSharedCommandIsRefused(t *testing.T) {
 	s.server.ask("CONFIG", "SET", "maxmemory-clients", "16mb")
 	_, err := s.server.try("WAITJOB", named...)
 	check(t, fmt.Sprint("one command for all: ", err), isReply(err), true)
-	// No level opens until all calls have joined.
+	// No level or audit opens until all calls have joined.
 	waits := s.client.waits
-	waits.open = 1<<waitLevels - 1
+	waits.open, waits.isGathering = 1<<waitLevels-1, true
 	var calls sync.WaitGroup
 	for _, job := range jobs {
 		calls.Go(func() { check(t, "length", len(must(job.Result(s.ctx))), len(large)) })
@@ -117,4 +117,25 @@ func TestCloseEndsAWait(t *testing.T) {
 	eventually(t, "the call waits", func() bool { return s.server.calls("waitjob") > 0 })
 	s.client.Close()
 	check(t, "ErrClosed", errors.Is(receive(t, failures), ErrClosed), true)
+}
+
+func TestAnUnknownJobIsFoundOutBeforeAnyLevelEnds(t *testing.T) {
+	t.Parallel()
+	master, _ := splitMaster(startCluster(t, 3, "", nil))
+	s := stageAt(t, master, master.address)
+	open := enqueue(s, echo, "a", EnqueueTimeout(patience))
+	s.client.waits.open = 1<<waitLevels - 1
+	// On a busy machine, the cluster may need longer than one command lasts.
+	eventually(t, "the job is unknown", func() bool {
+		var neighbour sync.WaitGroup
+		defer neighbour.Wait()
+		ctx, cancel := context.WithTimeout(s.ctx, 2*waitTimeout)
+		defer cancel()
+		neighbour.Go(func() {
+			_, err := open.Result(ctx)
+			check(t, fmt.Sprint("the open job: ", err), errors.Is(err, ctx.Err()), true)
+		})
+		_, err := echo.Find(s.client, "D-00000000-000000000000000000000000-0001").Result(ctx)
+		return errors.Is(err, ErrResultExpired)
+	})
 }
