@@ -28,7 +28,7 @@ from incidents.runner import exit_on_signals
 from laravel.__main__ import Application
 
 HERE = Path(__file__).parent
-#: The time between two urgent jobs, in lengths of a job. It is no round number, so they meet the workers in every phase.
+#: The time between two urgent jobs, in lengths of a job. It is not round, so they meet the workers in every phase.
 SPACING = 1.37
 #: Seconds after the last add. An urgent job that has not started by then counts as undelivered.
 PATIENCE = 20
@@ -58,7 +58,7 @@ class Framework(NamedTuple):
 
 
 def install(folder: Path) -> dict[str, Framework]:
-    for name in ("python_app.py", "celery_app.py", "jobs.py"):
+    for name in ("python_app.py", "celery_app.py"):
         shutil.copy(HERE / name, folder)
     ignored = shutil.ignore_patterns("build", "*.egg-info", ".venv")
     package = shutil.copytree(Path(servers.ROOT) / "clients/python", folder / "package", ignore=ignored)

@@ -2,8 +2,9 @@
 
 import os
 
-import jobs
 from celery import Celery
+
+from turns import jobs
 
 app = Celery("app", broker=os.environ["DISQUE_URL"])
 # A prefetched job would come before an urgent one.

@@ -2,9 +2,9 @@
 
 import os
 
-import jobs
-
 import disque
+
+from turns import jobs
 
 worker = disque.Worker(os.environ["DISQUE_URL"])
 
