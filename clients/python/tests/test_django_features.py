@@ -11,6 +11,7 @@ import disque
 import disque.django
 import django
 import pydantic
+from disque._client._lookup import Unanswered
 from disque.django import signals
 from disque.testing import capture
 from django.conf import settings
@@ -178,6 +179,13 @@ class Backend(WorkerTest):
     def test_a_result_may_be_larger_than_an_outcome(self):
         self.start()
         self.assertEqual(finished(repeat.enqueue("a", 100_000)).return_value, "a" * 100_000)
+
+    def test_a_stored_result_is_found_although_a_node_that_may_know_its_job_is_silent(self):
+        self.start()
+        stored, other = finished(repeat.enqueue("a", 100_000)), finished(repeat.enqueue("a", 2))
+        self.enter(mock.patch("disque._client._lookup.latest", side_effect=Unanswered("a node did not answer")))
+        self.assertEqual(repeat.get_result(stored.id).return_value, "a" * 100_000)
+        self.assertRaises(disque.ReplyLost, repeat.get_result, other.id)
 
     def test_jobs_and_results_of_an_earlier_release(self):
         fields = dict.fromkeys(["enqueued_at", "started_at", "last_attempted_at", "finished_at", "run_after"])

@@ -2,14 +2,13 @@
 
 import asyncio
 import json
+import re
 import threading
 import urllib.request
-from unittest import mock
 
 import disque
 from disque import asyncio as aio
 from disque._client import _ids
-from disque._connection._pool import Pool
 from servers import PATIENCE, eventually, free_port
 from support import ServerTest
 from workers import WorkerTest
@@ -141,12 +140,13 @@ class Handles(ServerTest):
         eventually(lambda: handle.status().state == "waiting", "it is found")
         self.assertRaises(TimeoutError, handle.result, 0.01)
 
-    def test_the_search_for_redrives_of_a_forgotten_job_takes_one_round_trip_to_each_node(self):
+    def test_only_one_node_is_asked_for_a_forgotten_job(self):
         handle = self.task.handle(_ids.of_moved_job(self.task.enqueue().id))
-        with mock.patch.object(Pool, "exchange", autospec=True, side_effect=Pool.exchange) as exchange:
-            self.assertEqual(handle.status().state, "unknown")
-        # The job, its dead letter and the redrives are each looked up on the usual node, and then on all three.
-        self.assertLessEqual(exchange.call_count, 3 * 4)
+        self.assertEqual(handle.status().state, "unknown")
+        reports = [self.client(node).command("INFO", "commandstats") for node in self.nodes]
+        calls = [re.findall(rb"cmdstat_show:calls=(\d+)", report) for report in reports]
+        # The second command would reveal that the user may not read the job.
+        self.assertEqual(calls, [[b"2"], [], []])
 
     def test_it_cancels_the_redriven_job(self):
         for cancel in (lambda handle: handle.cancel(), lambda handle: asyncio.run(handle.acancel())):

@@ -123,12 +123,12 @@ class Core:
     ) -> Call[Request]:
         """Sends a command once, and returns the finished request. `command` explains the options."""
         pool, deadline, is_wait = self.pool, _deadline.current.get(), words[0] == "WAITJOB"
-        limit, blocks = pool.reply_timeout + patience, patience if is_wait else 0.0
+        limit, blocks = pool.reply_timeout + patience, patience if is_wait or words[0] == "SHOW" else 0.0
         request = Request(words, limit, deadline, is_repeatable=repeatable, blocks=blocks)
         if exclusive or node or refresh:
             yield from pool.exchange([request], node, refresh=refresh)
             return request
-        kind = is_wait, deadline and (deadline.length_class, deadline.is_of_task, repeatable)
+        kind = is_wait, is_wait or blocks, deadline and (deadline.length_class, deadline.is_of_task, repeatable)
         if (pipeline := self._pipelines.get(kind)) is None:
             exchange = partial(_merge_waits, pool) if is_wait else pool.exchange
             pipeline = self._pipelines.setdefault(kind, pool.wire.pipeline(exchange, pool.connections))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
@@ -13,7 +13,7 @@ from .._core import Core, plain
 from .._nodes import Address
 from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable, Unsupported
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
-from . import _captured, _status, _tracing
+from . import _captured, _lookup, _tracing
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 
 log = logging.getLogger("disque")
@@ -66,8 +66,8 @@ def commit(core: Core, id: str) -> Call[None]:
 def _warn_if_ended(core: Core, id: str) -> Call[None]:
     """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
     try:
-        fields, _ = yield from _status.find(core, id, any_replica=True)
-    except DisqueError:  # The user may not run SHOW.
+        fields = yield from _lookup.show(core, id)
+    except DisqueError:  # The user may not run SHOW, or a node is silent.
         return
     if not fields or fields.get("ended") in (b"expired", b"unanswered", b"cancelled"):
         log.warning("prepared job %s had already ended at its commit, and may not have run", id)
@@ -180,30 +180,8 @@ def in_state(core: Core, command: str, queue: str, state: str, find: str | None 
 
 
 def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
-    """Only the holders of a job know it, so the nodes are asked in turn."""
-
-    def nodes() -> Iterator[Address | None]:
-        yield None
-        # The first command has connected, and so learned of them.
-        yield from core.pool.topology.holders()
-
-    refusal = None
-    for node in nodes():
-        try:
-            shown = yield from core.command(["SHOW", id, "HISTORY"], repeatable=True, node=node)
-        except (Loading, ReplyLost, Unreachable) as error:
-            if node is None:
-                raise
-            log.warning("one node could not be asked for job %s: %s", id, error)
-        except Refused as error:
-            # A node of an earlier release refuses HISTORY.
-            refusal = error
-        else:
-            if shown is not None:
-                return [_failed_attempt(to_fields(entry)) for entry in to_fields(shown)["history"]]
-    if refusal is not None:
-        raise refusal
-    return None
+    entries = yield from _lookup.history(core, id)
+    return None if entries is None else [_failed_attempt(to_fields(entry)) for entry in entries]
 
 
 def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:

@@ -10,7 +10,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from .. import _markers
-from .._client import _status
+from .._client import _lookup, _status
 from .._client._after import HELD_BY_SERVER, CallbackBody
 from .._connection._protocol import Call
 from .._core import Core
@@ -129,7 +129,7 @@ def _have_ended(core: Core, job: Job, batch: Batch, ids: Sequence[str], reasons:
         return False
     # SHOW can miss a job that moves between nodes, so it only confirms what the server has concluded.
     if was_held and not batch.only_if_succeeded:
-        pending = yield from _status.possibly_unfinished(core, pending)
+        pending = yield from _lookup.possibly_unfinished(core, pending)
     return not (yield from _wait(core, pending, _status.UNKNOWN_AFTER, reasons))
 
 
@@ -142,7 +142,6 @@ def _wait(core: Core, ids: Sequence[str], timeout: float, reasons: dict[str, str
 
 def _is_shown_unfinished(core: Core, id: str) -> Call[bool]:
     try:
-        fields, _ = yield from _status.find(core, id, any_replica=True)
-    except AccessDenied:
+        return _lookup.is_unfinished((yield from _lookup.show(core, id)))
+    except (AccessDenied, _lookup.Unanswered):
         return False
-    return _status.is_unfinished(fields)

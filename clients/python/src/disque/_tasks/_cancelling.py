@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 
-from .._client import _ids, _status
+from .._client import _ids, _lookup, _status
 from .._client._status import Latest
 from .._connection import _deadline
 from .._connection._context import Assignment
-from .._connection._protocol import Call, to_text
+from .._connection._protocol import Call
 from .._core import Core
 from .._work import log
 from ..errors import OUTAGES
@@ -50,22 +50,22 @@ def _cancel_latest(core: Core, send: Send, id: str, *, is_kept: bool) -> Call[La
         return Latest(id, "cancelled")
     if not _ids.is_id(id):
         return Latest(id, "")
-    shown = yield from _status.show(core, id)
-    # The state `acked` does not say how a job has ended.
-    if shown and shown["state"] != b"acked" and shown.get("ended") != b"dead":
-        # A node without a replica passes the command on, and counts nothing.
-        return Latest(id, to_text(shown.get("ended", b"cancelled")))
-    latest = yield from _status.follow_redrives(core, id)
-    if was_unfinished and latest == Latest(id, "") and "ended" not in shown:
+    # A node without a replica passes the command on, and counts nothing.
+    try:
+        latest = yield from _status.follow_redrives(core, id)
+    except _lookup.Unanswered:
+        if not was_unfinished:
+            raise
         return Latest(id, "cancelled")
-    if latest.reason is not None:
+    if latest.reason is None and latest.id != id:
+        yield "call", partial(send, latest.id)
+    elif latest.reason is not None and not (was_unfinished and latest == Latest(id, "")):
         return latest
-    yield "call", partial(send, latest.id)
     return Latest(latest.id, "cancelled")
 
 
 def _is_unfinished(core: Core, id: str) -> Call[bool]:
     """A job without `keep` leaves no outcome, so only a look beforehand shows that a cancellation has ended it."""
     with suppress(*OUTAGES), Assignment(_deadline.current, _deadline.Deadline(LOOK_SECONDS, is_of_task=True)):
-        return _status.is_unfinished((yield from _status.show(core, id)))
+        return _lookup.is_unfinished((yield from _status.show(core, id)))
     return False

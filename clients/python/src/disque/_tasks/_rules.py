@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
-from .._client import _ids, _resending, _status
+from .._client import _ids, _lookup, _resending
 from .._client._options import JobOptions, parse_duration, seconds
 from .._connection._protocol import Call, to_fields
 from .._core import Core
@@ -144,7 +144,9 @@ def show(core: Core, job: Job) -> Call[Shown]:
     if "SHOW" in core.lacking:
         return {}
     try:
-        fields, _ = yield from _status.find(core, job.id, any_replica=True)
+        fields = yield from _lookup.show(core, job.id)
+    except _lookup.Unanswered:
+        return {}
     except AccessDenied:
         core.lacking.add("SHOW")
         log.warning("without the ACL category @inspect, this worker cannot single out a job that kills its process")

@@ -1,0 +1,110 @@
+"""Asks the cluster about a job with SHOW … GLOBAL. Where the server is too old for that, `_search` answers.
+
+A refusal is not remembered, because nodes get upgraded.
+"""
+
+from __future__ import annotations
+
+import logging
+import time
+from collections.abc import Mapping
+from typing import Any
+
+from .._connection._protocol import Call, to_fields, to_text
+from .._core import Core
+from ..errors import Refused, ReplyLost
+from . import _ids, _search
+
+log = logging.getLogger("disque")
+
+#: The reply to SHOW. It is empty if no node knows the job.
+Fields = dict[str, Any]
+
+#: The most seconds for which the server waits for other nodes.
+_SERVER_WAIT = 1.0
+#: The most seconds in which `possibly_unfinished` begins to ask. WAITJOB is quicker for the remaining jobs.
+_CHECK_SECONDS = 1.0
+
+
+class Unanswered(ReplyLost):
+    """No node that has answered knows the job, but a silent one may."""
+
+
+def show(core: Core, id: str) -> Call[Fields]:
+    """Return a job as one of its holders shows it."""
+    job = yield from _ask(core, id)
+    return (yield from _search.show(core, id)) if job is None else job
+
+
+def latest(core: Core, id: str, *, needs_state: bool) -> Call[Fields]:
+    """Return the latest job that redrives have made of a job, or that job itself.
+
+    Without `needs_state`, an unfinished job may lack `status`, and one that this user may not see counts as unknown.
+    """
+    try:
+        job = yield from _ask(core, id, "FOLLOW")
+    except Refused as error:
+        if needs_state or error.code not in ("NOPERM", "ERR"):
+            raise
+        return {}
+    return (yield from _search.latest(core, id, needs_state=needs_state)) if job is None else job
+
+
+def id_of(job: Mapping[str, Any], first: str) -> str:
+    """Return the ID of what `latest` has found. It keeps the caller's spelling if there was no redrive."""
+    return first if not job or to_text(job["id"]) == _ids.for_server(first) else to_text(job["id"])
+
+
+def is_unfinished(job: Mapping[str, Any]) -> bool:
+    return bool(job) and job["state"] not in (b"done", b"acked")
+
+
+def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
+    """Leave out jobs that have certainly ended."""
+    until = time.monotonic() + _CHECK_SECONDS
+    for at, id in enumerate(ids):
+        try:
+            job = yield from _send(core, id)
+        except (Refused, Unanswered):
+            return ids[at:]
+        if job is None:
+            return (yield from _search.possibly_unfinished(core, ids[at:]))
+        if is_unfinished(job) or time.monotonic() > until:
+            return ids[at:]
+    return []
+
+
+def history(core: Core, id: str) -> Call[list[Any] | None]:
+    """Return the entries of a job's history, or `None` if no reachable node knows the job."""
+    try:
+        job = yield from _ask(core, id)
+    except Unanswered as error:
+        log.warning("%s", error)
+        return None
+    if job is None:
+        return (yield from _search.history(core, id))
+    # Of a failed job without an outcome, only its dead letter is left.
+    return None if not job or ("letter" in job and "ended-at" not in job) else list(job["history"])
+
+
+def _ask(core: Core, id: str, *options: str) -> Call[Fields | None]:
+    job = yield from _send(core, id, "WORKER", "HISTORY", *options)
+    if job == {}:
+        # GLOBAL hides a job that this user may not read. A plain SHOW raises the reason.
+        yield from core.command(["SHOW", id], repeatable=True)
+    return job
+
+
+def _send(core: Core, id: str, *options: str) -> Call[Fields | None]:
+    """`None`: this node is too old, or one that may know the job is."""
+    try:
+        job = to_fields(
+            (yield from core.command(["SHOW", id, "GLOBAL", *options], patience=_SERVER_WAIT, repeatable=True))
+        )
+    except Refused as error:
+        if error.code == "PARTIAL":
+            raise Unanswered(f"a node that may know job {id} did not answer") from error
+        if "wrong number of arguments" in str(error) or "too old" in str(error):
+            return None
+        raise
+    return {**job, "letter": to_fields(job["letter"])} if "letter" in job else job
