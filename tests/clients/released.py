@@ -35,6 +35,14 @@ COUNTS_FETCHES = {
     )
     for kind in ("Threads", "Asyncio")
 }
+COUNTS_LOOKUPS = "it counts the commands of the search that SHOW … GLOBAL replaces"
+SEARCH_TESTS = dict.fromkeys(
+    [
+        "looks for all possible redrives of a forgotten job at once, and for each only once",
+        "looks for no redrive of a dead letter that was acknowledged",
+    ],
+    COUNTS_LOOKUPS,
+)
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
@@ -69,6 +77,12 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         "a producer remembers the policies of a limited number of queues": (
             "it counts the lookups, and a producer now reads the policy of the task's own queue once, to warn of it"
         ),
+    },
+    ("0.9.0", "redrives.test.js"): SEARCH_TESTS,
+    **{
+        (release, "redrives.test.js"): SEARCH_TESTS
+        | {"waits only once for a silent node when it cancels a forgotten job": COUNTS_LOOKUPS}
+        for release in ("0.10.0", "0.11.0")
     },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.

@@ -46,6 +46,11 @@ class Deadline {
     return Math.min(timeout, Math.round(Math.max(this.#end - performance.now(), LEAST_SILENCE) - SLACK));
   }
 
+  /** Returns a deadline under which a node that waits so long for its peers does not seem silent. @param {number} wait */
+  allowing(wait) {
+    return this.#end - performance.now() > wait + SLACK ? this : new Deadline(wait + SLACK, this);
+  }
+
   /**
    * Settles like `promise`, or rejects with `DeadlinePassed` or the reason of the signal.
    *

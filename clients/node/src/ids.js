@@ -9,6 +9,12 @@ const JOB_ID = /^D-[0-9a-f]{8}-[\w+/-]{24}-[0-9a-f]{4}$/;
 /** @type {(word: unknown) => word is string} */
 const isJobId = (word) => typeof word === 'string' && JOB_ID.test(word);
 
+/** @param {string} id */
+const urlSafe = (id) => id.replaceAll('+', '-').replaceAll('/', '_');
+
+/** Whether two IDs are equal, in either spelling. @type {(a: string, b: string) => boolean} */
+const isSameId = (a, b) => urlSafe(a) === urlSafe(b);
+
 /** The lowest bit of an ID is set if the job can be delivered again. @param {string} id */
 const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
 
@@ -39,4 +45,4 @@ const ttlMinutes = (id) => Number.parseInt(id.slice(-4), 16);
 /** Whether the TTL is above the server's default of a day. @param {string} id */
 const hasLongTtl = (id) => ttlMinutes(id) > 24 * 60 + 1;
 
-module.exports = { hasLongTtl, isJobId, isAtLeastOnce, deadLetterId, movedId, ttlMinutes };
+module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId, movedId, ttlMinutes };

@@ -8,6 +8,12 @@ const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 const isUnknownForm = (error) =>
   error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
 
+/** Whether the server does not know the command in this form, or the user may not send it. @param {unknown} error */
+const isRuledOut = (error) => error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code);
+
+/** @param {Record<string, any>} shown The reply to SHOW. */
+const hasEnded = ({ state }) => state === 'done' || state === 'acked';
+
 /** Whether a command may succeed once a node is back. @param {unknown} error */
 const isOutage = (error) =>
   error instanceof Unreachable ||
@@ -115,6 +121,8 @@ function deadLetter(reply) {
 
 module.exports = {
   isUnknownForm,
+  isRuledOut,
+  hasEnded,
   isOutage,
   isConnectionLimit,
   isNoReplicas,

@@ -6,8 +6,7 @@
 'use strict';
 
 const { DisqueError, Refused, ReplyLost } = require('./errors.js');
-const { fields } = require('./replies.js');
-const { hasEnded } = require('./tasks/latest-job.js');
+const { fields, hasEnded } = require('./replies.js');
 const { jobOptions } = require('./words.js');
 
 /** @typedef {Record<string, any>} Options */

@@ -7,9 +7,8 @@ const { HELD_BY_SERVER } = require('../after.js');
 const { deliveryNumber } = require('../attempts.js');
 const { GiveUp, Snooze } = require('../errors.js');
 const { CLUSTER } = require('../internal.js');
-const { isOutage } = require('../replies.js');
-const { possiblyUnfinished } = require('./handle.js');
-const { hasEnded } = require('./latest-job.js');
+const { possiblyUnfinished } = require('../job-lookup.js');
+const { hasEnded, isOutage } = require('../replies.js');
 const { followRedrives, isSuccess } = require('./redrives.js');
 
 /**

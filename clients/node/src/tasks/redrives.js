@@ -4,8 +4,8 @@
 
 const { Deadline } = require('../deadline.js');
 const { isJobId } = require('../ids.js');
-const { showIfPermitted } = require('./handle.js');
-const { latestJob } = require('./latest-job.js');
+const lookup = require('../job-lookup.js');
+const { hasEnded } = require('../replies.js');
 
 /**
  * @typedef {import('../cluster.js').Cluster} Cluster
@@ -30,7 +30,7 @@ async function followRedrives(cluster, callback, { members, onlyIfSucceeded }, r
   /** @param {string} id */
   const mayBeRedriven = (id) => (reasons.get(id) ? reasons.get(id) === 'dead' : onlyIfSucceeded && isJobId(id));
   if (!members.some(([, id]) => mayBeRedriven(id))) return members;
-  const own = await show(cluster, callback);
+  const own = await lookup.showIfPermitted(cluster, callback, Deadline.ofTask(undefined));
   const redrivenAt = own?.redriven ? Number(own.ctime) : 0;
   if (!onlyIfSucceeded && !redrivenAt) return members;
   const followed = [...members];
@@ -54,16 +54,11 @@ async function followRedrives(cluster, callback, { members, onlyIfSucceeded }, r
  * @param {Reasons} reasons
  */
 async function latestOfMember(cluster, member, redrivenAt, reasons) {
-  const { id, reason, isUnfinished, letter } = await latestJob(member, (each) => show(cluster, each));
-  if (isUnfinished || (letter && Number(letter.ctime) < redrivenAt)) return null;
-  if (reason) reasons.set(id, reason);
-  return id;
+  const job = await lookup.latest(cluster, member, Deadline.ofTask(undefined));
+  if (!job) return member;
+  if (!hasEnded(job) || (job.letter && Number(job.letter.ctime) < redrivenAt)) return null;
+  reasons.set(job.id, job.ended);
+  return job.id;
 }
-
-/**
- * @param {Cluster} cluster
- * @param {string} id
- */
-const show = async (cluster, id) => (await showIfPermitted(cluster, id, Deadline.ofTask(undefined))).shown;
 
 module.exports = { followRedrives, isSuccess };
