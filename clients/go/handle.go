@@ -39,7 +39,7 @@ type Status struct {
 type finding struct {
 	id     string
 	status Status
-	// isKnown says that a node has the job or its outcome, and not just its dead letter.
+	// isKnown says that a node has the job or its outcome. It has no meaning if the state is Failed.
 	isKnown      bool
 	isUnfinished bool
 	// result is what is stored as the job's result.
@@ -57,6 +57,7 @@ type Handle[Result any] struct {
 func (h *Handle[Result]) ID() string { return h.id }
 
 // Status returns the job's present state. That of a text that is no job ID is [Unknown].
+// If only a silent node may know the job, the error wraps [ErrReplyLost].
 func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	if capture := h.client.capture; capture != nil {
 		return Status{State: capture.state(h.id)}, capture.check(ctx)
