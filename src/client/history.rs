@@ -1,7 +1,8 @@
-//! Fetches the attempt history of a job. Only the nodes with a replica know it, so every node is asked.
+//! Fetches the attempt history of a job.
 
 use std::time::{Duration, SystemTime};
 
+use super::global::{Answer, Follow, is_unanswered};
 use super::jobs::unexpected;
 use super::{Client, Error, Fields, JobId, Reply, words};
 
@@ -36,6 +37,20 @@ impl Client {
     /// SHOW … HISTORY: the first and the last four failures of a job or dead letter, oldest first. `None` if no reachable node
     /// knows it.
     pub fn history(&mut self, id: &JobId) -> Result<Option<Vec<FailedAttempt>>, Error> {
+        match self.show_global(id, Follow::Nothing) {
+            // Of a failed job without an outcome, only its dead letter is left.
+            Ok(Answer::Job(shown)) if shown.get("letter").is_some() && shown.get("ended-at").is_none() => {
+                Ok(None)
+            }
+            Ok(Answer::Job(shown)) => Ok(history_in(&shown)),
+            Ok(Answer::TooOld) => self.search_history(id),
+            Err(error) if !is_unanswered(&error) => Err(error),
+            Ok(Answer::Unknown) | Err(_) => Ok(None),
+        }
+    }
+
+    /// Asks every node. This is only for servers up to 0.11.0, which lack SHOW … GLOBAL.
+    fn search_history(&mut self, id: &JobId) -> Result<Option<Vec<FailedAttempt>>, Error> {
         let command = words(&[b"SHOW", &id.text(), b"HISTORY"]);
         self.session()?;
         let own = self.current.as_ref().expect("`session` has connected").peer();
@@ -43,7 +58,10 @@ impl Client {
         for node in self.config.topology.nodes_from(&own) {
             match self.run_at(&node, &command) {
                 Ok(shown) if shown.is_nil() => {}
-                Ok(shown) => histories.push(history_in(&shown).ok_or_else(|| unexpected(&command, &shown))?),
+                Ok(shown) => {
+                    let history = Fields::from_reply(&shown).and_then(|shown| history_in(&shown));
+                    histories.push(history.ok_or_else(|| unexpected(&command, &shown))?);
+                }
                 // A node of an earlier release refuses HISTORY, and may hold the job.
                 Err(error) if error.code() == Some("ERR") => refusal = Some(error),
                 // Skips another node that is temporarily unavailable.
@@ -59,6 +77,6 @@ impl Client {
     }
 }
 
-fn history_in(shown: &Reply) -> Option<Vec<FailedAttempt>> {
-    Fields::from_reply(shown)?.get("history")?.elements()?.iter().map(FailedAttempt::from_reply).collect()
+fn history_in(shown: &Fields) -> Option<Vec<FailedAttempt>> {
+    shown.get("history")?.elements()?.iter().map(FailedAttempt::from_reply).collect()
 }

@@ -36,6 +36,7 @@ mod context;
 mod dead_letters;
 mod error;
 mod failure;
+mod global;
 mod history;
 mod jobs;
 mod lease;

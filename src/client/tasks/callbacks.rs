@@ -16,7 +16,8 @@ use serde_json::value::RawValue;
 
 use super::after::HELD_BY_SERVER;
 use super::error::is_outage;
-use super::{Job, redrives, status};
+use super::{Job, lookup, redrives};
+use crate::client::global::is_unanswered;
 use crate::client::{Client, End, Error, Failure, JobId};
 
 /// With this suffix the body is no JSON, so a worker that lacks the option fails instead of running the callback.
@@ -99,7 +100,9 @@ pub(super) fn check(client: &mut Client, job: &Job) -> Result<(), Failure> {
             return if job.0.batch.only_if_succeeded { check_success(members, &reasons) } else { Ok(()) };
         }
         Ok(None) => "the callback waits for its batch".to_owned(),
-        Err(error) if is_outage(&error) => format!("the callback cannot check its batch: {error}"),
+        Err(error) if is_outage(&error) || is_unanswered(&error) => {
+            format!("the callback cannot check its batch: {error}")
+        }
         Err(error) => return Err(Failure::from(error)),
     };
     let pause = PAUSE_STEP.saturating_mul(u32::try_from(job.0.number).unwrap_or(u32::MAX));
@@ -137,7 +140,7 @@ fn members_if_ended(
         let open = still_open(client, ids, SHORT_WAIT, reasons)?;
         let Some(last) = open.last() else { continue };
         let is_shown_unfinished =
-            !was_just_released && status::find(client, last, |_| true).is_ok_and(|found| found.is_open());
+            !was_just_released && lookup::find(client, last).is_ok_and(|found| found.is_open());
         if is_shown_unfinished || !still_open(client, open, LONG_WAIT, reasons)?.is_empty() {
             return Ok(None);
         }

@@ -8,16 +8,16 @@ use serde::de::DeserializeOwned;
 
 use super::callbacks::Member;
 use super::error::is_outage;
-use super::latest::{self, Latest, Standing};
-use super::status::SilentNodes;
+use super::lookup::{self, Latest, Standing};
 use super::{Disque, Error, State, Status, json, status, waiting};
+use crate::client::global::{SERVER_WAIT, is_unanswered};
 use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
-use crate::client::{self, Client, End, Fields, JobId};
+use crate::client::{self, Client, End, JobId};
 
 const DEFAULT_WAIT: Duration = Duration::from_secs(30);
 /// A short WAITJOB in a cluster cannot tell a forgotten job from an open one, and during an outage it tells nothing. So
-/// a wait asks all nodes for its job after the first of these times, and then at the interval of the second.
+/// a wait looks its job up after the first of these times, and then at the interval of the second.
 const FIRST_CHECK: Duration = Duration::from_secs(2);
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 /// The pause before a wait tries again during an outage.
@@ -55,10 +55,12 @@ impl<R> Handle<R> {
     }
 
     /// Returns where the job stands, without waiting for it.
+    ///
+    /// Fails with the code `PARTIAL` if only a silent node may know the job.
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
             Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
-            None => self.call(latest_status).await,
+            None => self.call(lookup::status).await,
         }
     }
 
@@ -78,7 +80,7 @@ impl<R> Handle<R> {
             return Ok(capture.state(self.id()) == State::Cancelled);
         }
         let latest = self.call(cancel_latest).await?;
-        if matches!(latest.standing, Standing::DeadLetter { .. }) {
+        if matches!(latest.standing, Standing::DeadLetter(_)) {
             tracing::warn!(
                 "job {} is not cancelled, since it has failed; discard removes its dead letter",
                 self.id()
@@ -110,7 +112,7 @@ impl<R> Handle<R> {
             return Ok(());
         }
         // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
-        let found = self.call(|client, id| status::find(client, id, |_| true)).await;
+        let found = self.call(lookup::find).await;
         match found.map_or(End::Open, |found| found.end()) {
             End::Done { reason, .. } if defeats_commit(id, &reason) => {
                 return Err(Error::Failed { id, reason, error: None });
@@ -128,25 +130,38 @@ impl<R> Handle<R> {
         work: impl FnOnce(&mut Client, &JobId) -> Result<T, client::Error> + Send + 'static,
     ) -> Result<T, Error> {
         let id = self.id();
-        Ok(self.disque.call(self.timeout, move |client, _| work(client, &id)).await?)
+        // A node that waits for its peers must not seem silent itself.
+        let timeout = if self.timeout.is_zero() { self.timeout } else { self.timeout.max(SERVER_WAIT) };
+        Ok(self.disque.call(timeout, move |client, _| work(client, &id)).await?)
     }
 
-    /// Waits for the end of the latest job that redrives have made of this one, and returns the handle of that job too.
-    async fn latest_end_within(&self, timeout: Duration) -> Result<(Handle<R>, End), Error> {
+    /// Waits for the end of the latest job that redrives have made of this one. Also returns the error of its dead letter.
+    async fn latest_end_within(&self, timeout: Duration) -> Result<(End, Option<String>), Error> {
         let (mut job, deadline) = (self.clone(), Instant::now() + bounded(timeout));
         loop {
             let end = job.end_within(deadline.saturating_duration_since(Instant::now())).await?;
-            let follow =
-                |client: &mut Client, id: &JobId| latest::of_handle(client, id, &mut SilentNodes::default());
-            let latest = match &end {
+            let is_dead = matches!(&end, End::Done { reason, .. } if reason == "dead");
+            if !is_dead && !matches!(end, End::Unknown) {
+                return Ok((end, None));
+            }
+            match job.call(lookup::latest).await {
+                // A dead letter outlasts the outcome of its job.
+                Ok(Latest { standing: Standing::DeadLetter(letter), .. }) => {
+                    return Ok((
+                        End::Done { reason: "dead".to_owned(), result: None },
+                        status::last_error(&letter),
+                    ));
+                }
+                Ok(latest) if latest.id != job.id() => job.job.id = latest.id,
+                Ok(_) => return Ok((end, None)),
                 // An outage must not hide a failure that is already known.
-                End::Done { reason, .. } if reason == "dead" => job.call(follow).await.ok(),
-                End::Unknown => Some(job.call(follow).await?),
-                End::Done { .. } | End::Open => None,
-            };
-            match latest {
-                Some(latest) if latest.id != job.id() => job.job.id = latest.id,
-                _ => return Ok((job, end)),
+                Err(_) if is_dead => return Ok((end, None)),
+                Err(Error::Client(error))
+                    if is_unanswered(&error) && Instant::now() + OUTAGE_PAUSE < deadline =>
+                {
+                    tokio::time::sleep(OUTAGE_PAUSE).await;
+                }
+                Err(error) => return Err(error),
             }
         }
     }
@@ -168,7 +183,7 @@ impl<R> Handle<R> {
         }
     }
 
-    /// Waits for the job's end, and asks all nodes for it after the timeout.
+    /// Waits for the job's end, and looks it up after the timeout.
     async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
         Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
             Ok(Some(end)) => end,
@@ -177,7 +192,7 @@ impl<R> Handle<R> {
                 let wait = |client: &mut Client, id: &JobId| client.wait(&[*id], waiting::TURN);
                 self.call(wait).await?.pop().unwrap_or(End::Open)
             }
-            Err(_) => self.call(|client, id| status::find(client, id, |_| true)).await?.end(),
+            Err(_) => self.call(lookup::find).await?.end(),
         })
     }
 }
@@ -196,25 +211,16 @@ impl<R: DeserializeOwned> Handle<R> {
         if self.disque.shared.capture.is_some() {
             return Err(Error::TimedOut(id));
         }
-        let dead = |error| Error::Failed { id, reason: "dead".to_owned(), error };
-        let (latest, end) = self.latest_end_within(timeout).await?;
+        let (end, error) = self.latest_end_within(timeout).await?;
         let json = match end {
             End::Done { reason, result } => match &*reason {
                 "acknowledged" => result.ok_or(Error::NoResult(id))?,
                 // The queues of a topic have their own copies, each with its own result.
                 "distributed" => b"null".to_vec(),
-                "dead" => {
-                    let letter = latest.call(|client, id| Ok(status::await_dead_letter(client, id))).await;
-                    return Err(dead(letter.ok().flatten().and_then(|letter| letter.error)));
-                }
-                _ => return Err(Error::Failed { id, reason, error: None }),
+                _ => return Err(Error::Failed { id, reason, error }),
             },
             End::Open => return Err(Error::TimedOut(id)),
-            // A dead letter outlasts the outcome of its job.
-            End::Unknown => {
-                let letter = latest.call(|client, id| Ok(status::dead_letter(client, id))).await?;
-                return Err(letter.map_or(Error::ResultExpired(id), |letter| dead(letter.error)));
-            }
+            End::Unknown => return Err(Error::ResultExpired(id)),
         };
         json::decode(&json)
             .map(|decoded| decoded.value)
@@ -222,31 +228,14 @@ impl<R: DeserializeOwned> Handle<R> {
     }
 }
 
-fn latest_status(client: &mut Client, id: &JobId) -> Result<Status, client::Error> {
-    let shown = status::show(client, id)?;
-    if may_be_redriven(shown.as_ref()) {
-        let latest = latest::of_handle(client, id, &mut SilentNodes::default())?.id;
-        if latest != *id {
-            return latest_status(client, &latest);
-        }
-    }
-    Ok(status::status(client, id, shown))
-}
-
 /// Cancels the job, or the latest one that redrives have made of it. Returns where that job stood.
 fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Error> {
     if client.cancel(&[*id])? > 0 {
         return Ok(Latest { id: *id, standing: Standing::Unfinished });
     }
-    let silent = &mut SilentNodes::default();
-    // A node without a replica passes the command on, and counts nothing. `acked` does not say how a job has ended.
-    let shown = latest::find_if_permitted(client, id, silent)?.filter(|shown| !status::is_in(shown, "acked"));
-    if !may_be_redriven(shown.as_ref()) {
-        let reason = shown.and_then(|shown| shown.text("ended"));
-        return Ok(Latest { id: *id, standing: reason.map_or(Standing::Unfinished, Standing::Ended) });
-    }
-    let latest = latest::of_handle(client, id, silent)?;
-    if matches!(latest.standing, Standing::Unfinished) {
+    // A node without a replica passes the command on, and counts nothing.
+    let latest = lookup::latest(client, id)?;
+    if matches!(latest.standing, Standing::Unfinished) && latest.id != *id {
         client.cancel(&[latest.id])?;
     }
     Ok(latest)
@@ -257,7 +246,7 @@ fn is_cancelled(latest: &Latest) -> bool {
     match &latest.standing {
         Standing::Unfinished => true,
         Standing::Ended(reason) => reason == "cancelled" || reason == "replaced",
-        Standing::Unknown | Standing::DeadLetter { .. } => false,
+        Standing::Unknown | Standing::DeadLetter(_) => false,
     }
 }
 
@@ -270,17 +259,12 @@ fn discard_latest(client: &mut Client, id: &JobId) -> Result<bool, client::Error
     if client.cancel(&[latest.id.later_ids().next().expect("it yields six IDs")])? > 0 {
         return Ok(true);
     }
-    if !matches!(latest.standing, Standing::DeadLetter { .. }) {
+    if !matches!(latest.standing, Standing::DeadLetter(_)) {
         return Ok(false);
     }
     // Either this node has no replica of the dead letter, or a redrive has just taken it.
     let again = cancel_latest(client, id)?;
     Ok(again.id == latest.id || is_cancelled(&again))
-}
-
-/// Whether the job is dead or unknown.
-fn may_be_redriven(shown: Option<&Fields>) -> bool {
-    shown.is_none_or(|shown| shown.text("ended").as_deref() == Some("dead"))
 }
 
 impl<R> Clone for Handle<R> {

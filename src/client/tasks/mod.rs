@@ -76,7 +76,8 @@ mod callbacks;
 mod census;
 mod error;
 mod json;
-mod latest;
+mod lookup;
+mod search;
 mod tags;
 mod threads;
 

@@ -2,8 +2,8 @@
 
 use super::Job;
 use super::callbacks::{Member, Reasons, is_success};
-use super::latest::{self, Latest, Standing, is_redriven};
-use super::status::SilentNodes;
+use super::error::is_ruled_out;
+use super::lookup::{self, Latest, Standing, is_redriven};
 use crate::client::{Client, Error, Fields, JobId};
 
 /// Returns a callback's members, with the latest job of each redriven one, and adds their ends to `reasons`. Returns
@@ -45,17 +45,21 @@ fn latest_of(
     redriven_at: Option<i64>,
     reasons: &mut Reasons,
 ) -> Result<Option<JobId>, Error> {
-    let Latest { id, standing } = latest::follow(member, |id| show(client, id))?;
+    let Latest { id, standing } = lookup::latest(client, &member)?;
     match standing {
         Standing::Unfinished => return Ok(None),
-        Standing::DeadLetter { since } if since < redriven_at => return Ok(None),
-        Standing::DeadLetter { .. } => _ = reasons.insert(id, "dead".to_owned()),
+        Standing::DeadLetter(letter) if letter.number("ctime") < redriven_at => return Ok(None),
+        Standing::DeadLetter(_) => _ = reasons.insert(id, "dead".to_owned()),
         Standing::Ended(reason) => _ = reasons.insert(id, reason),
         Standing::Unknown => {}
     }
     Ok(Some(id))
 }
 
+/// Finds a job. One that this user may not read counts as unknown.
 fn show(client: &mut Client, id: &JobId) -> Result<Option<Fields>, Error> {
-    latest::find_if_permitted(client, id, &mut SilentNodes::default())
+    match lookup::find(client, id) {
+        Err(error) if is_ruled_out(&error) => Ok(None),
+        found => Ok(found?.shown),
+    }
 }

@@ -49,7 +49,7 @@ fn a_handle_cancels_the_redriven_job_also_if_the_earlier_outcomes_are_gone() -> 
 }
 
 #[test]
-fn a_handle_looks_for_no_redrive_of_a_dead_letter_that_was_acknowledged() -> Result<(), Error> {
+fn a_handle_asks_once_about_a_job_whose_dead_letter_was_acknowledged() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let handle = block_on(SEND.enqueue(&disque, &mail("a")))?;
     fail_next(&mut client, "bug");
@@ -58,7 +58,7 @@ fn a_handle_looks_for_no_redrive_of_a_dead_letter_that_was_acknowledged() -> Res
     block_on(handle.cancel())?;
     let statistics = client.command(&["INFO", "commandstats"])?;
     let statistics = String::from_utf8_lossy(statistics.bytes().expect("text"));
-    assert!(statistics.contains("cmdstat_show:calls=2,"), "the job and its dead letter: {statistics}");
+    assert!(statistics.contains("cmdstat_show:calls=1,"), "{statistics}");
     assert_eq!(block_on(handle.status())?.state, State::Failed);
     Ok(())
 }

@@ -1,0 +1,44 @@
+//! Sends SHOW … GLOBAL, with which any node says what has become of a job.
+
+use std::time::Duration;
+
+use super::{Client, Error, Fields, JobId, Resend, words};
+
+/// How long the server waits for other nodes.
+pub(super) const SERVER_WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Follow {
+    Nothing,
+    Redrives,
+}
+
+pub(super) enum Answer {
+    Job(Fields),
+    Unknown,
+    /// This node lacks the option, or one that may know the job does. That is not remembered, since nodes get upgraded.
+    TooOld,
+}
+
+impl Client {
+    pub(super) fn show_global(&mut self, id: &JobId, follow: Follow) -> Result<Answer, Error> {
+        let mut command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
+        command.extend((follow == Follow::Redrives).then(|| b"FOLLOW".to_vec()));
+        match self.run(&command, Resend::Safe, SERVER_WAIT).map(|reply| Fields::from_reply(&reply)) {
+            Ok(Some(shown)) => Ok(Answer::Job(shown)),
+            // GLOBAL hides a job that this user may not read. A plain SHOW fails with the reason.
+            Ok(None) => self.run(&command[..2], Resend::Safe, Duration::ZERO).map(|_| Answer::Unknown),
+            Err(Error::Refused { text, .. })
+                if text.contains("wrong number of arguments") || text.contains("too old") =>
+            {
+                Ok(Answer::TooOld)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// Whether no node that has answered knows the job, but a silent one may.
+pub(super) fn is_unanswered(error: &Error) -> bool {
+    error.code() == Some("PARTIAL")
+}

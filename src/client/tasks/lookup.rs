@@ -1,0 +1,106 @@
+//! Asks the cluster what has become of a job. Where the server is too old for that, `search.rs` answers.
+
+use super::error::is_ruled_out;
+use super::{State, Status, search, status};
+use crate::client::global::{Answer, Follow, is_unanswered};
+use crate::client::jobs::stored_result;
+use crate::client::{Client, End, Error, Fields, JobId};
+
+/// What the nodes know about one job.
+pub(super) struct Found {
+    pub(super) shown: Option<Fields>,
+    pub(super) has_all_answers: bool,
+}
+
+impl Found {
+    pub(super) fn is_open(&self) -> bool {
+        self.shown.as_ref().is_some_and(|shown| !status::has_ended(shown))
+    }
+
+    pub(super) fn end(&self) -> End {
+        let Some(shown) = &self.shown else {
+            return if self.has_all_answers { End::Unknown } else { End::Open };
+        };
+        let result = shown.get("result").and_then(stored_result);
+        shown.text("ended").map_or(End::Open, |reason| End::Done { reason, result })
+    }
+}
+
+/// The latest job that redrives have made of a job, or that job itself.
+pub(super) struct Latest {
+    pub(super) id: JobId,
+    pub(super) standing: Standing,
+}
+
+pub(super) enum Standing {
+    /// No node knows the job, a dead letter or a redrive.
+    Unknown,
+    Unfinished,
+    /// This dead letter waits for a redrive.
+    DeadLetter(Fields),
+    /// It has ended for this reason, and has no dead letter.
+    Ended(String),
+}
+
+impl Standing {
+    pub(super) fn of_job(shown: &Fields) -> Standing {
+        match letter_of(shown) {
+            Some(letter) => Standing::DeadLetter(letter),
+            None => shown.text("ended").map_or(Standing::Unfinished, Standing::Ended),
+        }
+    }
+}
+
+/// Finds a job, and follows no redrive.
+pub(super) fn find(client: &mut Client, id: &JobId) -> Result<Found, Error> {
+    match client.show_global(id, Follow::Nothing) {
+        Ok(Answer::Job(shown)) => Ok(Found { shown: Some(shown), has_all_answers: true }),
+        Ok(Answer::Unknown) => Ok(Found { shown: None, has_all_answers: true }),
+        Ok(Answer::TooOld) => search::find(client, id),
+        Err(error) if is_unanswered(&error) => Ok(Found { shown: None, has_all_answers: false }),
+        Err(error) => Err(error),
+    }
+}
+
+/// Returns the status of the latest job that redrives have made of a job.
+pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
+    let shown = match client.show_global(id, Follow::Redrives)? {
+        Answer::Job(shown) => shown,
+        Answer::Unknown => return Ok(Status::of_state(State::Unknown)),
+        Answer::TooOld => return search::status(client, id),
+    };
+    if status::has_ended(&shown) {
+        return Ok(
+            letter_of(&shown).map_or_else(|| status::of_ended(&shown), |letter| status::of_letter(&letter))
+        );
+    }
+    let state = match shown.text("status").as_deref() {
+        Some("prepared") => State::Prepared,
+        Some("delayed") => State::Delayed,
+        Some("running") => State::Running,
+        Some("retrying") => State::Retrying,
+        _ => State::Waiting,
+    };
+    Ok(status::of_unfinished(&shown, state, shown.number("attempt").map_or(0, i64::unsigned_abs)))
+}
+
+/// Follows a job through its redrives. One that this user may not read counts as unknown.
+pub(super) fn latest(client: &mut Client, id: &JobId) -> Result<Latest, Error> {
+    match client.show_global(id, Follow::Redrives) {
+        Ok(Answer::Job(shown)) => {
+            let latest = shown.text("id").and_then(|id| JobId::parse(id.as_bytes()).ok());
+            Ok(Latest { id: latest.unwrap_or(*id), standing: Standing::of_job(&shown) })
+        }
+        Ok(Answer::TooOld) => search::latest(client, id),
+        Err(error) if !is_ruled_out(&error) => Err(error),
+        Ok(Answer::Unknown) | Err(_) => Ok(Latest { id: *id, standing: Standing::Unknown }),
+    }
+}
+
+pub(super) fn is_redriven(shown: &Fields) -> bool {
+    shown.get("redriven").is_some()
+}
+
+fn letter_of(shown: &Fields) -> Option<Fields> {
+    Fields::from_reply(shown.get("letter")?)
+}
