@@ -208,6 +208,8 @@ install_extended() {
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
     provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" \
         released_server "$RELEASE_WITHOUT_AFTER" released
+    provide server-without-global "cargo cannot build the server of $RELEASE_WITHOUT_GLOBAL" \
+        released_server "$RELEASE_WITHOUT_GLOBAL" without-global
     install_rust_programs
     provide released-packages "the packages of the releases cannot be built" released_packages
 }
