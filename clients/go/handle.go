@@ -85,6 +85,10 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 		}
 		// A node without a replica passes the command on, and counts nothing.
 		latest, err := h.client.lookUp(ctx, h.id)
+		if hasCode(err, "PARTIAL") {
+			// The command is on its way to the silent node, but the job does not count as cancelled yet.
+			return nil
+		}
 		if err != nil || !latest.isUnfinished {
 			isCancelled = err == nil && latest.status.State == Cancelled
 			return err

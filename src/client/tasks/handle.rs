@@ -234,7 +234,11 @@ fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Erro
         return Ok(Latest { id: *id, standing: Standing::Unfinished });
     }
     // A node without a replica passes the command on, and counts nothing.
-    let latest = lookup::latest(client, id)?;
+    let latest = match lookup::latest(client, id) {
+        // The command is on its way to the silent node, but the job does not count as cancelled yet.
+        Err(error) if is_unanswered(&error) => Latest { id: *id, standing: Standing::Unknown },
+        latest => latest?,
+    };
     if matches!(latest.standing, Standing::Unfinished) && latest.id != *id {
         client.cancel(&[latest.id])?;
     }

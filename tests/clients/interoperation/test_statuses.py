@@ -146,6 +146,8 @@ def test_the_table_behind_a_load_balancer(language, ask, cleanup):
     nodes = start_cluster(cleanup, 5, is_hidden=True)
     url = cleanup.enter_context(Balancer([node.port for node in nodes])).address
     check_table(language, ask, nodes, [url] * 5)
+    snoozed = live(nodes, "failed-and-snoozed", Row("", [*REFUSE, "fetch", "NACK $ DELAY 600 NOCOUNT"], []))
+    assert_settles(lambda: ask(url, "status", snoozed)[0], "retrying" if language == "python" else "delayed")
     id, before = live(nodes, "q", TABLE["redriven-twice"]), show_calls(nodes)
     assert (ask(url, "status", id)[0], show_calls(nodes) - before) == ("running", 1)
 
@@ -180,7 +182,7 @@ def test_a_job_of_a_silent_node_is_not_unknown(ask, cleanup):
     url = cleanup.enter_context(Balancer([node.port for node in others])).address
     id = holder.ask("ADDJOB", "q", "null", 0, "REPLICATE", 1, "KEEP", 600).decode()
     holder.process.send_signal(signal.SIGSTOP)
-    assert [ask(url, method, id) for method in ("status", "status", "cancel")] == ["unanswered"] * 3
+    assert [ask(url, method, id) for method in ("status", "status", "cancel")] == ["unanswered", "unanswered", False]
     holder.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(node.sees(2) for node in nodes), "the node is back")
     assert_settles(lambda: ask(url, "cancel", id), True)

@@ -69,7 +69,7 @@ fn a_worker_leaves_a_frozen_node_before_its_reply_timeout() -> Result<(), Error>
 }
 
 #[test]
-fn cancelling_a_forgotten_job_waits_only_once_for_a_frozen_node() -> Result<(), Error> {
+fn cancelling_a_forgotten_job_does_not_connect_to_a_frozen_node() -> Result<(), Error> {
     let (one, two) = pair();
     let disque = Disque::with_config(config(&[&one]).refresh(Duration::MAX));
     let mut operator = two.connect();
@@ -77,8 +77,8 @@ fn cancelling_a_forgotten_job_waits_only_once_for_a_frozen_node() -> Result<(), 
     let frozen = freeze(&two);
     assert!(!block_on(SEND.handle(&disque, Job::for_test(&disque).id()).try_cancel())?);
     drop(frozen);
-    // Each wait leaves a connection in the node's backlog, which it accepts before this new one.
+    // A connection would be in the node's backlog, which it accepts before this new one.
     let connections = info_number(&mut two.connect(), "total_connections_received") - connections_before;
-    assert_eq!(connections, 2);
+    assert_eq!(connections, 1);
     Ok(())
 }

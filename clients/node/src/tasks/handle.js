@@ -161,10 +161,10 @@ class TaskHandle {
     const before = !this.#isKept && (await lookup.showIfPermitted(cluster, id, deadline));
     const wasUnfinished = before && !hasEnded(before);
     if (await this.#sendCancel(id, deadline)) return { id, ended: 'cancelled' };
-    // A node without a replica passes the command on, and counts nothing.
+    // A node without a replica passes the command on, and counts nothing. A job of a silent node is not cancelled yet.
     const job = await lookup
       .latest(cluster, id, deadline)
-      .catch((error) => (wasUnfinished && error instanceof lookup.Unanswered ? null : Promise.reject(error)));
+      .catch((error) => (error instanceof lookup.Unanswered ? null : Promise.reject(error)));
     if (!job) return { id, ended: wasUnfinished ? 'cancelled' : undefined };
     if (hasEnded(job)) return { id: job.id, ended: job.ended, letter: job.letter };
     if (job.id !== id) await this.#sendCancel(job.id, deadline);

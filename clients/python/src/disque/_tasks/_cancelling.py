@@ -54,9 +54,8 @@ def _cancel_latest(core: Core, send: Send, id: str, *, is_kept: bool) -> Call[La
     try:
         latest = yield from _status.follow_redrives(core, id)
     except _lookup.Unanswered:
-        if not was_unfinished:
-            raise
-        return Latest(id, "cancelled")
+        # The command is on its way to the silent node, but the job does not count as cancelled yet.
+        latest = Latest(id, "")
     if latest.reason is None and latest.id != id:
         yield "call", partial(send, latest.id)
     elif latest.reason is not None and not (was_unfinished and latest == Latest(id, "")):
