@@ -57,12 +57,14 @@ type Handle[Result any] struct {
 func (h *Handle[Result]) ID() string { return h.id }
 
 // Status returns the job's present state. That of a text that is no job ID is [Unknown].
-// If only a silent node may know the job, the error wraps [ErrReplyLost].
 func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	if capture := h.client.capture; capture != nil {
 		return Status{State: capture.state(h.id)}, capture.check(ctx)
 	}
 	latest, err := h.latest(ctx, h.id)
+	if hasCode(err, "PARTIAL") {
+		return Status{State: Unknown}, nil
+	}
 	if err != nil {
 		return Status{}, err
 	}

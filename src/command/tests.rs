@@ -294,7 +294,8 @@ fn the_readme_lists_every_command_once_with_its_syntax() {
     }
     for line in [
         "### Jobs",
-        "| `SHOW [id] [WORKER] [HISTORY] [KEY queue key]` | Returns this node's state of a job, or null. |",
+        "| `SHOW [id] [WORKER] [HISTORY] [GLOBAL] [FOLLOW] [KEY queue key]` | Returns this node's state of a job, or with \
+         GLOBAL its status in the cluster. Null if it is unknown. |",
         "| `HELLO [protocol-version] [AUTH username password] [SETNAME name]` | Lists the cluster's nodes or, with \
          a protocol version, performs the Redis handshake. |",
     ] {

@@ -114,7 +114,7 @@ export interface PartitionedTask<Data, Result> extends QueueTask<Data, Result> {
 
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
-  /** Where the job is now. It does not wait for the job. Rejects with `ReplyLost` if only a silent node may know it. */
+  /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
    * Ends the job, and resolves to a boolean: whether it is now cancelled. It is not if it had already succeeded, failed

@@ -185,7 +185,7 @@ class Backend(WorkerTest):
         stored, other = finished(repeat.enqueue("a", 100_000)), finished(repeat.enqueue("a", 2))
         self.enter(mock.patch("disque._client._lookup.latest", side_effect=Unanswered("a node did not answer")))
         self.assertEqual(repeat.get_result(stored.id).return_value, "a" * 100_000)
-        self.assertRaises(disque.ReplyLost, repeat.get_result, other.id)
+        self.assertFalse(repeat.get_result(other.id).is_finished)
 
     def test_jobs_and_results_of_an_earlier_release(self):
         fields = dict.fromkeys(["enqueued_at", "started_at", "last_attempted_at", "finished_at", "run_after"])

@@ -55,8 +55,6 @@ impl<R> Handle<R> {
     }
 
     /// Returns where the job stands, without waiting for it.
-    ///
-    /// Fails with the code `PARTIAL` if only a silent node may know the job.
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
             Some(capture) => Ok(Status::of_state(capture.state(self.id()))),

@@ -64,11 +64,13 @@ pub(super) fn find(client: &mut Client, id: &JobId) -> Result<Found, Error> {
 
 /// Returns the status of the latest job that redrives have made of a job.
 pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
-    let shown = match client.show_global(id, Follow::Redrives)? {
-        Answer::Job(shown) => shown,
-        Answer::Unknown => return Ok(Status::of_state(State::Unknown)),
-        Answer::TooOld => return search::status(client, id),
-    };
+    let answer = client.show_global(id, Follow::Redrives);
+    let shown =
+        match answer.or_else(|error| if is_unanswered(&error) { Ok(Answer::Unknown) } else { Err(error) })? {
+            Answer::Job(shown) => shown,
+            Answer::Unknown => return Ok(Status::of_state(State::Unknown)),
+            Answer::TooOld => return search::status(client, id),
+        };
     if status::has_ended(&shown) {
         return Ok(
             letter_of(&shown).map_or_else(|| status::of_ended(&shown), |letter| status::of_letter(&letter))

@@ -12,7 +12,7 @@ const METHODS = {
 
 function describe({ name, code, error, message }) {
   if (name === 'JobFailed') return { failed: error ?? null };
-  return code === 'NOPERM' ? 'denied' : ({ ResultExpired: 'forgotten', ReplyLost: 'unanswered' }[name] ?? message);
+  return code === 'NOPERM' ? 'denied' : ({ ResultExpired: 'forgotten' }[name] ?? message);
 }
 
 for await (const line of createInterface({ input: process.stdin })) {

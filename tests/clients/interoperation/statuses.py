@@ -3,7 +3,7 @@
 import json
 import sys
 
-from disque import AccessDenied, JobFailed, ReplyLost, ResultExpired, Worker
+from disque import AccessDenied, JobFailed, ResultExpired, Worker
 
 
 def call(handle, method):
@@ -16,8 +16,6 @@ def call(handle, method):
         return {"failed": failure.error}
     except ResultExpired:
         return "forgotten"
-    except ReplyLost:
-        return "unanswered"
     except AccessDenied:
         return "denied"
 

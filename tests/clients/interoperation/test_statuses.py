@@ -177,12 +177,13 @@ def restart(node, nodes):
     wait_until(lambda: all(each.sees(len(nodes) - 1) for each in nodes), "the cluster is up")
 
 
-def test_a_job_of_a_silent_node_is_not_unknown(ask, cleanup):
+def test_a_silent_holder_fails_no_call_at_another_node(language, ask, cleanup):
     holder, *others = nodes = start_cluster(cleanup, 3, is_hidden=True)
     url = cleanup.enter_context(Balancer([node.port for node in others])).address
     id = holder.ask("ADDJOB", "q", "null", 0, "REPLICATE", 1, "KEEP", 600).decode()
     holder.process.send_signal(signal.SIGSTOP)
-    assert [ask(url, method, id) for method in ("status", "status", "cancel")] == ["unanswered", "unanswered", False]
+    status = ["waiting" if language == "python" else "unknown", 0, None]
+    assert [ask(url, method, id) for method in ("status", "status", "cancel")] == [status, status, False]
     holder.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(node.sees(2) for node in nodes), "the node is back")
     assert_settles(lambda: ask(url, "cancel", id), True)

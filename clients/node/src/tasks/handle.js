@@ -117,7 +117,10 @@ class TaskHandle {
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     // An ID from a URL can be any text.
     const job =
-      isJobId(this.id) && (await lookup.latest(this.#disque[CLUSTER], this.id, deadline, { needsState: true }));
+      isJobId(this.id) &&
+      (await lookup
+        .latest(this.#disque[CLUSTER], this.id, deadline, { needsState: true })
+        .catch((error) => (error instanceof lookup.Unanswered ? null : Promise.reject(error))));
     if (!job) return { state: 'unknown', progress: null, attempt: 0, error: null };
     if (!hasEnded(job))
       return {

@@ -88,8 +88,7 @@ class TaskHandle(Generic[R_co]):
     def status(self) -> TaskStatus:
         """Return where the job stands now, without waiting for it.
 
-        Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`, and `ReplyLost` if
-        only a silent node may know the job.
+        Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """
         if self._capture:
             return _public(self._capture._look(self.id))

@@ -55,8 +55,6 @@ func describe(err error) any {
 	switch {
 	case errors.Is(err, disque.ErrResultExpired):
 		return "forgotten"
-	case errors.Is(err, disque.ErrReplyLost):
-		return "unanswered"
 	case strings.Contains(err.Error(), "NOPERM"):
 		return "denied"
 	}

@@ -65,7 +65,10 @@ def look(core: Core, id: str) -> Call[Snapshot]:
     """Where a job stands, or the job that a redrive has made of it."""
     if not _ids.is_id(id):
         return Snapshot("unknown")
-    job = yield from _lookup.latest(core, id, needs_state=True)
+    try:
+        job = yield from _lookup.latest(core, id, needs_state=True)
+    except _lookup.Unanswered:
+        return Snapshot("waiting")
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
     return replace(snapshot, redriven_as=None if found == id else found)
@@ -106,7 +109,7 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
         [end] = yield from core.wait([id], timeout, kept=kept)
         if end.state == "open":
             # A short WAITJOB also calls a forgotten job open. The user may not run SHOW, or the server may be too old.
-            with suppress(Refused, _lookup.Unanswered):
+            with suppress(Refused):
                 if timeout < UNKNOWN_AFTER:
                     return (yield from look(core, id))
             return Snapshot("waiting")

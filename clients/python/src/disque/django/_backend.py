@@ -20,7 +20,7 @@ from django.utils import timezone
 from django.utils.module_loading import autodiscover_modules
 
 from .. import _markers
-from .._client import _ids, _lookup, _resending, _status
+from .._client import _ids, _resending, _status
 from .._client._options import seconds
 from .._client._status import Snapshot
 from .._defaults import Default
@@ -92,13 +92,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         if not _ids.is_id(id := str(result_id)):
             raise TaskResultDoesNotExist(result_id)
         with deadline(self._settings.enqueue_timeout):
-            try:
-                job = self._look(id)
-            except _lookup.Unanswered:
-                # A stored record can outlast its job.
-                if not self._records.get(id):
-                    raise
-                job = Snapshot("waiting")
+            job = self._look(id)
             data = job.result or self._records.get(job.redriven_as or id) or job.body
         if not (data or job.key) and job.state != "unknown":
             return _apply(job, _unnamed.result(self, result_id))

@@ -24,7 +24,6 @@ async fn main() -> Result<(), Error> {
         let answer = call(&handle, method).await.unwrap_or_else(|error| match error {
             Error::Failed { error, .. } => json!({ "failed": error }),
             Error::ResultExpired(_) => json!("forgotten"),
-            Error::Client(error) if error.code() == Some("PARTIAL") => json!("unanswered"),
             Error::Client(error) if error.code() == Some("NOPERM") => json!("denied"),
             other => json!(other.to_string()),
         });
