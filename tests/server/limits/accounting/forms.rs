@@ -38,7 +38,8 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 5] = [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"], &["TOKEN"]];
+const COMPANIONS: [&[&str]; 6] =
+    [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"], &["TOKEN"], &["GLOBAL"]];
 
 /// The values of an argument. `;` separates words, `#` stands for a new name within the tenant, and `$` for a job's ID.
 fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool) -> Vec<String> {
