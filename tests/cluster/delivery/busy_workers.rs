@@ -315,3 +315,12 @@ fn a_node_that_stalls_again_and_again_seldom_delays_a_fetch_and_still_sends_its_
     }
     assert!(urgent > 100 && delayed <= 3, "{urgent} urgent jobs, {delayed} delayed fetches");
 }
+
+#[test]
+fn a_polled_count_is_divided_although_all_jobs_are_on_another_node() {
+    let mut net = cluster(3);
+    ["a", "b"].into_iter().for_each(|queue| fill(&mut net, 2, queue, 50));
+    timed_fetch(&mut net, "NOHANG COUNT 4 FROM a b");
+    net.run(Millis(100));
+    assert_eq!(timed_fetch(&mut net, "NOHANG COUNT 4 FROM a b").0, ["a", "b", "a", "b"]);
+}

@@ -213,6 +213,10 @@ impl Delivery {
             }
             if waiter.queues.len() > 1 && !local.nodes.is_alone() {
                 expect_worker_back(local, &waiter.queues);
+                if waiter.polls.is_some() && waiter.batch_size > 1 {
+                    // A poll ends at the first queue with a job, so the later ones would never get their share of a COUNT.
+                    waiter.queues.iter().for_each(|queue_id| self.keep_watching(local, *queue_id, out));
+                }
             }
             out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
         }
