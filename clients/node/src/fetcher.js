@@ -9,6 +9,7 @@
 const JOBS_BETWEEN_POLLS = 16;
 
 /** @typedef {{ handlers: string[], tasks: string[] }} Queues Those of handlers are in the order of their priority. */
+/** @typedef {(a: string, b: string) => number} Comparison */
 
 /**
  * @callback Fetch Fetches and starts jobs.
@@ -43,9 +44,10 @@ class Fetcher {
    * @param {Queues} queues
    * @param {number} free
    * @param {Fetch} fetch
+   * @param {Comparison} [byShare]
    */
-  async next(queues, free, fetch) {
-    const order = this.#order(queues);
+  async next(queues, free, fetch, byShare = () => 0) {
+    const order = this.#order(queues, byShare);
     // The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
     if (order.length === 2 && /^pattern$/i.test(order[0])) order.push(order[1]);
     /** @type {(count: number, mode: 'block' | 'poll') => Promise<number>} */
@@ -72,10 +74,17 @@ class Fetcher {
     for (const result of results) if (result.status === 'rejected') throw result.reason;
   }
 
-  /** Among tasks, the one whose last turn is the longest ago comes first. @param {Queues} queues */
-  #order({ handlers, tasks }) {
+  /**
+   * Among tasks with the same share, the one whose last turn is the longest ago comes first.
+   *
+   * @param {Queues} queues
+   * @param {Comparison} byShare
+   */
+  #order({ handlers, tasks }, byShare) {
     const byTurn = tasks.toSorted((a, b) => (this.#lastTurns.get(a) ?? 0) - (this.#lastTurns.get(b) ?? 0));
-    return [...handlers, ...byTurn].sort((a, b) => Number(this.#failing.has(a)) - Number(this.#failing.has(b)));
+    return [...handlers, ...byTurn.sort(byShare)].sort(
+      (a, b) => Number(this.#failing.has(a)) - Number(this.#failing.has(b)),
+    );
   }
 }
 

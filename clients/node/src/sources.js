@@ -34,6 +34,8 @@ const BATCH = 100;
  * @property {number} activeUntil
  * @property {number} running The slots that its jobs take now.
  * @property {number} used Its virtual time, as in start-time fair queuing: how long its jobs have taken slots.
+ * @property {Record<string, { running: number, used: number }>} shares The same two figures for each of its queues.
+ * @property {number} clock The virtual time of its tasks. No task is behind it, so none saves up time while it has no jobs.
  * @property {Turn} [open]
  *
  * @typedef {{ source: Source, count: number, wait: number, beganAt: number }} Turn A fetch, which blocks for `wait`.
@@ -68,6 +70,8 @@ class Sources {
         activeUntil: -Infinity,
         running: 0,
         used: 0,
+        shares: Object.fromEntries(queues.map((queue) => [queue, { running: 0, used: 0 }])),
+        clock: 0,
       };
     };
     const named = [queues.filter((queue) => !isLimited(queue)), ...queues.filter(isLimited).map((queue) => [queue])];
@@ -141,11 +145,18 @@ class Sources {
    * Gives a slot to a job of the source. Returns the function that releases it.
    *
    * @param {Source} source
+   * @param {string} task
    * @param {number} since
    */
-  occupy(source, since) {
+  occupy(source, task, since) {
+    // A name that is no valid text comes back changed. Only a handler can have one, and its share is not read.
+    const share = source.shares[task] ?? { running: 0, used: 0 };
     source.running++;
+    share.running++;
+    share.used = source.clock = Math.max(share.used, source.clock);
     return (/** @type {number} */ now) => {
+      share.running--;
+      share.used += Math.min(now - since, LONGEST_LEAD);
       source.running--;
       source.used += now - since;
       for (const each of this.#all) each.used = Math.max(each.used, source.used - LONGEST_LEAD);
@@ -181,7 +192,17 @@ class Sources {
 /** @type {(a: Source, b: Source) => number} */
 const byShare = (a, b) => a.running - b.running || a.used - b.used || a.due - b.due || 0;
 
+/**
+ * Orders the tasks of a fetch, so that one with quick jobs need not alternate with one with long jobs.
+ *
+ * @type {(source: Source) => (a: string, b: string) => number}
+ */
+const byTaskShare =
+  ({ shares, clock }) =>
+  (a, b) =>
+    shares[a].running - shares[b].running || Math.max(shares[a].used, clock) - Math.max(shares[b].used, clock);
+
 /** @param {Source} source */
 const isFetchingBacklog = ({ batch, open }) => batch > 2 && open !== undefined && open.wait < WAIT;
 
-module.exports = { BATCH, WAIT, Sources };
+module.exports = { BATCH, WAIT, Sources, byTaskShare };

@@ -28,7 +28,7 @@ const { isOutage } = require('./replies.js');
 const { Services } = require('./services.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
-const { BATCH, Sources, WAIT } = require('./sources.js');
+const { BATCH, Sources, WAIT, byTaskShare } = require('./sources.js');
 const { sizeFor } = require('./tasks/chunks.js');
 const { screen } = require('./tasks/limits.js');
 const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
@@ -373,13 +373,15 @@ class Worker extends EventEmitter {
     const [{ source }, counts] = [turn, { asked: 0, got: 0 }];
     const ask = async (queues, count, mode) => {
       counts.asked += count;
-      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, () => sources.occupy(source, performance.now()));
+      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, (queue) => sources.occupy(source, queue, performance.now()));
       counts.got += jobs.length;
       if (source.isPattern && !this.#stopping.signal.aborted) this.disque[POLICIES].checkPartitioned(source.queues[0]);
       return jobs;
     };
     const fetch = () =>
-      source.isPattern ? ask(['PATTERN', `${source.queues[0]}/*`], turn.count, 'block') : this.#fetcher.next(this.#queues(source.queues), turn.count, ask);
+      source.isPattern
+        ? ask(['PATTERN', `${source.queues[0]}/*`], turn.count, 'block')
+        : this.#fetcher.next(this.#queues(source.queues), turn.count, ask, byTaskShare(source));
     return { fetch, release: () => sources.end(turn, counts, performance.now()) };
   }
 
@@ -518,7 +520,7 @@ class Worker extends EventEmitter {
 
   #occupy(job, queue, delivery, occupy) {
     this.#capacity.countRunning(queue, 1);
-    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, occupy?.()));
+    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, occupy?.(queue)));
   }
 
   async #work(job, queue, delivery, slot, release) {

@@ -121,7 +121,7 @@ function simulate(slots, busy, length, options = {}) {
     for (const release of releases ?? []) release(now);
     if (releases) continue;
     sources.end(turn, { asked: turn.count, got }, now);
-    const occupied = times(got).map(() => sources.occupy(turn.source, now));
+    const occupied = times(got).map(() => sources.occupy(turn.source, turn.source.queues[0], now));
     if (got > 0) events.push({ at: now + (lengths[name] ?? length), turn, got, releases: occupied });
   }
   return { jobs, fetches };
@@ -233,6 +233,17 @@ test('with one slot, all tasks and handlers progress', async (t) => {
   serve(t, worker);
   await eventually(() => order.length === 600, 'all jobs have run');
   assert.equal(new Set(order.slice(0, 150)).size, 3);
+});
+
+test('named tasks share the time of the slots, and not the jobs', async (t) => {
+  const { worker } = await setUp(t, { concurrency: 2 });
+  const finish = latch();
+  worker.task('sync', partitionOf, PARTITIONED);
+  // If the two alternated by job, the long ones would soon have both slots.
+  await worker.task('long', () => finish).enqueueMany(times(5));
+  const handles = await worker.task('mail', () => {}).enqueueMany(times(20));
+  serve(t, worker);
+  await handles[19].result({ timeout: 20_000 }).finally(() => finish.resolve());
 });
 
 for (const busy of ['plain', 'sync']) {

@@ -137,11 +137,11 @@ def simulate(slots, busy, length, concurrency=None, round_trip=0.001, rates=None
         now, _, turn, got, began_at, seconds = heapq.heappop(events)
         if began_at is None:
             for _ in range(got):
-                sources.release(turn.source, seconds)
+                sources.release(turn.source, turn.source.queues[0], seconds)
         else:
             sources.end(turn, got, began_at, now)
             for _ in range(got):
-                sources.occupy(turn.source)
+                sources.occupy(turn.source, turn.source.queues[0])
             if got:
                 heapq.heappush(events, (now + seconds, next(order), turn, got, None, seconds))
         taken.subtract(dict.fromkeys(turn.source.limits, got if began_at is None else turn.count - got))
@@ -239,6 +239,19 @@ class Threads(WorkerTest):
         self.start()
         eventually(lambda: len(order) == 600, "all jobs have run")
         self.assertEqual(set(order[:150]), {"plain", "a", "b"})
+
+    def test_named_tasks_share_the_time_of_the_slots_and_not_the_jobs(self):
+        self.with_slots(2)
+        finish = threading.Event()
+        self.task(partition)
+        # If the two alternated by job, the long ones would soon have both slots.
+        self.worker.task(queue="long")(lambda: finish.wait(2 * PATIENCE)).enqueue_many([()] * 5)
+        handles = self.worker.task(queue="mail")(lambda: None).enqueue_many([()] * 20)
+        self.start()
+        try:
+            handles[-1].result(PATIENCE)
+        finally:
+            finish.set()
 
     def test_an_idle_task_leaves_all_slots_to_a_busy_one(self):
         for busy in range(2):

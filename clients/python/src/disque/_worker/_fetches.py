@@ -115,7 +115,7 @@ class Fetches:
             self._sources.end(fetch.turn, jobs, fetch.began_at, time.monotonic())
             for delivery in deliveries:
                 self._source_of[delivery] = fetch.turn.source
-                self._sources.occupy(fetch.turn.source)
+                self._sources.occupy(fetch.turn.source, delivery.job._task_queue)
         elif jobs < fetch.count:
             self._batch = 1
         else:
@@ -132,7 +132,7 @@ class Fetches:
         for limit in self._holders.pop(delivery, ()):
             self._taken[limit] -= 1
         if self._sources and (source := self._source_of.pop(delivery, None)):
-            self._sources.release(source, time.monotonic() - delivery.fetched_at)
+            self._sources.release(source, delivery.job._task_queue, time.monotonic() - delivery.fetched_at)
 
     def _current_sources(self) -> Sources | None:
         """`None` if no partitioned task is served. Tasks can be added while the worker runs."""
@@ -152,7 +152,7 @@ class Fetches:
         if source.is_pattern:
             queues = ["PATTERN", f"{source.queues[0]}/*"]
         else:
-            queues = self._functions._fetch_order(source.queues)
+            queues = self._functions._fetch_order(source.queues, source.rank)
         return Fetch(queues, turn.count, {limit for limit in source.limits if limit}, queues, turn=turn)
 
     def _room(self, limit: Limit) -> int:

@@ -343,10 +343,11 @@ class Functions(Generic[F]):
         finally:
             self._final_hooks_deadline = math.inf
 
-    def _fetch_order(self, queues: Sequence[str] = ()) -> list[str]:
-        """Handlers have their order. Tasks follow, beginning with the one whose last turn is longest ago."""
+    def _fetch_order(self, queues: Sequence[str] = (), rank: Callable[[str], Any] | None = None) -> list[str]:
+        """Handlers have their order. Tasks follow by `rank`, and then the one whose last turn is longest ago leads."""
         turns = self._turns.copy()
-        return sorted(queues or self._queues(), key=lambda queue: turns.get(queue, -1))
+        order = sorted(queues or self._queues(), key=lambda queue: turns.get(queue, -1))
+        return sorted(order, key=lambda queue: rank(queue) if queue in turns else ()) if rank else order
 
     def _record_turn(self, queue: str) -> None:
         if queue in self._turns:

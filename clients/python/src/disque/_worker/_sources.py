@@ -7,9 +7,9 @@ sources, each with at most one open fetch, which take turns while slots are scar
 from __future__ import annotations
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from .._work import WAIT
@@ -36,6 +36,14 @@ class Limit(NamedTuple):
     size: int
 
 
+@dataclass
+class Share:
+    """What one task has had of its source's slots."""
+
+    running: int = 0
+    used: float = 0.0
+
+
 @dataclass(eq=False)
 class Source:
     """The partitions of one task, or all named queues that have the same limits."""
@@ -54,6 +62,14 @@ class Source:
     running: int = 0
     #: Its virtual time, as in start-time fair queuing: the seconds for which its jobs have taken slots.
     used: float = 0.0
+    shares: defaultdict[str, Share] = field(default_factory=lambda: defaultdict(Share))
+    #: The virtual time of its tasks. No task is behind it, so none saves up time while it has no jobs.
+    clock: float = 0.0
+
+    def rank(self, task: str) -> tuple[int, float]:
+        """A fetch names the lowest first. So a task with quick jobs need not alternate with one with long jobs."""
+        share = self.shares[task]
+        return share.running, max(share.used, self.clock)
 
     @property
     def is_fetching_backlog(self) -> bool:
@@ -122,11 +138,17 @@ class Sources:
             source.used, rest = source.used + rest, 0
         source.open_wait, source.due = None, now + rest
 
-    def occupy(self, source: Source) -> None:
+    def occupy(self, source: Source, task: str) -> None:
         """A job of the source takes a slot, until `release`."""
         source.running += 1
+        share = source.shares[task]
+        share.running += 1
+        share.used = source.clock = max(share.used, source.clock)
 
-    def release(self, source: Source, seconds: float) -> None:
+    def release(self, source: Source, task: str, seconds: float) -> None:
+        share = source.shares[task]
+        share.running -= 1
+        share.used += min(seconds, LONGEST_LEAD)
         source.running -= 1
         source.used += seconds
         for each in self._all:
