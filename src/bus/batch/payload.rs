@@ -2,7 +2,7 @@
 
 use super::super::header::Features;
 use super::super::message::{Message, extensions, frames, short_entries};
-use super::super::ownership::JobReport;
+use super::super::ownership::{Bid, JobReport};
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number, put_totals};
 use super::ownership::put_report;
@@ -49,20 +49,10 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Kept { question, whole, jobs } => {
             to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, kept)| to.id(id).name(kept))
         }
-        Message::Reports { reports } => to.each(reports, |to, report| {
-            to.name(&report.queue).numbers(&[report.sought.into(), report.offered.into()])
-        }),
-        Message::Pull { queue, pull } => to
-            .numbers(&[pull.needed.into(), pull.extra.into(), pull.min_priority.cast_unsigned()])
-            .bytes(&[pull.is_awaited.into(), pull.is_first.into()])
-            .name(queue),
-        Message::Supply { queue, supply, is_answer, following } => to
-            .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
-            .bytes(&[supply.availability as u8, (*is_answer).into()])
-            .name(queue),
-        Message::TryPermits { queue, round, received, used, wanted } => {
-            to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
-        }
+        Message::Reports { .. }
+        | Message::Pull { .. }
+        | Message::Supply { .. }
+        | Message::TryPermits { .. } => put_routing(message, to),
         Message::AskShow { question, job, follows } => to.numbers(&[*question]).id(job).flag(*follows),
         Message::Shown { question, views } => to.numbers(&[*question]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),
@@ -70,9 +60,7 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Group(word) => to.with(&**word, put_group_message),
         Message::NeedMatches { queue, filter } => to.name(queue).name(filter),
         Message::State { jobs } => to.each(jobs, Payload::report),
-        Message::Bids { bids } => {
-            to.each(bids, |to, bid| to.word(bid.number).flag(bid.is_for_command).report(&bid.report))
-        }
+        Message::Bids { bids } => to.each(bids, Payload::bid),
         Message::Consent { bids } => to.each(bids, |to, (job, number)| to.id(job).word(*number)),
         Message::Stored { ends } | Message::Settled { ends } => to.word(ends.first).word(ends.len),
         Message::Stopping => to,
@@ -90,6 +78,27 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
             unreachable!("{} has no length", message.name())
         }
     };
+}
+
+/// Appends the payload of a message about the supply, the demand or the permits of queues.
+fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
+    match message {
+        Message::Reports { reports } => to.each(reports, |to, report| {
+            to.name(&report.queue).numbers(&[report.sought.into(), report.offered.into()])
+        }),
+        Message::Pull { queue, pull } => to
+            .numbers(&[pull.needed.into(), pull.extra.into(), pull.min_priority.cast_unsigned()])
+            .bytes(&[pull.is_awaited.into(), pull.is_first.into()])
+            .name(queue),
+        Message::Supply { queue, supply, is_answer, following } => to
+            .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
+            .bytes(&[supply.availability as u8, (*is_answer).into()])
+            .name(queue),
+        Message::TryPermits { queue, round, received, used, wanted } => {
+            to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
+        }
+        _ => unreachable!("the caller has handled the others"),
+    }
 }
 
 /// Appends the fields of one payload. Each method appends a field, and returns the writer.
@@ -150,6 +159,10 @@ impl Payload<'_> {
             .each(&view.worker, |to, worker| {
                 to.numbers(&[worker.since.0]).name(worker.address.as_bytes()).name(&worker.name)
             })
+    }
+
+    fn bid(self, bid: &Bid) -> Self {
+        self.word(bid.number).flag(bid.is_for_command).report(&bid.report)
     }
 
     fn report(self, report: &JobReport) -> Self {

@@ -47,6 +47,7 @@ const RECORDS_TOO_LARGE: &str =
     "OOM The AOF records of this command would exceed maxmemory; send fewer jobs at once";
 const FAN_OUT_TOO_LARGE: &str = "OOM The AOF records for the queues bound to this topic would exceed maxmemory; \
                                  send smaller or fewer jobs, or bind fewer queues";
+const IS_MOVING: &str = "ERR The jobs of this queue are being moved already; stop that with MOVE queue STOP";
 const IS_REPLAYING: &str =
     "ERR A replay of this queue is running. Wait for its end, or stop it with REPLAY queue STOP";
 const OWNER_UNANSWERED: &str =
@@ -113,9 +114,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::TenantTooFast => TENANT_TOO_FAST,
         Refusal::Paused => "PAUSED Queue paused in input, try later",
         Refusal::Cancelled => "CANCELLED Somebody has ended this job, stop working on it",
-        Refusal::IsMoving => {
-            "ERR The jobs of this queue are being moved already; stop that with MOVE queue STOP"
-        }
+        Refusal::IsMoving => IS_MOVING,
         Refusal::TooManyMoves => TOO_MANY_MOVES,
         Refusal::TooManyReplays => TOO_MANY_REPLAYS,
         Refusal::NoSchedule => "ERR There is no schedule with this name; CRON LIST shows all",

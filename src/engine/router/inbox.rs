@@ -251,7 +251,7 @@ impl Engine {
     /// Dispatches the messages of the section `extensions`.
     #[inline(never)]
     fn extension(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
-        let Engine { local, replicator, delivery, searches, features } = self;
+        let Engine { local, replicator, searches, features, .. } = self;
         match message {
             Message::NeedBody { job, lacking: None } => unreadable::body_requested(local, sender, job, out),
             Message::NeedBody { job, lacking: Some(other) } => {
@@ -299,14 +299,10 @@ impl Engine {
                 features.waiting_jobs.on_message(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
-            Message::PermitsExhausted { queue, request } => {
-                delivery.permits_exhausted(local, sender, &queue, request.checked_sub(1))
-            }
-            Message::PermitUnused { queue } => {
-                limits::permit_unused(local, local.nodes.id(sender), &queue, out)
-            }
             Message::AskRepaired | Message::AskReplicas { .. } => self.replica_request(sender, &message, out),
-            Message::PollMany { .. } => self.delivery_message(sender, message, out),
+            Message::PollMany { .. } | Message::PermitsExhausted { .. } | Message::PermitUnused { .. } => {
+                self.delivery_message(sender, message, out)
+            }
             Message::Failures { .. }
             | Message::Lease { .. }
             | Message::Ended { .. }
@@ -392,6 +388,12 @@ impl Engine {
                 Ask { round, received, used, wanted, is_try: true },
                 out,
             ),
+            Message::PermitsExhausted { queue, request } => {
+                delivery.permits_exhausted(local, sender, &queue, request.checked_sub(1))
+            }
+            Message::PermitUnused { queue } => {
+                limits::permit_unused(local, local.nodes.id(sender), &queue, out)
+            }
             Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)

@@ -64,8 +64,7 @@ impl View {
         let JobView { job, status, owner, term, next_requeue, worker } = view;
         let details = details_of_image(store, &job);
         let details = JobDetails {
-            queue: Some(job.queue.into())
-                .filter(|queue: &Box<[u8]>| !queue.is_empty() || details.queue.is_some()),
+            queue: (!job.queue.is_empty() || details.queue.is_some()).then(|| job.queue.into()),
             next_requeue,
             next_awake: Some(next_requeue.map_or(details.ttl, |requeue| requeue.min(details.ttl))),
             in_flight: status == JobStatus::Running && owner == Some(node),
