@@ -6,6 +6,7 @@ it listens on a port, processes are replaced in place: the new one starts after 
 
 from __future__ import annotations
 
+import json
 import math
 import os
 import selectors
@@ -36,8 +37,8 @@ IN_PLACE_FOR = 60.0
 FEWEST_RETIRING = 4
 #: Seconds after a stop signal at which a process that is still starting is killed.
 STARTUP_GRACE = 5.0
-#: How many orphans a process gives back at a time. A full pipe would block the supervisor.
-ORPHANS_AT_ONCE = 8
+#: The bytes of the orphans that a process gives back at a time. A full pipe would block the supervisor.
+ORPHAN_BYTES = 32_768
 
 
 class Supervisor:
@@ -339,13 +340,17 @@ class Supervisor:
     def _hand_over_orphans(self) -> None:
         """They stay on record until they are given back, in case their new process dies too."""
         heirs = [child for child in self._children if child.is_ready and child.is_serving and not child.signalled]
-        while heirs and self._orphans:
-            heir = max(heirs, key=lambda child: child.table.heartbeat)
-            if len(heir.orphans) >= ORPHANS_AT_ONCE:
-                return
+        if not (heirs and self._orphans):
+            return
+        heir = max(heirs, key=lambda child: child.table.heartbeat)
+        room, orphans = ORPHAN_BYTES - len(json.dumps(list(heir.orphans.values()))), []
+        while room > 0 and self._orphans:
             key = next(iter(self._orphans))
             heir.orphans[key] = orphan = self._orphans.pop(key)
-            heir.channel.send("orphan", orphan=orphan)
+            orphans.append(orphan)
+            room -= len(json.dumps(orphan))
+        if orphans:
+            heir.channel.send("orphans", orphans=orphans)
 
     def _keep_leases(self) -> None:
         records: list[Record] = [orphan.record for orphan in self._orphans.values()]

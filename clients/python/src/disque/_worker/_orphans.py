@@ -38,8 +38,18 @@ def job_of(record: Record) -> Job:
     return Job(record.id, record.queue, b"", record.nacks, record.additional_deliveries, token=record.token)
 
 
+def group(orphans: list[Orphan], functions: Functions[Any]) -> list[list[Orphan]]:
+    """The jobs of chunks are many, so those with the same queue and fate are given back and logged together."""
+    groups: dict[object, list[Orphan]] = {}
+    for orphan in orphans:
+        record = orphan.record
+        is_chunked = functions._with_task(job_of(record))._task_queue in functions._chunking
+        groups.setdefault((record.queue, orphan.death, orphan.hung_at) if is_chunked else record.key, []).append(orphan)
+    return list(groups.values())
+
+
 def give_back(
-    core: Core, orphan: Orphan, functions: Functions[Any], is_stopping: Callable[[], bool]
+    core: Core, orphan: Orphan, functions: Functions[Any], is_stopping: Callable[[], bool], *, is_logged: bool
 ) -> Call[Delivery | None]:
     """Return the delivery if it was still unsettled. The token keeps this from affecting a later one."""
     job = job_of(orphan.record)
@@ -51,7 +61,7 @@ def give_back(
             return None
         attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
         delivery = Delivery(replace(job, body=shown.get("body", b""), attributes=attributes), functions)
-        delivery.hung_at = orphan.hung_at or ""
+        delivery.hung_at, delivery._has_logged = orphan.hung_at or "", is_logged
         yield from delivery.settle(core, Outcome(error=orphan.error), is_stopping)
     except DisqueError as failure:
         log.warning("job %s of a dead process waits for its lease to end: %s", job.id, failure)

@@ -34,6 +34,7 @@ from ._orphans import Orphan
 from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
+from ._together import together
 
 D = TypeVar("D", bound=Delivery)
 
@@ -205,9 +206,10 @@ class WorkerProcess:
         self._check_stuck(concurrency)
         self._warn_of_long_runs()
         for message in self.reporter.receive():
-            if message["kind"] == "orphan":
-                record, *details = message["orphan"]
-                yield self._give_back(core, Orphan(Record(*record), *details))
+            if message["kind"] == "orphans":
+                orphans = [Orphan(Record(*record), *details) for record, *details in message["orphans"]]
+                for group in _orphans.group(orphans, self._functions):
+                    yield self._give_back_together(core, group)
             else:
                 self._on_message(core, message)
         if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._reconciler.begin_if_due():
@@ -431,8 +433,16 @@ class WorkerProcess:
         if (yield from self._reconciler.round(core, self._functions._rules.keys() & self._functions._queues())):
             self.reporter.send("schedules-set")
 
-    def _give_back(self, core: Core, orphan: Orphan) -> Call[None]:
-        delivery = yield from _orphans.give_back(core, orphan, self._functions, lambda: self._requests.stop)
+    def _give_back_together(self, core: Core, orphans: list[Orphan]) -> Call[None]:
+        if is_logged := len(orphans) > 1:
+            first = orphans[0]
+            log.warning("%d jobs of %s were interrupted: %s", len(orphans), first.record.queue, first.error)
+        yield from together(core, [self._give_back(core, orphan, is_logged=is_logged) for orphan in orphans])
+
+    def _give_back(self, core: Core, orphan: Orphan, *, is_logged: bool) -> Call[None]:
+        delivery = yield from _orphans.give_back(
+            core, orphan, self._functions, lambda: self._requests.stop, is_logged=is_logged
+        )
         self.reporter.send("given-back", key=orphan.record.key)
         if delivery:
             self.settled(delivery)
