@@ -88,6 +88,8 @@ class Delivery:
 
     #: Set once the job is being given back.
     _report: _nack_state.NackReport | None = None
+    #: The delivery of this job that an isolator has taken.
+    handed_over: Key | None = None
 
     def __init__(self, job: Job, functions: Functions[Any]) -> None:
         self.job = functions._with_task(job)
@@ -216,6 +218,9 @@ class Delivery:
     def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
         """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
         if outcome.is_elsewhere:
+            # It may have failed in the isolator, and its retry may have come here, before the hand-over has ended.
+            if self.handed_over not in (None, self.key):
+                yield from self.put_back(core)
             return None
         for attempt in itertools.count():
             try:
@@ -252,7 +257,7 @@ class Delivery:
         if is_at_most_once(self.job):  # It cannot be queued again.
             return (yield from self.settle(core, Outcome(error=JobAborted("shutdown")), lambda: True))
         try:
-            yield from core.put_back(self.job.id, self.job.token)
+            yield from core.put_back(*self.key)
         except DisqueError as error:
             log.warning("job %s waits for its retry time: %s", self.job.id, error)
 

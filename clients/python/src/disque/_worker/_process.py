@@ -340,6 +340,8 @@ class WorkerProcess:
         if answer == "in-place":
             return None
         if answer == "taken":
+            for member in delivery.members:
+                member.handed_over = key
             return Outcome(is_elsewhere=True)
         # The random delay keeps the suspects of one crash from asking at the same moment again.
         delay = _batches.pause(job._turn) * random.uniform(0.2, 1)
