@@ -10,6 +10,8 @@ const { warnOnce } = require('./options.js');
 
 /** The longest time for which a chunk's fetch blocks. In between, it notices a shutdown and the jobs behind it. */
 const LONGEST_FETCH = 100;
+/** How long the chunks of a task do not wait, after its partitions have run out of places. */
+const HURRY = 2000;
 /** The time between two checks of a task's `in-flight`. */
 const POLICY_INTERVAL = 60_000;
 
@@ -36,6 +38,10 @@ class Gatherer {
   #lines = new Map();
   /** @type {Map<string, number>} By task. */
   #nextPolicyCheck = new Map();
+  /** @type {Map<string, string[]>} By task, the queues of its last two gatherings. */
+  #latest = new Map();
+  /** @type {Map<string, number>} By task. */
+  #hurryUntil = new Map();
 
   /**
    * @param {import('./client.js').Disque} disque
@@ -57,6 +63,11 @@ class Gatherer {
     });
   }
 
+  /** The task has no free place. If several partitions have jobs, a chunk that waits would hold up the others. @param {string} task */
+  hurry(task) {
+    if (new Set(this.#latest.get(task)).size > 1) this.#hurryUntil.set(task, performance.now() + HURRY);
+  }
+
   /**
    * Resolves when it is full or due, or when an earlier one has taken its jobs.
    *
@@ -67,16 +78,18 @@ class Gatherer {
   async fill(gathering, task, chunking) {
     const { members, queue, size } = gathering;
     const key = `${size} ${queue}`;
+    this.#latest.set(task, [...(this.#latest.get(task) ?? []), queue].slice(-2));
     if (members.length > 0 && this.#lines.get(key)?.[0] !== gathering)
       await new Promise((wake) => (gathering.wake = () => wake(undefined)));
     if (members.length === 0) return;
     const due = members[0].fetchedAt + chunking.wait;
     // It fetches once even if it is due, or a backlog would not fill it.
     for (let isDue = false; this.#takeFromLine(key) < size && !isDue;) {
-      const wait = Math.min(Math.max(0, Math.ceil(due - performance.now())), LONGEST_FETCH);
+      const isHurried = performance.now() < (this.#hurryUntil.get(task) ?? 0);
+      const wait = isHurried ? 0 : Math.min(Math.max(0, Math.ceil(due - performance.now())), LONGEST_FETCH);
       const fetched = await this.#fetchMore(queue, size - members.length, wait);
       members.push(...(fetched ?? []));
-      isDue = !fetched || performance.now() >= due;
+      isDue = !fetched || (isHurried && fetched.length === 0) || performance.now() >= due;
     }
     const line = this.#lines.get(key) ?? [];
     line.shift();

@@ -91,11 +91,7 @@ class Sources {
    * @returns {Turn | undefined}
    */
   begin(free, now) {
-    const room = (/** @type {Limit} */ limit) =>
-      this.#all.reduce(
-        (left, { open, limits }) => (open && limits.includes(limit) ? left - open.count : left),
-        limit === null ? free : this.#placesOf(limit),
-      );
+    const room = (/** @type {Limit} */ limit) => this.#room(limit, free);
     if (room(null) < 1) return undefined;
     const ready = this.#all
       .filter(({ open, limits }) => !open && limits.every((limit) => room(limit) > 0))
@@ -161,6 +157,27 @@ class Sources {
       source.used += now - since;
       for (const each of this.#all) each.used = Math.max(each.used, source.used - LONGEST_LEAD);
     };
+  }
+
+  /**
+   * Whether a job of the task could start in a place that no fetch has reserved.
+   *
+   * @param {string} task
+   * @param {number} free As for `begin`.
+   */
+  hasRoom(task, free) {
+    return this.#room(null, free) > 0 && this.#room(task, free) > 0;
+  }
+
+  /**
+   * @param {Limit} limit
+   * @param {number} free
+   */
+  #room(limit, free) {
+    return this.#all.reduce(
+      (left, { open, limits }) => (open && limits.includes(limit) ? left - open.count : left),
+      limit === null ? free : this.#placesOf(limit),
+    );
   }
 
   /**

@@ -340,7 +340,7 @@ class Worker extends EventEmitter {
     while (!stopping.aborted) {
       const quota = this.#supervisor?.quota ?? Infinity;
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
-      const free = Math.min(BATCH, quota - this.#gathering, this.#isolation.capacity, Math.floor(this.concurrency - this.#slots.size));
+      const free = Math.min(BATCH, quota - this.#gathering, this.#isolation.capacity, this.#freeSlots);
       const sources = this.#currentSources();
       const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(free, signal);
       if (!plan) {
@@ -357,6 +357,11 @@ class Worker extends EventEmitter {
     await Promise.all(this.#fetches);
   }
 
+  /** Those that fetches have reserved are included. */
+  get #freeSlots() {
+    return Math.floor(this.concurrency - this.#slots.size);
+  }
+
   /** Reserves slots, if a fetch is to be sent now. Returns the functions that send it and that release them. */
   #planFetch(free, signal) {
     const reservation = this.#capacity.reserve(this.#served(), free);
@@ -370,10 +375,14 @@ class Worker extends EventEmitter {
   #planTurn(sources, free, signal) {
     const turn = sources.begin(free, performance.now());
     if (!turn) return undefined;
-    const [{ source }, counts] = [turn, { asked: 0, got: 0 }];
+    const [{ source }, counts, chunked] = [turn, { asked: 0, got: 0 }, new Set()];
+    const occupy = (queue) => {
+      if (this.#tasks.get(queue)?.chunking) chunked.add(queue);
+      return sources.occupy(source, queue, performance.now());
+    };
     const ask = async (queues, count, mode) => {
       counts.asked += count;
-      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, (queue) => sources.occupy(source, queue, performance.now()));
+      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, occupy);
       counts.got += jobs.length;
       if (source.isPattern && !this.#stopping.signal.aborted) this.disque[POLICIES].checkPartitioned(source.queues[0]);
       return jobs;
@@ -382,7 +391,11 @@ class Worker extends EventEmitter {
       source.isPattern
         ? ask(['PATTERN', `${source.queues[0]}/*`], turn.count, 'block')
         : this.#fetcher.next(this.#queues(source.queues), turn.count, ask, byTaskShare(source));
-    return { fetch, release: () => sources.end(turn, counts, performance.now()) };
+    const release = () => {
+      sources.end(turn, counts, performance.now());
+      for (const task of chunked) if (!sources.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task);
+    };
+    return { fetch, release };
   }
 
   /** Tasks can be added while the worker runs. An isolator fetches nothing, so it needs no sources. */

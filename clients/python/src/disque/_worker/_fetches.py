@@ -121,6 +121,11 @@ class Fetches:
         else:
             self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
 
+    def has_room(self, task: str) -> bool:
+        """Whether a job of the task could start in a place that no fetch has reserved."""
+        is_free = len(self._holders) + self.reserved < self.slots
+        return is_free and all(self._room(limit) > 0 for limit in self._limits_of(task))
+
     def pass_on(self, delivery: Delivery, successor: Delivery) -> None:
         """Give the slot of a chunk's call to its next call."""
         self._holders[successor] = self._holders.pop(delivery, [])

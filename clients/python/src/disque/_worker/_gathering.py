@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
 
 from .._connection._protocol import Call
@@ -22,6 +22,8 @@ from ._member import Member
 LONGEST_FETCH = 0.1
 #: Seconds between two looks of a chunk that is not the first in its line.
 LINE_POLL = 0.004
+#: Seconds for which the chunks of a task do not wait, after its partitions have run out of places.
+HURRY = 2.0
 #: Seconds between two checks of a task's `in-flight`.
 POLICY_INTERVAL = 60.0
 
@@ -51,6 +53,9 @@ class Gatherer:
         #: The jobs that have no outcome yet, by ID.
         self.held: dict[str, Member] = {}
         self._next_policy_check: dict[str, float] = {}
+        #: By task: the queues of its last two gatherings, and until when its chunks do not wait.
+        self._latest: dict[str, deque[str]] = defaultdict(lambda: deque(maxlen=2))
+        self._hurry_until: dict[str, float] = {}
 
     def open(self, members: Iterable[Member]) -> list[Gathering]:
         """Put the jobs of one fetch into as few gatherings as possible."""
@@ -58,7 +63,14 @@ class Gatherer:
         with self.lock:
             for each in gatherings:
                 self._lines.setdefault((each.queue, each.size), []).append(each)
+                self._latest[each.first._task_queue].append(each.queue)
         return gatherings
+
+    def hurry(self, task: str) -> None:
+        """The task has no free place. If several partitions have jobs, a chunk that waits would hold up the others."""
+        with self.lock:
+            if len(set(self._latest[task])) > 1:
+                self._hurry_until[task] = time.monotonic() + HURRY
 
     def fill(self, core: Core, gathering: Gathering) -> Call[None]:
         """Return when it is full or due, or when an earlier one has taken its jobs."""
@@ -93,9 +105,10 @@ class Gatherer:
         # It fetches once even if it is due, or a backlog would not fill it.
         is_due = False
         while (room := self._take_from_line(gathering)) and not is_due:
-            wait = min(max(0, _due(first) - time.monotonic()), LONGEST_FETCH)
+            is_hurried = time.monotonic() < self._hurry_until.get(first.job._task_queue, 0)
+            wait = 0 if is_hurried else min(max(0, _due(first) - time.monotonic()), LONGEST_FETCH)
             members = yield from self._fetch_more(core, gathering.queue, room, wait)
-            is_due = members is None or time.monotonic() >= _due(first)
+            is_due = members is None or (is_hurried and not members) or time.monotonic() >= _due(first)
             with self.lock:
                 if not gathering.is_closed:
                     gathering.members += members or []

@@ -302,6 +302,10 @@ class WorkerProcess:
         self.reporter.report_connection(is_connected=not has_failed)
         with self._lock:
             self._fetches.end(fetch, deliveries, jobs)
+            if fetch.turn:
+                for task in {each.job._task_queue for each in deliveries if isinstance(each, Chunk)}:
+                    if not self._fetches.has_room(task):
+                        self._gatherer.hurry(task)
             self._fetched += jobs
             self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
