@@ -7,6 +7,9 @@
 
 /** @typedef {{ queues: Set<string>, count: number, isCapped: boolean }} Reservation `isCapped`: the limit of a task has lowered its count. */
 
+/** @param {Reservation[]} some */
+const reserved = (some) => some.reduce((sum, { count }) => sum + count, 0);
+
 class Capacity {
   /** @type {Map<string, { limit: number, running: number }>} For the queues of tasks with a `concurrency`. */
   #places = new Map();
@@ -44,7 +47,6 @@ class Capacity {
    */
   reserve(served, free) {
     const open = [...this.#reservations];
-    const reserved = (/** @type {Reservation[]} */ some) => some.reduce((sum, { count }) => sum + count, 0);
     const reservation = { queues: new Set(served), count: free - reserved(open), isCapped: false };
     let placesLeftOut = 0;
     for (const [queue, { limit, running }] of this.#places) {
@@ -67,6 +69,17 @@ class Capacity {
     if (reservation.count <= 0 || !isNeeded) return undefined;
     this.#reservations.add(reservation);
     return reservation;
+  }
+
+  /**
+   * Whether a job of the queue could start in a place that no fetch has reserved.
+   *
+   * @param {string} queue
+   * @param {number} free As for `reserve`.
+   */
+  hasRoom(queue, free) {
+    const open = [...this.#reservations];
+    return free > reserved(open) && this.placesOf(queue) > reserved(open.filter(({ queues }) => queues.has(queue)));
   }
 
   /** @param {Reservation} reservation */

@@ -20,7 +20,8 @@ const UNCONFIRMED = 50;
  * @typedef {object} Host What a chunk needs of its worker.
  * @property {import('./delivery.js').Context} context
  * @property {import('./tasks/runner.js').TaskRunner} task
- * @property {() => Promise<void>} fill
+ * @property {() => Promise<void>} [fill] Missing for the jobs of `takeWaitingCall`, which are ready to run.
+ * @property {() => void} onWaitingCalls
  * @property {(job: Job) => import('./tasks/limits.js').Verdict | Promise<import('./tasks/limits.js').Verdict>} screen
  * @property {(member: Member) => Promise<'elsewhere' | 'alone' | 'beside-others'>} place Where a call of one job runs.
  * @property {(call: ChunkCall) => import('./delivery.js').Attempt} attempt
@@ -38,6 +39,8 @@ class Chunk {
   #settlements = [];
   /** @type {Call | undefined} */
   #call;
+  /** @type {Member[][]} The calls that have not begun. */
+  #later = [];
 
   /**
    * @param {Member[]} members The gatherer changes this list until `fill` resolves.
@@ -50,15 +53,31 @@ class Chunk {
 
   /** Resolves to whether no call has thrown. Never rejects. */
   async run() {
-    await this.#host.fill();
-    await Promise.all(this.#members.map((member) => this.#inspect(member)));
+    if (this.#host.fill) {
+      await this.#host.fill();
+      await Promise.all(this.#members.map((member) => this.#inspect(member)));
+    }
     // A crash also interrupts the calls that wait. In a fixed order, it would interrupt the same ones each time.
-    const calls = split(this.#members.filter(({ hasEnded }) => !hasEnded))
+    this.#later = split(this.#members.filter(({ hasEnded }) => !hasEnded))
       .map((call) => ({ call, rank: call[0].isSuspect ? 1 : call[0].wasInCrash ? Math.random() : 0 }))
-      .sort((a, b) => a.rank - b.rank);
-    for (const { call } of calls) await this.#runCall(call);
+      .sort((a, b) => a.rank - b.rank)
+      .map(({ call }) => call);
+    if (this.#later.length > 1) this.#host.onWaitingCalls();
+    for (let call; (call = this.#later.shift());) await this.#runCall(call);
     await Promise.all(this.#settlements);
     return this.#hasSucceeded;
+  }
+
+  /** Whether a later call could run in another slot. A suspect must run alone, so it would gain nothing. */
+  get hasWaitingCall() {
+    return this.#later.length > 0 && !this.#later[0][0].isSuspect;
+  }
+
+  /** Gives up the jobs of one later call, for another slot. */
+  takeWaitingCall() {
+    const taken = new Set(this.#later.shift());
+    this.#members = this.#members.filter((member) => !taken.has(member));
+    return [...taken];
   }
 
   /** Asks the running call to end, and starts no other. @param {'shutdown'} reason */

@@ -73,6 +73,8 @@ class Worker extends EventEmitter {
   /** The jobs of chunks that have no outcome yet, by ID, and how many more their open fetches ask for. */
   #members = new Map();
   #gathering = 0;
+  /** The chunks in whose slots further calls may wait, each with its task's queue and its `occupy`. */
+  #withLaterCalls = [];
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
   #around = [];
@@ -342,9 +344,11 @@ class Worker extends EventEmitter {
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       const free = Math.min(BATCH, quota - this.#gathering, this.#isolation.capacity, this.#freeSlots);
       const sources = this.#currentSources();
-      const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(free, signal);
+      if (this.#withLaterCalls.length > 0) this.#withLaterCalls = this.#withLaterCalls.filter(({ chunk }) => chunk.hasWaitingCall);
+      // A plain fetch reserves all the slots that it may, so it gets only one while calls wait.
+      const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(this.#withLaterCalls.length > 0 ? Math.min(free, 1) : free, signal);
       if (!plan) {
-        await new Promise((resolve) => (this.#wake = resolve));
+        if (!this.#startWaitingCall(sources ?? this.#capacity)) await new Promise((resolve) => (this.#wake = resolve));
         continue;
       }
       const fetching = this.#fetchReserved(plan.fetch, signal, stopping).then(() => {
@@ -355,6 +359,13 @@ class Worker extends EventEmitter {
       this.#fetches.add(fetching);
     }
     await Promise.all(this.#fetches);
+  }
+
+  /** Gives a slot that no fetch wants to a later call of a chunk. Returns whether it has. */
+  #startWaitingCall(places) {
+    const waiting = this.#withLaterCalls.find(({ queue }) => this.#isolation.capacity > 0 && places.hasRoom(queue, this.#freeSlots));
+    if (waiting) this.#startChunk(waiting.chunk.takeWaitingCall(), waiting.occupy);
+    return waiting !== undefined;
   }
 
   /** Those that fetches have reserved are included. */
@@ -404,7 +415,7 @@ class Worker extends EventEmitter {
     if (this.#sources.handlers !== this.#handlers.size) {
       const partitioned = this.#partitioned.filter(this.#isChosen);
       // New sources would not know what the open fetches have reserved.
-      if (partitioned.length > 0 && this.#fetches.size > 0) return { begin: () => undefined };
+      if (partitioned.length > 0 && this.#fetches.size > 0) return { begin: () => undefined, hasRoom: () => false };
       const sources = partitioned.length > 0 ? new Sources(this.#served(), partitioned, (queue) => this.#capacity.placesOf(queue), this.concurrency) : undefined;
       this.#sources = { sources, handlers: this.#handlers.size };
     }
@@ -446,7 +457,7 @@ class Worker extends EventEmitter {
     return this.#receive(queues, count, timeout, signal, (jobs) => {
       const members = [];
       for (const job of jobs) this.#start(job, occupy, members);
-      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering, occupy);
+      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering.members, occupy, gathering);
     });
   }
 
@@ -509,14 +520,19 @@ class Worker extends EventEmitter {
     members.push(member);
   }
 
-  #startChunk(gathering, occupy) {
-    const [{ job }] = gathering.members;
+  /** Without a `gathering`, the jobs are one call that is ready to run. */
+  #startChunk(members, occupy, gathering) {
+    const [{ job }] = members;
     const queue = this.#identify(job);
     const task = this.#tasks.get(queue);
-    const chunk = new Chunk(gathering.members, {
+    const chunk = new Chunk(members, {
       context: this.#context,
       task,
-      fill: () => this.#gatherer.fill(gathering, queue, task.chunking),
+      fill: gathering && (() => this.#gatherer.fill(gathering, queue, task.chunking)),
+      onWaitingCalls: () => {
+        this.#withLaterCalls.push({ chunk, queue, occupy });
+        this.#wake();
+      },
       screen: (job) => (this.#supervisor?.isIsolator ? {} : screen(this.disque, job, task.options, this.#supervisor ? 'supervised' : 'standalone')),
       place: (member) => {
         if (member.isSuspect && !this.#supervisor) this.#isolation.reserve(member.job);

@@ -144,6 +144,8 @@ class AsyncSlots:
         self._will_fetch = False
         while self._is_fetching() and (fetch := self._process.begin_fetch()):
             self._start(self._fetch(fetch))
+        while self._is_fetching() and isinstance(call := self._process.waiting_call(), TaskChunk):
+            self._begin(call)
 
     def _fetch_soon(self) -> None:
         """The slots that become free in one iteration of the loop share a fetch."""

@@ -52,8 +52,7 @@ class Chunk(Delivery):
         if self._later is None:
             yield from self._gatherer.fill(core, self._gathering)
             self._later = yield from self._plan_calls(core)
-        while self._later and not self._call:
-            members = self._later.pop(0)
+        while not self._call and (members := self._take_first_call()):
             # Only a renewal shows that a job was cancelled while it waited.
             yield from self._renew(core, lambda each: each.unconfirmed_for > POLL, members)
             self._left_out |= {each: Outcome(is_elsewhere=True) for each in members if each.is_lost}
@@ -67,15 +66,22 @@ class Chunk(Delivery):
 
     def next_call(self: C) -> C | None:
         """Move the jobs of the later calls to a new chunk, if there are any. Otherwise `settle` gives them back."""
-        if not self._later:
-            return None
-        later, self._later = self._later, []
-        moved = [member for call in later for member in call]
         with self._gatherer.lock:
-            self._gathering.members = [*self._call, *self._left_out]
-        chunk = type(self)(moved[0].job, self._functions).hold(self._gatherer, Gathering(moved))
-        chunk._later, chunk.fetched_at = later, self.fetched_at
+            if not self._later:
+                return None
+            chunk = self._move(len(self._later))
+        chunk.fetched_at = self.fetched_at
         return chunk
+
+    @property
+    def has_waiting_call(self) -> bool:
+        """Whether a later call could run in another slot. A suspect must run alone, so it would gain nothing."""
+        return not self._gathering.is_closed and any(not call[0].runs_alone for call in (self._later or [])[:1])
+
+    def waiting_call(self: C) -> C | None:
+        """Move the jobs of one later call to a new chunk, for another slot."""
+        with self._gatherer.lock:
+            return self._move(1) if self.has_waiting_call else None
 
     @property
     def due(self) -> float:
@@ -112,6 +118,20 @@ class Chunk(Delivery):
     def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
         for member in (*self._closed, *self._gathering.members):
             member.warn_unrecorded(why)
+
+    def _take_first_call(self) -> list[Member]:
+        with self._gatherer.lock:
+            return self._later.pop(0) if self._later else []
+
+    def _move(self: C, count: int) -> C:
+        """Move so many of the later calls to a new chunk. The caller holds the gatherer's lock."""
+        later = self._later or []
+        calls, self._later = later[:count], later[count:]
+        moved = dict.fromkeys(member for call in calls for member in call)
+        self._gathering.members = [member for member in self._gathering.members if member not in moved]
+        chunk = type(self)(calls[0][0].job, self._functions).hold(self._gatherer, Gathering(list(moved)))
+        chunk._later = calls
+        return chunk
 
     def _plan_calls(self, core: Core) -> Call[list[list[Member]]]:
         members = self._gathering.members.copy()

@@ -126,6 +126,15 @@ class Fetches:
         is_free = len(self._holders) + self.reserved < self.slots
         return is_free and all(self._room(limit) > 0 for limit in self._limits_of(task))
 
+    def add_beside(self, chunk: Delivery, call: Delivery) -> None:
+        """Give a free slot to a call that has waited in the slot of a chunk."""
+        task = call.job._task_queue
+        self._holders[call] = self._limits_of(task)
+        self._taken.update(self._holders[call])
+        if self._sources and (source := self._source_of.get(chunk)):
+            self._source_of[call] = source
+            self._sources.occupy(source, task)
+
     def pass_on(self, delivery: Delivery, successor: Delivery) -> None:
         """Give the slot of a chunk's call to its next call."""
         self._holders[successor] = self._holders.pop(delivery, [])

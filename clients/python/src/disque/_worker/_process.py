@@ -60,6 +60,8 @@ class WorkerProcess:
         self._gatherer = Gatherer(self._fetch_more, self.reporter.remove)
         #: How many jobs the open fetches of chunks ask for.
         self.gathering = 0
+        #: The chunks in whose slots further calls may wait.
+        self._with_later_calls: list[Chunk] = []
         #: The jobs whose code is running, and those of them that have outlasted their time limit and `CLEANUP`.
         self._running: set[Delivery] = set()
         self._hung: set[Delivery] = set()
@@ -92,9 +94,9 @@ class WorkerProcess:
         """How many jobs may run at once, and how many of them may be plain functions in an asyncio worker."""
         self._fetches.slots, self._fetches.threads = slots, threads
 
-    def needs_fetch(self) -> bool:
+    def has_use_for_slot(self) -> bool:
         with self._lock:
-            return self._plan_fetch() is not None
+            return self._plan_fetch() is not None or self._chunk_to_relieve() is not None
 
     def begin_fetch(self) -> Fetch | None:
         """Return a fetch if one is to be sent now. Run `fetch` with it."""
@@ -138,6 +140,14 @@ class WorkerProcess:
             self._fetches.pass_on(delivery, successor)
         return successor
 
+    def waiting_call(self) -> Chunk | None:
+        """A later call of a chunk, if there is a free slot for it. Begin the fetches first, or other tasks starve."""
+        with self._lock:
+            if (chunk := self._chunk_to_relieve()) and (call := chunk.waiting_call()):
+                self._fetches.add_beside(chunk, call)
+                return call
+            return None
+
     def merge(self, running: Delivery, again: Delivery) -> None:
         """A job that this process holds was delivered to it again."""
         running.redelivered(again.job)
@@ -150,6 +160,9 @@ class WorkerProcess:
         self.reporter.report_nodes(core.pool.topology)
         if outcome := (yield from delivery.inspect(core)):
             return outcome
+        if isinstance(delivery, Chunk) and delivery.has_waiting_call:
+            with self._lock:
+                self._with_later_calls.append(delivery)
         if self._is_isolator:
             delivery.runs_alone = delivery.is_suspect = True
         elif delivery.runs_alone and self.is_supervised and (outcome := (yield from self._hand_over(delivery))):
@@ -243,6 +256,12 @@ class WorkerProcess:
         if self._is_isolator:
             return self._fetches.plan(1) if self._handed_over and not self._fetches.open else None
         return self._fetches.plan(self._quota())
+
+    def _chunk_to_relieve(self) -> Chunk | None:
+        if not self._with_later_calls:
+            return None
+        chunks = self._with_later_calls = [each for each in self._with_later_calls if each.has_waiting_call]
+        return next((each for each in chunks if not self._alone and self._fetches.has_room(each.job._task_queue)), None)
 
     def _may_fetch(self) -> bool:
         return not (self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch)

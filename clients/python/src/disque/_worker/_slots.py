@@ -209,6 +209,8 @@ class Slots:
                     self._acknowledge_finished()
                 elif self._is_fetching() and (fetch := self._process.begin_fetch()):
                     self._fetch(fetch)
+                elif self._is_fetching() and isinstance(call := self._process.waiting_call(), LockedChunk):
+                    self._arrived.append(call)
                 elif self._is_fetching() or self._fetching:
                     self._waiting += 1
                     self._free.wait()
@@ -226,7 +228,7 @@ class Slots:
     def _pass_on_work(self) -> None:
         """Wake one slot if there is more to do, which then wakes the next. The caller holds `_free`."""
         can_wake = self._waiting and not self._is_waking
-        if can_wake and (self._arrived or self._may_acknowledge() or self._process.needs_fetch()):
+        if can_wake and (self._arrived or self._may_acknowledge() or self._process.has_use_for_slot()):
             self._is_waking = True
             self._free.notify()
 
