@@ -319,8 +319,49 @@ describe('a worker', { concurrency: 4 }, () => {
     assert.deepEqual(await results(await wide.enqueueMany(docs(3), { group: 'g' })), [0, 1, 2]);
   });
 
+  for (const [slots, concurrency] of [[3], [10, 2]]) {
+    test(`chunks stop waiting when other partitions need their places: ${slots} slots`, async (t) => {
+      const { worker, task } = await setUp(t, { concurrency: slots });
+      const [index, handles] = [task({ chunkWait: NEVER, partitioned: true, concurrency }), []];
+      for (const doc of docs(12)) handles.push(await index.enqueue(doc, { partition: doc.id }));
+      serve(t, worker);
+      // The last ones may keep waiting, since nothing needs their places.
+      for (const id of range(6)) assert.equal(await handles[id].result({ timeout: 20_000 }), id);
+    });
+  }
+
+  test('a lone partition fills its chunk in the only slot', async (t) => {
+    const { disque, worker, task, sizes } = await setUp(t, { concurrency: 1 });
+    await disque.setPolicy('index/*', { rate: '100/s' });
+    const handles = await task({ chunkWait: NEVER, partitioned: true }).enqueueMany(docs(20), { partition: 'a' });
+    serve(t, worker);
+    await results(handles);
+    assert.deepEqual(sizes(), [10, 10]);
+  });
+
+  for (const [slots, options] of [[4], [10, { concurrency: 4 }], [5, { partitioned: true }]]) {
+    test(`retries that run alone spread over the free places: ${slots} slots`, async (t) => {
+      const { worker, task } = await setUp(t, { concurrency: slots });
+      const hasSpread = latch();
+      let [running, most] = [0, 0];
+      const outcomes = async (items) => {
+        if (items.length > 1) throw new Error();
+        most = Math.max(most, ++running);
+        if (running === 3) hasSpread.resolve();
+        await hasSpread;
+        running--;
+      };
+      const index = task({ chunk: 100, chunkWait: 1000, maxAttempts: 2, ...options }, outcomes);
+      const handles = await index.enqueueMany(docs(12));
+      serve(t, worker);
+      await Promise.all(handles.map((each) => each.result({ timeout: 20_000 }))).finally(() => hasSpread.resolve());
+      assert.ok(most >= 3 && most <= (options?.concurrency ?? slots), String(most));
+    });
+  }
+
   test('a chunk has one partition', async (t) => {
-    const { worker, task, sizes } = await setUp(t);
+    // No chunk starts early for want of a slot.
+    const { worker, task, sizes } = await setUp(t, { concurrency: 60 });
     const index = task({ chunk: 5, chunkWait: NEVER, partitioned: true }, (_, jobs) =>
       jobs.map(() => jobs[0].partition),
     );

@@ -375,12 +375,55 @@ class Threads(ChunkTest):
         def outcomes(docs):
             return [[disque.current_job().partition, job.partition] for job in disque.current_jobs()]
 
+        self.with_slots(60)  # No chunk starts early for want of a slot.
         index = self.task(outcomes, chunk=5, chunk_wait=NEVER, partitioned=True)
         keys = [str(id % 4) for id in range(40)]
         handles = [index.using(partition=key).enqueue(Doc(id)) for id, key in enumerate(keys)]
         self.start()
         self.assertEqual(results(handles), [[key, key] for key in keys])
         self.assertEqual(self.sizes(), [5] * 8)
+
+    def test_chunks_stop_waiting_when_other_partitions_need_their_places(self):
+        for slots, concurrency in ((3, None), (10, 2)):
+            self.with_slots(slots)
+            index = self.task(queue=f"q{slots}", chunk_wait=NEVER, partitioned=True, concurrency=concurrency)
+            handles = [index.using(partition=doc.id).enqueue(doc) for doc in docs(12)]
+            stop = self.start()
+            # The last ones may keep waiting, since nothing needs their places.
+            self.assertEqual(results(handles[:6]), list(range(6)))
+            stop()
+
+    def test_a_lone_partition_fills_its_chunk_in_the_only_slot(self):
+        self.with_slots(1)
+        self.disque.set_policy("index/*", rate="100/s")
+        handles = self.task(chunk_wait=NEVER, partitioned=True).using(partition="a").enqueue_many(docs(20))
+        self.start()
+        results(handles)
+        self.assertEqual(self.sizes(), [10, 10])
+
+    def test_retries_that_run_alone_spread_over_the_free_places(self):
+        def outcomes(docs):
+            if len(docs) > 1:
+                raise OSError
+            running.append(1)
+            most.append(len(running))
+            if len(running) == 3:
+                has_spread.set()
+            has_spread.wait(PATIENCE)
+            running.pop()
+
+        for slots, options in ((4, {}), (10, {"concurrency": 4}), (5, {"partitioned": True})):
+            running, most, has_spread = [], [], threading.Event()
+            self.with_slots(slots)
+            index = self.task(outcomes, f"q{slots}", chunk=100, chunk_wait=1, max_attempts=2, **options)
+            handles = index.enqueue_many(docs(12))
+            stop = self.start()
+            try:
+                results(handles)
+            finally:
+                has_spread.set()
+            stop()
+            self.assertTrue(3 <= max(most) <= options.get("concurrency", slots), most)
 
     def test_callbacks_and_barriers(self):
         def outcomes(docs):
@@ -596,6 +639,59 @@ class Threads(ChunkTest):
 
 class Asyncio(Threads):
     package = aio
+
+
+CRASHING = """
+import os, disque
+from disque._worker._process import WorkerProcess
+worker = disque.Worker(ADDRESS)
+
+@worker.task(chunk=100, chunk_wait=600)
+def once(docs):
+    if disque.current_job().attempt == 1:
+        os._exit(1)
+
+@worker.task(chunk=2, chunk_wait=0)
+def chunked(docs):
+    os._exit(1)
+
+@worker.task
+def single():
+    os._exit(1)
+
+def hand_over_slowly(process, delivery, hand_over=WorkerProcess._hand_over):
+    "The process goes on only when the job has crashed in the isolator, and has been delivered here again."
+    job = delivery.latest
+    outcome = yield from hand_over(process, delivery)
+    if outcome and outcome.is_elsewhere and job.queue != "once" and not job.failures:
+        while delivery.members[0].latest is job:
+            yield "sleep", 0.01
+    return outcome
+
+WorkerProcess._hand_over = hand_over_slowly
+"""
+
+
+class Crashes(WorkerTest):
+    def supervise(self):
+        process = self.program(CRASHING, "-m", "disque", "app", "--grace", "0")
+        self.addCleanup(process.wait)
+        self.addCleanup(process.terminate)
+        return process
+
+    def test_the_jobs_of_a_chunk_are_given_back_and_logged_together(self):
+        ids = self.disque.add_many("once", ["{}"] * 100, retry=NEVER)
+        process = self.supervise()
+        eventually(lambda: all(self.disque.show(id)["additional-deliveries"] for id in ids[::33]), "they are back")
+        process.terminate()
+        lines = [line for line in process.stdout if "interrupted" in line]
+        self.assertIn(len(lines), range(1, 6))
+
+    def test_a_suspect_that_returns_during_its_hand_over_does_not_wait_for_its_lease(self):
+        self.supervise()
+        for queue in ("chunked", "single"):
+            id = self.disque.add(queue, "{}", retry=NEVER, keep=NEVER, max_deliveries=2)
+            self.assertEqual(self.disque.wait(id, timeout=PATIENCE)[0].reason, "dead")
 
 
 class Cluster(ChunkTest):
