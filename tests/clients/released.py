@@ -182,7 +182,7 @@ def tests_to_run(old, module):
         return None
     split = python_tests if module.suffix == ".py" else node_tests
     (tests, rest), (todays_tests, todays_rest) = (split((root / module).read_text()) for root in (old, ROOT))
-    documents = (module.parents[1] / "README.md", MANUAL)
+    documents = [*(path.relative_to(old) for path in (old / module.parents[1]).glob("*.md")), MANUAL]
     changed = [path.name for path in documents if not is_same(path, lambda document: examples(document, module))]
     if rest != todays_rest or any(name in rest for name in changed):
         return None
@@ -193,8 +193,8 @@ def tests_to_run(old, module):
 
 def unpack(release, old):
     """Lay out the release's tests and the documents that they read."""
-    readmes = [tests.parent / "README.md" for tests in (PYTHON_TESTS, NODE_TESTS)]
-    paths = [PYTHON_TESTS, NODE_TESTS, *readmes, MANUAL, CERTIFICATES]
+    pages = [tests.parent / "*.md" for tests in (PYTHON_TESTS, NODE_TESTS)]
+    paths = [PYTHON_TESTS, NODE_TESTS, *pages, MANUAL, CERTIFICATES]
     command = ["git", "archive", COMMITS[release], *paths]
     archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)

@@ -106,7 +106,7 @@ class Workers(CeleryTest):
     def test_routing_expiry_revocation_and_foreign_jobs(self):
         server = self.server()
         client = self.client(server)
-        rules = re.search("`(~shop:.*?)`", pathlib.Path(__file__).parents[1].joinpath("README.md").read_text())[1]
+        rules = re.search("`(~shop:.*?)`", pathlib.Path(__file__).parents[1].joinpath("celery.md").read_text())[1]
         client.command("ACL", "SETUSER", "shop", "on", ">secret", *rules.split())
         url = f"disque://shop:secret@{server.address}/1"
         app = self.app(url, broker_transport_options={"global_keyprefix": "shop:"})

@@ -1,4 +1,4 @@
-"""The README's setting sends the failures of Django's tasks to Sentry. Needs Python 3.12."""
+"""The guide's setting sends the failures of Django's tasks to Sentry. Needs Python 3.12."""
 
 import os
 import pathlib
@@ -10,7 +10,7 @@ import tempfile
 from servers import PATIENCE, eventually
 from support import ServerTest
 
-README = pathlib.Path(__file__).parents[1] / "README.md"
+GUIDE = pathlib.Path(__file__).parents[1] / "django.md"
 SETTINGS = """
 import logging, sentry_sdk
 from sentry_sdk.integrations.logging import LoggingIntegration
@@ -37,7 +37,7 @@ def fail(context):
 class Sentry(ServerTest):
     def test_each_failed_attempt_is_one_event(self):
         server, root = self.server(), pathlib.Path(self.enter(tempfile.TemporaryDirectory()))
-        [integration] = re.findall(r"`(LoggingIntegration\(.*?\))`", README.read_text())
+        [integration] = re.findall(r"`(LoggingIntegration\(.*?\))`", GUIDE.read_text())
         (root / "settings.py").write_text(SETTINGS.format(integration=integration, address=server.address))
         (root / "shop.py").write_text(TASKS)
         options = {"cwd": root, "env": os.environ | {"DJANGO_SETTINGS_MODULE": "settings"}, "text": True}

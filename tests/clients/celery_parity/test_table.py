@@ -1,4 +1,4 @@
-"""Each scenario ends in the same way on both brokers, or the README states the difference."""
+"""Each scenario ends in the same way on both brokers, or the guide states the difference."""
 
 import signal
 import subprocess
@@ -10,7 +10,7 @@ from celery.exceptions import TaskRevokedError
 from installations import COMMITS, ROOT
 from processes import PATIENCE, wait_until
 
-DIFFERENCES = (ROOT / "clients/python/README.md").read_text().partition("### Differences from Redis")[2]
+DIFFERENCES = (ROOT / "clients/python/celery.md").read_text().partition("## Differences from Redis")[2]
 NAMES = [f"t{number}" for number in range(8)]
 #: Seconds for which the server keeps a control command, and a little more.
 BEYOND_EXPIRY = 50
@@ -18,9 +18,9 @@ BEYOND_EXPIRY = 50
 on_disque = pytest.mark.parametrize("site", ["disque"], indirect=True)
 
 
-def difference(site, readme, *, valkey, disque):
-    """The expected result on this broker. The README must contain the text `readme`."""
-    assert readme in DIFFERENCES
+def difference(site, sentence, *, valkey, disque):
+    """The expected result on this broker. The guide must contain the text `sentence`."""
+    assert sentence in DIFFERENCES
     return valkey if site.broker == "valkey" else disque
 
 
