@@ -17,7 +17,8 @@ const (
 
 // A turnPlanner serves a worker with partitioned tasks. A GETJOB takes either names or one pattern, and reserves its
 // slots while it blocks. So the queues form groups, each with at most one open request, which take turns while slots are
-// scarce. docs/internals/workers.md has the rules.
+// scarce. After each request a group rests. It then comes last, and takes no scarce place from a group that is fetching
+// from a backlog.
 type turnPlanner struct {
 	groups []*group
 	// scarceUntil has the limits that several groups share: a partitioned task's concurrency, and under nil the slots.

@@ -1,7 +1,15 @@
-// Shares the slots of a worker with partitioned tasks among its GETJOBs. docs/internals/workers.md has the rules.
+// Shares the slots of a worker with partitioned tasks among its GETJOBs.
 //
 // A GETJOB takes either names or one pattern, and reserves its slots while it blocks. So the queues are split into
-// sources, each with at most one open fetch, which take turns while slots are scarce.
+// sources, each with at most one open fetch, which take turns while slots are scarce:
+//
+// - A shared limit is scarce for `WAIT` after a fetch has reserved its last place.
+// - A fetch for one job blocks for `WAIT` if none of its limits is scarce. Any other blocks only for a turn.
+// - After a fetch, a source rests, unless it has found a job waiting. It is due again when that rest has ended.
+// - Of the due sources, the one with the fewest running jobs gets the next free slot. Among equals, it is the one that
+//   has used the least slot time.
+// - A source that has shown no backlog and is not due comes last. It takes no scarce place while another source is
+//   fetching from a backlog.
 
 'use strict';
 

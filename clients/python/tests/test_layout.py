@@ -1,4 +1,8 @@
-"""The layers of the package, and the module names that other processes depend on."""
+"""The layers of the package, and the module names that other processes depend on.
+
+A module imports only from its own layer and the earlier ones. Do not move the private modules at the top level. Most
+are named by pickles or entry points, or are imported late by a process that started before an upgrade.
+"""
 
 import ast
 import importlib.util

@@ -1,4 +1,7 @@
-"""Fills the chunks of a worker process. docs/internals/workers.md has the rules.
+"""Fills the chunks of a worker process.
+
+The worker's own fetches reserve a slot for each job. The jobs of one reply with the same queue and size then share one
+of those slots.
 
 The chunks for the same queue and size form a line. Only the first fetches, and it takes over the jobs of the others.
 So the jobs that the worker's own fetches bring meanwhile do not end up in small calls.
