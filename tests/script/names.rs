@@ -1,7 +1,7 @@
 //! Gives each command that takes a queue a plain name, a prefix, a topic and a dead-letter queue.
 //!
 //! The command must reach the job behind the name, or have a reason in this table why it takes the name
-//! literally. "Names" in `docs/reference/commands/queues.md` says the same to users.
+//! literally. The introduction of `docs/reference/commands/queues.md` says the same to users.
 
 use disque::internals::COMMANDS;
 use disque::resp::Value;
