@@ -1,4 +1,4 @@
-//! Enforces a queue's `rate` and `in-flight` limits across the cluster (docs/internals/protocol/jobs.md, "Limits").
+//! Enforces a queue's `rate` and `in-flight` limits across the cluster (docs/internals/protocol/routing.md, "Limits").
 //!
 //! Each delivery from a limited queue needs a permit. The queue's coordinator (`local/coordinators.rs`) grants the
 //! permits, to itself as to any other node. A node requests as many as its workers could use at once, and has them one

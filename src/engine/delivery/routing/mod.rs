@@ -1,4 +1,4 @@
-//! Routing: moves queued jobs to the nodes at which workers wait (docs/internals/protocol/jobs.md, "Routing").
+//! Routing: moves queued jobs to the nodes at which workers wait (docs/internals/protocol/routing.md, "Routing").
 //!
 //! Each queue has a coordinator (`local/coordinators.rs`). Nodes report to it their supply and their demand. The
 //! coordinator matches the two, and calls on the supplier to transfer the jobs directly to the other node.
