@@ -125,6 +125,20 @@ tests:
           - { labels: '{alertname="DisqueQueuePaused",queue="paused"}', value: 1 }
           - { labels: '{alertname="DisqueQueueGrows",queue="busy"}', value: 1 }
 
+  - name: the pause of a prefix fires only under the name that PAUSE understands
+    interval: 1m
+    input_series:
+      - *scraped
+      - { series: 'disque_queue_paused{queue="sync/*",direction="out"}', values: 1x90 }
+      - { series: 'disque_queue_paused{queue="sync/*.dead",direction="out"}', values: 1x90 }
+      - { series: 'disque_queue_paused{queue="mail.dead",direction="out"}', values: 1x90 }
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 80m
+        exp_samples:
+          - { labels: '{alertname="DisqueQueuePaused",queue="sync/*"}', value: 1 }
+          - { labels: '{alertname="DisqueQueuePaused",queue="mail.dead"}', value: 1 }
+
   - name: a queue is failing by its share of failed deliveries on all nodes, unless they are very few
     interval: 1m
     input_series:

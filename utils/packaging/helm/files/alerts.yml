@@ -321,8 +321,10 @@ groups:
           summary: "{{ $labels.queue }} has grown for at least 30 minutes and holds {{ $value }} jobs."
           description: "Jobs arrive faster than they are processed, and will fill the memory."
 
+      # The pause of a prefix such as sync/* also shows in the series of its dead letters, sync/*.dead. That series is skipped,
+      # because PAUSE with its name resumes nothing.
       - alert: DisqueQueuePaused
-        expr: max by (job, namespace, service, cluster, env, queue, direction) (disque_queue_paused{queue!=""}) == 1
+        expr: max by (job, namespace, service, cluster, env, queue, direction) (disque_queue_paused{queue!="",queue!~".*\\*\\.dead"}) == 1
         for: 1h
         labels: { severity: info }
         annotations:
