@@ -63,8 +63,8 @@ pub(crate) fn is_resend_key(extras: &Extras<'_>) -> bool {
     key_of(extras).is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX))
 }
 
-/// Whether the value of `KEY` is such a key without a label, in which Django names its task. It serves nothing after its
-/// window.
+/// Whether the value of `KEY` is a resend key without a label. A label follows a further `:`, and Django's backend
+/// reads the task's name from it even after the key's window.
 pub(super) fn is_bare_resend_key(value: &[u8]) -> bool {
     let random = value.get(KEY_MARK_LEN..).and_then(|key| key.strip_prefix(RESEND_KEY_PREFIX));
     random.is_some_and(|random| !random.contains(&b':'))

@@ -1,18 +1,19 @@
-//! Fuzz targets of disque: bytes from anywhere must never make a room contradict itself.
+//! The fuzz targets of disque. They check that no input makes a module panic or break one of its invariants.
 //!
-//! [`targets`] holds what is shared: each target is a function of bytes that panics if a claim of the room does
-//! not hold. It runs in two places:
+//! Each target in [`targets`] is a function of bytes, which panics if an invariant does not hold. It runs in two
+//! places:
 //!
-//! * under libFuzzer, one small program per target in `fuzz_targets/`; `run SECONDS [TARGET …]` starts them;
-//! * in `tests/fuzz_corpus` of the package, over `corpus/` and some thousand mutations of it, with every
-//!   `cargo test`.
+//! * under libFuzzer, as one small program per target in `fuzz_targets/`. `run SECONDS [TARGET …]` starts them.
+//! * in `tests/fuzz_corpus` of the package, with every `cargo test`, on the inputs in `corpus/` and mutations of them.
 //!
-//! `corpus/TARGET.txt` is kept small and by hand: seeds with a speaking name, and what a run of the fuzzer added,
-//! minimised, under its hash. What a run finds beyond that stays below `target/`. `corpus.py` describes the format.
+//! `corpus/TARGET.txt` is a small, curated set of inputs. A written seed has a descriptive name, and a minimized input
+//! that the fuzzer found is named by its hash. All other inputs that a run finds stay below `target/`. `corpus.py`
+//! describes the format.
 
 pub mod targets;
 
-/// The entry points of a fuzz program: libFuzzer calls the target, and lets our mutator have every other turn.
+/// Defines the entry points of a fuzz program: the target, and a mutator that chooses at random between libFuzzer's
+/// mutations and ours.
 #[macro_export]
 macro_rules! fuzz {
     ($target:expr) => {

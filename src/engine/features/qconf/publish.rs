@@ -1,4 +1,17 @@
 //! Applies the changes of policies, schedules and users that are made on this node, and broadcasts them to all members.
+//!
+//! # Exemptions
+//!
+//! A name that is resumed while one of its prefixes is paused becomes *exempt* from that pause.
+//! `store/policy/map/exemptions.rs` has the rules, and [`change`] applies them to the changes for all nodes:
+//!
+//! | The exemption was made | When a pause above it changes |
+//! | --- | --- |
+//! | during a pause of a prefix (*temporary*) | it is renewed if some prefix is still paused, and otherwise deleted |
+//! | by QCONF SET while no prefix was paused (*lasting*) | it stays |
+//!
+//! For example, an operator pauses `mail.*` on all nodes, and then resumes `mail.urgent`, which delivers again.
+//! Resuming `mail.*` deletes that exemption, so the next pause of `mail.*` stops `mail.urgent` too.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -35,7 +48,8 @@ pub(super) fn resume(
     change(local, name, values, Some(resumption), out);
 }
 
-/// Makes one change to a name. If that ends the pause of a prefix, it also ends the exemptions that were made during it.
+/// Makes one change to a name. If that changes the pause of a prefix, it also ends or renews the temporary exemptions
+/// below the prefix.
 fn change(
     local: &mut Local,
     name: &[u8],
@@ -46,6 +60,7 @@ fn change(
     let policies = &mut local.store.queues.policies;
     let changes_pause =
         resumption.is_some() || values.iter().any(|(field, _)| is_pause(field) || is_of_timed_pause(field));
+    // List them before the change, because only the old pause shows which exemptions were made during it.
     let exemptions = if changes_pause { policies.temporary_exemptions_below(name) } else { Vec::new() };
     let stamp = policies.next_stamp(local.store.now, local.store.membership.me);
     let mut rows = rows_of(name, values, stamp);

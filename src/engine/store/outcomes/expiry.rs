@@ -98,8 +98,9 @@ impl Expiry {
         lists.filter_map(|(_, list)| list.first()).map(|entry| entry.row)
     }
 
-    /// Returns about `count` of the rows that are due at `from` or later, and from when the rest are due, if any are left.
-    /// Rows with the same due time stay together, because an outcome that is replaced may get another row.
+    /// Returns about `count` of the rows that are due at `from` or later. If more may be left, also returns the `from`
+    /// of the next call. Rows with the same due time stay together, because an outcome that is replaced may get another
+    /// row.
     pub(super) fn next_rows(&self, from: UnixMillis, count: usize) -> (Vec<Row>, Option<UnixMillis>) {
         let lists = || self.lists.iter().map(|(_, list)| list.range(Entry { due: from, row: Row(0) }..));
         let mut times: Vec<UnixMillis> =
@@ -127,9 +128,16 @@ pub(super) struct ExpiryInfo {
     ended_at: UnixMillis,
     /// The length of the result, if it is long enough to be evicted separately.
     pub(super) long_result_len: Option<usize>,
-    /// Until when the outcome must not be evicted entirely.
+    /// Until when the outcome is *pinned*: it must not be evicted entirely, although a long result may be.
     pinned_until: Option<UnixMillis>,
-    /// From when its key serves nothing, if that is before it expires. Django reads the key of an outcome without a result.
+    /// When the outcome's key is removed to save memory, if that is before the outcome expires.
+    ///
+    /// A package gives each task a random key, so that it can send ADDJOB again after a lost reply. That key is needed
+    /// only during its deduplication window. With a window of a minute and a result that is kept for a day, the key
+    /// goes a minute after the job's end.
+    ///
+    /// The key stays if the outcome has no result, as after CANCEL: Django's backend then reads the key to tell whether
+    /// the job was one of its tasks. It also stays if it has a label, or if the outcome is pinned.
     pub(super) key_spent_at: Option<UnixMillis>,
 }
 
