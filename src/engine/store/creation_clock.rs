@@ -1,12 +1,31 @@
-//! Assigns creation times to jobs. The times increase within each queue, and a new job is always later than the last
-//! purge of its queue, so that the purge does not remove it.
+//! Assigns creation times to jobs.
 //!
-//! All queues share one monotonic clock, which jumps forward to a purge time that is slightly ahead of this node's
-//! time. A time that is far ahead comes from a wrong clock or an earlier release. Such a time affects only the jobs of
-//! its own queue, because deduplication windows and status checks count from a job's creation.
+//! # The problem
 //!
-//! A `Ctime` counts millionths of a millisecond, so adding 1 gives the next time within the same millisecond.
-//! A purge (QPURGE) removes the jobs of a queue that were created up to its time.
+//! A purge (QPURGE) is stored as a time, and removes the jobs of its queue that were created up to that time. The time
+//! comes from the clock of the node that ran the command, which may be ahead of this node's. If this node dated new
+//! jobs by its own clock, the purge would remove jobs that were added after it. So a new job must be dated after the
+//! last purge of its queue, and after the queue's earlier jobs.
+//!
+//! One clock that jumps past every purge would do that. But deduplication windows and status checks count from a job's
+//! creation, so one purge with a wrong time would distort them in all queues.
+//!
+//! # The solution
+//!
+//! All queues share one monotonic clock, which jumps forward by at most [`MAX_LEAD`]. A queue that needs later times
+//! *runs ahead*: only its own jobs get them, until the shared clock has caught up.
+//!
+//! A `Ctime` counts millionths of a millisecond, so adding 1 gives the next time within the same millisecond. Say that
+//! this node's time is 1000 ms, and that jobs are added to the queues `a`, `a` and `b`:
+//!
+//! | Last purge of `a` | First job of `a` | Second job of `a` | Job of `b` | Why |
+//! | --- | --- | --- | --- | --- |
+//! | none | 1000.000000 | 1000.000001 | 1000.000002 | the shared clock counts |
+//! | up to 1050 ms | 1051.000000 | 1051.000001 | 1051.000002 | the shared clock has jumped |
+//! | up to 5000 ms | 5001.000000 | 5001.000001 | 1000.000002 | only `a` runs ahead |
+//!
+//! A queue also runs ahead if the AOF has jobs for it that are dated in the future, as after the wall clock was set
+//! back.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -23,10 +42,11 @@ const MAX_LEAD: Millis = Millis(100);
 pub(crate) struct CreationClock {
     /// The latest time of the shared clock.
     last: Ctime,
-    /// An upper bound on the times of all queues that run ahead of the shared clock.
+    /// An upper bound on the times of all queues that run ahead. Once the shared clock has passed it, a new job needs
+    /// no look at its queue, which is the usual case.
     horizon: Ctime,
-    /// How many jobs were dated ahead of the shared clock. Adding this count to a queue's own time keeps its jobs in
-    /// order.
+    /// How many times were given out ahead of the shared clock, in all queues together. A job of a queue that runs
+    /// ahead gets the queue's earliest time plus this count, which keeps the jobs in order without a counter per queue.
     dated_ahead: u64,
     /// The queues whose jobs were dated far ahead when they were loaded, each with a time just after its latest job.
     restored: BTreeMap<Box<[u8]>, Ctime>,
@@ -46,8 +66,8 @@ impl CreationClock {
         self.date_from(earliest, 1)
     }
 
-    /// Reserves `count` times from `earliest` on, and returns the first. Returns the time of the shared clock
-    /// instead if that is later.
+    /// Reserves `count` consecutive times that are not before `earliest`, and returns the first. If the shared clock is
+    /// later than those, reserves nothing and returns its time.
     fn date_from(&mut self, earliest: Ctime, count: u64) -> Ctime {
         let ctime = Ctime(earliest.0 + self.dated_ahead);
         if ctime < self.last {
@@ -58,8 +78,8 @@ impl CreationClock {
         ctime
     }
 
-    /// Returns the earliest creation time for a new job in the queue `name`, or in any matching queue if `name` ends in
-    /// `*`.
+    /// Returns the earliest time that a new job in the queue `name` may have: after the queue's last purge, and after
+    /// its restored jobs. If `name` ends in `*`, returns the latest such time of all matching queues.
     fn own_time(&self, queues: &QueueTable, name: &[u8]) -> Ctime {
         let (restored, policies) = (&self.restored, &queues.policies);
         let (purged_until, restored) = match name.strip_suffix(b"*") {
@@ -138,8 +158,10 @@ impl Store {
         })
     }
 
-    /// Returns an upper bound on the creation times of the existing jobs in the queues that `name` matches. Jobs that
-    /// this node creates there from now on get later times.
+    /// Separates the existing jobs of the queues that `name` matches from their future ones. Returns a time that no
+    /// existing job exceeds, while the jobs that this node creates there from now on get later times.
+    ///
+    /// MOVE, for example, takes only the jobs up to this time, so that it ends although producers keep adding jobs.
     pub(crate) fn close_generation(&mut self, name: &[u8]) -> Ctime {
         self.creation.date_jobs_after(self.now.max(self.creation.last.millis()), self.now);
         let clock = &self.creation;
@@ -150,5 +172,77 @@ impl Store {
         self.creation.dated_ahead += 1;
         self.creation.horizon = self.creation.horizon.max(Ctime(latest.0 + 1));
         latest
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::api::EngineSettings;
+    use crate::engine::store::membership::Membership;
+    use crate::types::{HybridClock, NodeId, PolicyRow, Stamp};
+
+    const NOW: UnixMillis = UnixMillis(1000);
+
+    /// Returns a store in which the queue `a` is purged up to this millisecond.
+    fn store_with_purge(until: Option<u64>) -> Store {
+        let me = NodeId::from_bytes([1; 20]);
+        let membership = Membership { me, is_alone: true, is_leaving: false };
+        let mut store = Store::new(membership, &EngineSettings::default(), 1, NOW);
+        let purge = until.map(|until| PolicyRow {
+            queue: (*b"a").into(),
+            field: (*b"purged-until").into(),
+            value: Some(until.to_string().into_bytes().into()),
+            stamp: Some(Stamp { clock: HybridClock(1), node: me }),
+        });
+        store.load_policies(purge.as_slice());
+        store
+    }
+
+    /// Dates a new job. Returns its millisecond, and its number within that.
+    fn date(store: &mut Store, queue: &str) -> (u64, u64) {
+        let queue = store.queues.intern(queue.as_bytes());
+        let Ctime(time) = store.new_ctime(queue);
+        (time / 1_000_000, time % 1_000_000)
+    }
+
+    #[test]
+    fn a_near_purge_moves_the_shared_clock_and_a_far_one_only_its_queue() {
+        for (until, expected) in [
+            (None, [(1000, 0), (1000, 1), (1000, 2)]),
+            (Some(1050), [(1051, 0), (1051, 1), (1051, 2)]),
+            (Some(1100), [(1101, 0), (1101, 1), (1101, 2)]),
+            (Some(1101), [(1102, 0), (1102, 1), (1000, 2)]),
+            (Some(5000), [(5001, 0), (5001, 1), (1000, 2)]),
+        ] {
+            let mut store = store_with_purge(until);
+            assert_eq!(["a", "a", "b"].map(|queue| date(&mut store, queue)), expected, "{until:?}");
+        }
+    }
+
+    #[test]
+    fn a_queue_returns_to_the_shared_clock_when_that_has_caught_up() {
+        let mut store = store_with_purge(Some(5000));
+        assert_eq!(date(&mut store, "a"), (5001, 0));
+        store.now = UnixMillis(5002);
+        assert_eq!(["a", "b"].map(|queue| date(&mut store, queue)), [(5002, 0), (5002, 1)]);
+    }
+
+    #[test]
+    fn a_restored_job_from_the_future_precedes_the_new_jobs_of_its_queue() {
+        let (mut store, future) = (store_with_purge(None), Ctime::at(UnixMillis(5000)));
+        assert_eq!(store.creation.restore_ctime(b"a", future, NOW), future);
+        assert_eq!(["a", "b"].map(|queue| date(&mut store, queue)), [(5000, 1), (1000, 1)]);
+    }
+
+    #[test]
+    fn closing_a_generation_separates_existing_jobs_from_new_ones() {
+        for until in [None, Some(1050), Some(5000)] {
+            let mut store = store_with_purge(until);
+            let queue = store.queues.intern(b"a");
+            let (before, boundary) = (store.new_ctime(queue), store.close_generation(b"a"));
+            assert!(before <= boundary, "{until:?}");
+            assert!(boundary < store.new_ctime(queue), "{until:?}");
+        }
     }
 }
