@@ -20,34 +20,47 @@ use crate::types::{ArgList, EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMi
 /// How long before and after a topic job's due time a holder expects the END that reports its fan-out.
 const FAN_OUT_END_TIMEOUT: Millis = Millis(1000);
 
-impl Replicator {
-    /// Removes a job of a purged queue. The other holders do the same on their own. If some of them do not support
-    /// purges, the job ends like an acknowledged one, so that they are notified.
-    pub(crate) fn end_purged(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
-        let job = &local.store.jobs[index];
-        let id = job.id;
-        if job.phase == Phase::Replicating {
-            return self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
-        }
-        if let Some(until) = awaits_fan_out_until(&local.store, job) {
-            return local.store.wake_by(index, until);
-        }
-        if job.is_in_flight() {
-            local.store.tombstones.cancelled.insert(id, local.store.now);
-            broadcast_cancelled(local, &[id], out);
-        }
-        local.store.note_removed(id, Some(EndReason::Purged));
+/// What a holder does with a job of a purged queue.
+enum PurgeAction {
+    /// The job still waits for its replicas, so its producer gets an error.
+    RefuseAdd,
+    /// The job is the replica of a topic job that may just have fanned out. It is checked again at this time.
+    AwaitFanOut(UnixMillis),
+    /// Some holder does not support purges, and must be sent the job's end.
+    EndAtAllHolders,
+    /// Every holder removes the job, and this is the one that counts its end in the statistics.
+    RemoveAndCount,
+    /// Every holder removes the job, and this one does not count its end.
+    RemoveUncounted,
+}
+
+impl PurgeAction {
+    fn for_job(local: &Local, index: JobIndex) -> PurgeAction {
         let job = &local.store.jobs[index];
         let purging_nodes = local.nodes.members_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
-        if !purging_nodes.contains_all(job.holders()) && !job.is_at_most_once() {
-            local.store.acknowledge(index, EndReason::Purged);
-            collect::collect(local, index, out);
+        if job.phase == Phase::Replicating {
+            PurgeAction::RefuseAdd
+        } else if let Some(until) = awaits_fan_out_until(&local.store, job) {
+            PurgeAction::AwaitFanOut(until)
+        } else if !purging_nodes.contains_all(job.holders()) && !job.is_at_most_once() {
+            PurgeAction::EndAtAllHolders
         } else if is_counted_here(local, index) {
-            // Every holder removes the job, but only one counts its end.
-            local.store.end(index, EndReason::Purged);
+            PurgeAction::RemoveAndCount
         } else {
-            local.store.record_outcome(index, EndReason::Purged);
-            local.store.drop_record(index);
+            PurgeAction::RemoveUncounted
+        }
+    }
+}
+
+impl Replicator {
+    /// Ends a job of a purged queue. The other holders get the purge too, and do the same on their own.
+    pub(crate) fn end_purged(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+        match PurgeAction::for_job(local, index) {
+            PurgeAction::RefuseAdd => self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out),
+            PurgeAction::AwaitFanOut(until) => local.store.wake_by(index, until),
+            PurgeAction::EndAtAllHolders => end_at_all_holders(local, index, out),
+            PurgeAction::RemoveAndCount => remove_and_count(local, index, out),
+            PurgeAction::RemoveUncounted => remove_uncounted(local, index, out),
         }
     }
 
@@ -80,6 +93,35 @@ impl Replicator {
             self.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
         }
     }
+}
+
+/// Ends a purged job like an acknowledged one: its record stays until all holders have confirmed the end.
+fn end_at_all_holders(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    note_purged(local, index, out);
+    local.store.acknowledge(index, EndReason::Purged);
+    collect::collect(local, index, out);
+}
+
+fn remove_and_count(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    note_purged(local, index, out);
+    local.store.end(index, EndReason::Purged);
+}
+
+fn remove_uncounted(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    note_purged(local, index, out);
+    local.store.record_outcome(index, EndReason::Purged);
+    local.store.drop_record(index);
+}
+
+/// Leaves the tombstone of a purged job. If a worker has the job, also makes all nodes refuse its next WORKING.
+fn note_purged(local: &mut Local, index: JobIndex, out: &mut Effects) {
+    let job = &local.store.jobs[index];
+    let id = job.id;
+    if job.is_in_flight() {
+        local.store.tombstones.cancelled.insert(id, local.store.now);
+        broadcast_cancelled(local, &[id], out);
+    }
+    local.store.note_removed(id, Some(EndReason::Purged));
 }
 
 /// Returns until when the replica of a topic job must outlast a purge. Its owner may have fanned it out just before,

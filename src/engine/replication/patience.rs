@@ -51,8 +51,8 @@ impl Replicator {
         if others.is_empty() || job.phase != Phase::Replicating || job.waits_for_disks() {
             return;
         }
-        // A refusal counts as an attempt, so the wait need not be looked up before the second one.
-        if job.replication_attempts() > 1 && self.pending.is_waited_for(index) {
+        // No node has refused during the first attempt, so the wait need not be looked up then.
+        if !job.is_in_first_attempt() && self.pending.is_waited_for(index) {
             others = others.without(self.pending.of(index).refused_by);
         }
         local.nodes.note_lead(node, others, job.ctime.millis() + time_to_send(job.body().len()), now);

@@ -2,14 +2,39 @@
 //! with copies").
 //!
 //! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered in the time
-//! that their links need (`patience.rs`), each attempt asks one more node. The wait ends in [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in
-//! [`Replicator::abandon`] if the producer has gone.
+//! that their links need (`patience.rs`), each attempt asks one more node. The wait ends in
+//! [`Replicator::on_replicated`], in [`Replicator::fail_replication`], or in [`Replicator::abandon`] if the producer
+//! has gone.
+//!
+//! # When an add is confirmed
+//!
+//! A job has a *requested* number of replicas and a *minimum*, which is lower only if ADDJOB has no REPLICATE. An
+//! *awaited* node could store a replica, has neither confirmed nor refused one, and is not known to be slow or full.
+//! The first row that applies decides:
+//!
+//! | Row | Confirmed replicas | Condition | The add |
+//! | --- | --- | --- | --- |
+//! | 1 | as requested | only one is requested, or they span zones, or no other zone is awaited | is confirmed |
+//! | 2 | at least the minimum | no node is awaited, or [`REPLICA_TIMEOUT`] has passed | is confirmed |
+//! | 3 | any | the producer's timeout has not passed | waits |
+//! | 4 | at least the minimum | | is confirmed |
+//! | 5 | fewer | | gets NOREPL |
+//!
+//! For example, a job in a cluster of three requests three replicas and has a minimum of two. One peer confirms, and
+//! the other stays silent. The add is confirmed when that peer refuses or is found to be slow, and after a second at
+//! the latest.
+//!
+//! A job has *enough* replicas in rows 1 and 2, which [`Replicator::has_enough_replicas`] checks at each answer. The
+//! job's timer also checks the other rows, in `rules::next_step`, which has the exceptions to row 5. A confirmed job
+//! may still wait for the earlier jobs of its connection (`pipelines.rs`).
+//!
+//! # State
 //!
 //! A waiting job is in `Phase::Replicating`, and `pending.rs` has the terms of its wait. A job has only one timer, so
 //! its requeue time holds the time of the next attempt.
 //!
-//! A job's holders are the nodes that were asked for a replica, and usually this node. Its *requester* is
-//! whoever must learn the result: a client, a batch or the lookup of a deduplication key.
+//! A job's holders are the nodes that were asked for a replica, and usually this node. Its *requester* is whoever must
+//! learn the result: a client, a batch or the lookup of a deduplication key.
 
 mod rules;
 
@@ -126,26 +151,30 @@ impl Replicator {
         requester
     }
 
-    /// Whether a waiting job has the requested number of replicas, or else its minimum and all that it can get now.
+    /// Whether a waiting job has all replicas that are worth waiting for: rows 1 and 2 of the table in the module
+    /// documentation.
     pub(super) fn has_enough_replicas(&self, local: &Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
         let confirmed = job.replicas().confirmed().len();
+        // Row 1.
         if confirmed >= u32::from(job.replicate()) {
             return !local.nodes.has_zones() || !self.awaits_second_zone(local, index);
         }
         let silent = placement::candidates(local, replication_of(&local.store, index))
             .without(job.replicas().confirmed().union(not_awaited(local, index)));
-        // Fast path: during the first attempt more confirmations are expected, so the wait need not be looked up.
+        // Fast path: row 2 cannot apply yet, so the wait need not be looked up.
         if !silent.is_empty()
-            && job.replication_attempts() <= 1
+            && job.is_in_first_attempt()
             && local.store.now < job.ctime.millis() + REPLICA_TIMEOUT
         {
             return false;
         }
+        // Row 2.
         rules::accepts_fewer(&self.pending.of(index), confirmed, silent, local.store.now)
     }
 
-    /// Whether the confirmed replicas of a job are all in one zone, and a node of another is still worth waiting for.
+    /// Whether a job with the requested replicas misses row 1, because they are all in one zone, and also row 2,
+    /// because a node of another zone is still worth waiting for.
     #[inline(never)]
     fn awaits_second_zone(&self, local: &Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
@@ -177,10 +206,7 @@ impl Replicator {
         }
         let refused_by = wait.refused_by.union(NodeSet::only(sender));
         self.pending.insert(&mut local.store, index, ReplicaWait { refused_by, ..wait });
-        // Count a second attempt, so that `has_enough_replicas` skips its fast path and sees the refusal.
-        let mut job = local.store.jobs.marks(index);
-        let attempts = job.replication_attempts().max(2);
-        job.set_replication_attempts(attempts);
+        local.store.jobs.marks(index).end_first_attempt();
         if self.has_enough_replicas(local, index) {
             self.activate_in_order(local, index, out);
         }

@@ -20,6 +20,12 @@ impl Job {
         self.flags.tries()
     }
 
+    /// Whether the job's first attempt to get replicas is still running: neither a timeout nor a refusal has ended it.
+    #[inline]
+    pub(crate) fn is_in_first_attempt(&self) -> bool {
+        self.replication_attempts() <= 1
+    }
+
     /// How often this node has tried to replace the missing replicas of a live job.
     #[inline(always)]
     pub(crate) fn repair_attempts(&self) -> u8 {
@@ -43,6 +49,12 @@ impl Marks<'_> {
     #[inline(always)]
     pub(crate) fn set_replication_attempts(&mut self, attempts: u8) {
         self.flags_mut().set_tries(attempts);
+    }
+
+    /// Ends the first attempt to get replicas, because a node has refused one. This counts as the start of the second
+    /// attempt, also for the backoff.
+    pub(crate) fn end_first_attempt(&mut self) {
+        self.set_replication_attempts(self.replication_attempts().max(2));
     }
 
     #[inline(always)]

@@ -1,4 +1,5 @@
-//! The decisions of a new job's wait for its replicas, as pure functions. `replica_wait.rs` applies them.
+//! The decisions of a new job's wait for its replicas, as pure functions. `replica_wait.rs` applies them, and has the
+//! table whose rows they cite.
 
 use super::super::pending::{ReplicaWait, Requester};
 use crate::engine::timeouts::ATTEMPT_INTERVAL;
@@ -37,17 +38,20 @@ pub(super) enum NextStep {
 /// Decides what to do when the timer of a waiting job fires.
 pub(super) fn next_step(status: WaitStatus) -> NextStep {
     match status.requester {
+        // Rows 1 and 2.
         _ if status.has_enough_replicas => NextStep::Activate,
+        // Row 3.
         _ if !status.is_past_deadline => NextStep::AskAgain,
+        // Row 4.
         _ if status.has_min_replicas => NextStep::Activate,
-        // Nobody is left to receive a refusal, and the producer may have the job's ID.
+        // Row 5 has two exceptions, in which a producer may have the job's ID already.
         Requester::Nobody => NextStep::Activate,
         Requester::KeyLookup(key) => NextStep::Keep(key),
         Requester::Client(_) | Requester::Batch(_) => NextStep::Fail,
     }
 }
 
-/// Whether a job with `confirmed` replicas, fewer than requested, stops waiting for the `silent` nodes.
+/// Row 2: whether a job with `confirmed` replicas stops waiting for the `silent` nodes.
 #[inline]
 pub(super) fn accepts_fewer(wait: &ReplicaWait, confirmed: u32, silent: NodeSet, now: UnixMillis) -> bool {
     confirmed >= wait.min_replicas && (wait.refused_by.contains_all(silent) || wait.min_suffices_at <= now)
