@@ -28,11 +28,11 @@ pub(crate) mod worker;
 
 use after::WaitingJobs;
 use bulk::by_state::BulkOperations;
-use bulk::matches::Shipments;
 use bulk::moving::Moves;
 use bulk::purge::Purges;
 use bulk::purge_guard::PurgeGuard;
 use bulk::purge_retirement::Retirement;
+use bulk::shipments::Shipments;
 use fencing::Forwards;
 use history::read::RetainedReads;
 use history::replay::Replays;

@@ -9,4 +9,5 @@ pub(crate) mod purge;
 pub(crate) mod purge_guard;
 pub(crate) mod purge_names;
 pub(crate) mod purge_retirement;
+pub(crate) mod shipments;
 pub(crate) mod turns;
