@@ -3,7 +3,6 @@
 //! Only a few jobs of a long queue may match, so a node first scans its job table in batches, and then takes the
 //! matches oldest first.
 
-use std::cell::Cell;
 use std::collections::BTreeSet;
 
 use crate::bus::internal::Message;
@@ -55,22 +54,30 @@ impl Matches {
     /// Scans the next batch of job slots.
     pub(crate) fn search(&mut self, store: &mut Store, queue: &[u8]) {
         let (slots, queue) = (store.agenda.scan_slots.take(), store.queues.find(queue));
-        let waits = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
-        let by_body = self.filter.as_ref().filter(|filter| filter.reads_body()).zip(self.scan.cursor());
+        let is_waiting = |job: &Job| Some(job.queue) == queue && job.phase == Phase::Queued;
         // If the filter reads bodies, stop before the first job whose body has yet to be read from disk.
-        let end = by_body.and_then(|(filter, cursor)| store.filterable_slots((cursor, slots), filter, waits));
-        let jobs = &store.jobs;
-        let verdict = |job: &Job| {
-            self.filter
-                .as_ref()
-                .map_or(Ok(true), |filter| store.spill.for_filters.verdict(&store.jobs, job, filter))
+        let end = match (&self.filter, self.scan.cursor()) {
+            (Some(filter), Some(cursor)) if filter.reads_body() => {
+                store.filterable_slots((cursor, slots), filter, is_waiting)
+            }
+            _ => None,
         };
-        let is_unreadable = Cell::new(false);
-        let found = self.scan.next_before(jobs, slots, end, |job| {
-            waits(job) && verdict(job).inspect_err(|_| is_unreadable.set(true)).unwrap_or(false)
-        });
-        self.has_unreadable |= is_unreadable.get();
-        self.found.extend(found.into_iter().map(|job| jobs[job].order()));
+        for index in self.scan.next_before(&store.jobs, slots, end, is_waiting) {
+            self.add_if_matching(store, &store.jobs[index]);
+        }
+    }
+
+    /// Applies the filter to a waiting job, and records the result.
+    fn add_if_matching(&mut self, store: &Store, job: &Job) {
+        let verdict = match &self.filter {
+            Some(filter) => store.spill.for_filters.verdict(&store.jobs, job, filter),
+            None => Ok(true),
+        };
+        match verdict {
+            Ok(true) => _ = self.found.insert(job.order()),
+            Ok(false) => {}
+            Err(_) => self.has_unreadable = true,
+        }
     }
 
     /// Takes the oldest match that is still queued. Returns `None` until the scan has finished.
