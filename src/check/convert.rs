@@ -107,14 +107,11 @@ fn convert(
 ) -> io::Result<Result<(u64, u64), String>> {
     let _lock = segments::keep_segments(&split(source).0);
     let mut finals = FinalStates::new();
-    let Some(found) = files::records(source, terminal, |record| {
+    let found = files::records(source, terminal, |record| {
         finals.apply(&record);
         Ok(())
-    })?
-    else {
-        return Ok(Err(format!("Cannot open file: {}", path_text(source))));
-    };
-    if let Err(error) = found {
+    })?;
+    if let Err(error) = found.damages(source) {
         return Ok(Err(error));
     }
     let (mut number, mut jobs, mut lost, mut inliner) = (0, 0, 0, Inliner::new(source)?);
@@ -128,11 +125,7 @@ fn convert(
         jobs += 1;
         write(&record)
     })?;
-    Ok(match again {
-        Some(Ok(damages)) => Ok((jobs, damages + lost)),
-        Some(Err(error)) => Err(error),
-        None => Err(format!("Cannot open file: {}", path_text(source))),
-    })
+    Ok(again.damages(source).map(|damages| (jobs, damages + lost)))
 }
 
 /// Prints the outcome of a conversion, and returns the exit status.
@@ -216,8 +209,7 @@ pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
         let read = files::records(source, terminal, |record| {
             inliner.inline(record).map_or(Ok(()), |record| write(&record))
         })?;
-        let damages = read.unwrap_or_else(|| Err(format!("Cannot open file: {}", path_text(source))));
-        Ok(damages.map(|damages| (jobs.saturating_sub(lost), damages + lost)))
+        Ok(read.damages(source).map(|damages| (jobs.saturating_sub(lost), damages + lost)))
     })
 }
 

@@ -31,13 +31,9 @@ pub(super) fn now() -> UnixMillis {
 
 /// Prints the report, repairs the files if `--fix` asks for it, and returns the exit status.
 pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let report = match read(&options.file, terminal) {
-        Ok(Some(report)) => report,
-        Ok(None) => {
-            return print_line(terminal, &format!("Cannot open file: {}", path_text(&options.file)))
-                .map(|()| INVALID);
-        }
-        Err(error) => return Err(error),
+    let Some(report) = read(&options.file, terminal)? else {
+        return print_line(terminal, &format!("Cannot open file: {}", path_text(&options.file)))
+            .map(|()| INVALID);
     };
     if options.json {
         print_line(terminal, &report.json().to_string())?;
@@ -93,18 +89,33 @@ pub(super) fn read_records(
     read_chain(loader, jobs, terminal).map(Some)
 }
 
-/// Reads a single file in any format.
-pub(super) fn read_one(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Report> {
-    read_file(path, Jobs::new(), terminal)
+/// How [`records`] has ended.
+pub(super) enum Visit {
+    /// All readable records were visited, and this many damaged ranges were skipped.
+    Complete { damages: u64 },
+    /// Reading ended early, for this reason.
+    Stopped(String),
+    /// The path names neither a file nor an AOF.
+    NoFiles,
 }
 
-/// Passes all records of one file, or of a whole AOF, to `visit`. Returns the number of damaged ranges, or
-/// the reason why reading ended early. Returns `None` if there are no files.
+impl Visit {
+    /// Returns the number of damaged ranges, or the message for the user if `path` was not read to its end.
+    pub(super) fn damages(self, path: &Path) -> Result<u64, String> {
+        match self {
+            Visit::Complete { damages } => Ok(damages),
+            Visit::Stopped(reason) => Err(reason),
+            Visit::NoFiles => Err(format!("Cannot open file: {}", path_text(path))),
+        }
+    }
+}
+
+/// Passes all records of one file, or of a whole AOF, to `visit`.
 pub(super) fn records(
     path: &Path,
     terminal: &mut Terminal<'_>,
     mut visit: impl FnMut(Record<'_>) -> io::Result<()>,
-) -> io::Result<Option<Result<u64, String>>> {
+) -> io::Result<Visit> {
     if is_single(path) {
         let mut damages = 0;
         let outcome = walk(path, |_, item| match item {
@@ -115,15 +126,18 @@ pub(super) fn records(
             }
             Item::Owner(_) | Item::Unknown | Item::Tail(_) => Ok(()),
         })?;
-        return Ok(Some(outcome.map(|_| damages)));
+        return Ok(match outcome {
+            Walk::Framed { .. } | Walk::WithoutHeader => Visit::Complete { damages },
+            Walk::Stopped(reason) => Visit::Stopped(reason),
+        });
     }
     let (dir, name) = split(path);
-    let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
+    let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(Visit::NoFiles) };
     let mut loader = match Loader::new(layer, Names::new(&name)) {
-        Ok(loader) if loader.files().is_empty() => return Ok(None),
-        Ok(loader) if loader.is_incomplete() => return Ok(Some(Err(INCOMPLETE.to_owned()))),
+        Ok(loader) if loader.files().is_empty() => return Ok(Visit::NoFiles),
+        Ok(loader) if loader.is_incomplete() => return Ok(Visit::Stopped(INCOMPLETE.to_owned())),
         Ok(loader) => loader,
-        Err(error) => return Ok(Some(Err(error.to_string()))),
+        Err(error) => return Ok(Visit::Stopped(error.to_string())),
     };
     let mut progress = Progress::new(terminal.progress, loader.summary().bytes);
     let mut outcome = Ok(());
@@ -136,11 +150,11 @@ pub(super) fn records(
         match step {
             Ok(Step::More) => progress.at(loader.summary().bytes_read),
             Ok(Step::Done) => break,
-            Err(error) => return Ok(Some(Err(error.to_string()))),
+            Err(error) => return Ok(Visit::Stopped(error.to_string())),
         }
     }
     outcome?;
-    Ok(Some(Ok(loader.summary().damage_count)))
+    Ok(Visit::Complete { damages: loader.summary().damage_count })
 }
 
 /// How many bytes are read between two progress updates.
@@ -223,8 +237,8 @@ fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'
     Ok(report)
 }
 
-/// Reads a single file. Records about jobs that are in another file do not count.
-fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
+/// Reads a single file in any format. Records about jobs that are in another file do not count.
+pub(super) fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     let name = split(path).1;
     let size = path.metadata()?.len();
     let mut report = Report { jobs, ..empty_report() };
@@ -232,7 +246,7 @@ fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result
     report.found.bytes = size;
     let (mut is_complete, mut owner_records) = (false, 0);
     let mut progress = Progress::new(terminal.progress, size);
-    let header = walk(path, |at, item| {
+    let outcome = walk(path, |at, item| {
         progress.at(at);
         match item {
             Item::Record(record) => {
@@ -251,18 +265,17 @@ fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result
         }
         Ok(())
     })?;
-    match header {
-        Err(error) => report.error = Some(error),
-        Ok(Some((header, damaged))) => {
-            // One of the header's copies is damaged.
-            if damaged {
+    match outcome {
+        Walk::Stopped(reason) => report.error = Some(reason),
+        Walk::Framed { header, has_damaged_copy } => {
+            if has_damaged_copy {
                 report.found.add(Damage { file: name.clone(), at: 0, len: 0 });
             }
             if header.kind == FileKind::Base && !is_complete {
                 report.error = Some(format!("{name} is a base, and its last part is missing"));
             }
         }
-        Ok(None) => {}
+        Walk::WithoutHeader => {}
     }
     Ok(report)
 }
@@ -278,19 +291,23 @@ pub(super) enum Item<'a> {
     Tail(u64),
 }
 
-/// A file's header and whether one copy of it is damaged, `None` if it has no header, or a read error.
-type Header = Result<Option<(FileHeader, bool)>, String>;
+/// How [`walk`] has ended.
+pub(super) enum Walk {
+    /// The file was read to its end, and has a header. One of the header's copies may be damaged.
+    Framed { header: FileHeader, has_damaged_copy: bool },
+    /// The file was read to its end, and has no header, like a file of RC1.
+    WithoutHeader,
+    /// Reading ended early, for this reason.
+    Stopped(String),
+}
 
 /// Reads a file from start to end, and passes each item with its offset to `visit`.
-pub(super) fn walk(
-    path: &Path,
-    mut visit: impl FnMut(u64, Item<'_>) -> io::Result<()>,
-) -> io::Result<Header> {
+pub(super) fn walk(path: &Path, mut visit: impl FnMut(u64, Item<'_>) -> io::Result<()>) -> io::Result<Walk> {
     let mut file = File::open(path)?;
     let mut reader = recovered_header(path)?.map_or_else(Reader::new, Reader::with_recovered_header);
     loop {
         match reader.advance() {
-            Err(error) => return Ok(Err(error.to_string())),
+            Err(error) => return Ok(Walk::Stopped(error.to_string())),
             Ok(Next::Record { at, record, .. }) => visit(at, Item::Record(record))?,
             Ok(Next::Unknown { at, .. }) => {
                 visit(at, reader.owner_record().map_or(Item::Unknown, Item::Owner))?
@@ -301,10 +318,12 @@ pub(super) fn walk(
                 if tail > 0 {
                     visit(at, Item::Tail(tail))?;
                 }
-                return Ok(Ok(match reader.format() {
-                    Some(Format::Framed { header, damaged }) => Some((header, damaged)),
-                    _ => None,
-                }));
+                return Ok(match reader.format() {
+                    Some(Format::Framed { header, damaged }) => {
+                        Walk::Framed { header, has_damaged_copy: damaged }
+                    }
+                    _ => Walk::WithoutHeader,
+                });
             }
         }
     }

@@ -6,6 +6,7 @@
 use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read as _};
 
+use super::jobs::Jobs;
 use super::options::Options;
 use super::progress::Progress;
 use super::{INVALID, Terminal, VALID, confirmed, files, path_text, print_line};
@@ -54,7 +55,7 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
 
 /// Checks the contents of the records, once the framing is known to be valid.
 fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let report = files::read_one(&options.file, terminal)?;
+    let report = files::read_file(&options.file, Jobs::new(), terminal)?;
     for damage in &report.found.damages {
         print_line(
             terminal,
@@ -72,7 +73,7 @@ fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
 
 /// Prints the report of `--json`, and returns the exit status.
 fn report(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let report = files::read_one(&options.file, terminal)?;
+    let report = files::read_file(&options.file, Jobs::new(), terminal)?;
     print_line(terminal, &report.json().to_string())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
 }

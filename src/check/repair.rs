@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::files::{
-    Item, access_in, append, is_single, recovered_header, split, stored_header, truncate, walk,
+    Item, Walk, access_in, append, is_single, recovered_header, split, stored_header, truncate, walk,
 };
 use super::manifest::{MANIFEST, Manifest};
 use super::report::Report;
@@ -150,7 +150,7 @@ fn copy_records(
         Ok(())
     })?;
     // A blank file may begin with garbage, which cannot be read.
-    if let Err(error) = outcome
+    if let Walk::Stopped(error) = outcome
         && !is_blank(path)?
     {
         return Err(io::Error::other(error));
