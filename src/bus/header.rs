@@ -76,7 +76,7 @@ pub struct Header {
 /// for claims, and 0.5 the second for another encoding of body references.
 ///
 /// Later capabilities therefore belong to a protocol level (`level.rs`), and take no bit. The released bits must still be
-/// announced.
+/// announced. `feature_aliases.rs` names the earlier capabilities that share a bit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 
@@ -108,8 +108,6 @@ impl Features {
     pub(crate) const OWNERSHIP: Features = Features(1 << 12);
     /// Answers SENTINEL and ROLE, so that libraries in Sentinel mode can be sent to it.
     pub(crate) const SENTINEL: Features = Features(1 << 14);
-    /// Refuses the replica of a tentative job whose key is taken. It came in the same release as `SENTINEL`.
-    pub(crate) const CHECKS_KEYS: Features = Features::SENTINEL;
     /// Answers ASKUNWRITTEN.
     pub(crate) const UNWRITTEN: Features = Features(1 << 15);
     /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.

@@ -28,6 +28,7 @@ mod decode;
 mod encode;
 mod error;
 pub(crate) mod extension;
+mod feature_aliases;
 mod frame;
 mod header;
 mod instance;

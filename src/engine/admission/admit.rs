@@ -451,7 +451,7 @@ fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), R
 fn check_barrier(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     if !is_grouped(job) {
         Err(Refusal::BarrierWithoutGroup)
-    } else if local.nodes.has_member_without(Features::QUEUE_CONTROLS) {
+    } else if local.nodes.has_member_without(Features::BARRIERS) {
         Err(Refusal::BarrierUnsupported)
     } else {
         Ok(())

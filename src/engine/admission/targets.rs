@@ -245,5 +245,5 @@ fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
 
 /// Whether some member runs a release that cannot read large extras.
 pub(crate) fn has_earlier_releases(local: &Local) -> bool {
-    !local.nodes.members_known_without(Features::LARGE_POLICIES).is_empty()
+    !local.nodes.members_known_without(Features::LARGE_EXTRAS).is_empty()
 }

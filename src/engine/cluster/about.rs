@@ -95,7 +95,7 @@ impl Cluster {
     /// Whether any member has a lower protocol level, or had one when it was last heard.
     pub(in crate::engine) fn has_member_below(&self, level: Level) -> bool {
         // Every node that has this feature sends ABOUT, and no other has a level.
-        self.has_member_without(Features::UNWRITTEN)
+        self.has_member_without(Features::SENDS_ABOUT)
             || self
                 .members()
                 .iter()

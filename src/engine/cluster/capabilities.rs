@@ -15,7 +15,7 @@ use crate::types::NodeSet;
 impl Cluster {
     /// Returns the members that understand the HELDBACK message, which announces a job's backoff.
     pub(crate) fn members_with_backoff(&self) -> NodeSet {
-        self.members_with(Features::BATCH.union(Features::SKIPS))
+        self.members_with(Features::BATCH.union(Features::BACKOFF))
     }
 
     /// Returns the recipients that can be sent a request (they announced `SKIPS`).

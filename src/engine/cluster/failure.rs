@@ -146,7 +146,7 @@ impl Cluster {
             } else if self.is_bootstrapping
                 && row.admitted_at.is_some()
                 && !row.has_forgotten_me
-                && self.members_with(Features::REPLICA_STATUS).contains(node)
+                && self.members_with(Features::REPORTS_BANS).contains(node)
             {
                 // The member would report a ban, so its handshake must have timed out while this node was stalled.
                 self.table.update(node, |row| row.needs_meet = true);

@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Returns the members that vote on ordered groups. Full and leaving nodes vote too, because they still hold jobs.
     pub(crate) fn voters(&self) -> NodeSet {
-        self.with(Connection::Mutual).intersection(self.members_with(Features::KEYS))
+        self.with(Connection::Mutual).intersection(self.members_with(Features::GROUPS))
     }
 
     /// Returns the members whose reports an empty node awaits before it is ready. A silent one could hold it up for ever.

@@ -485,12 +485,12 @@ pub(super) fn send_result(
 
 /// Returns the members to which a command can be forwarded now.
 fn peers(local: &Local) -> NodeSet {
-    local.nodes.request_recipients().intersection(local.nodes.members_with(Features::EXTENSIONS))
+    local.nodes.request_recipients().intersection(local.nodes.members_with(Features::FORWARDED_COMMANDS))
 }
 
 /// The members that take forwarded commands when they can be reached.
 fn possible_peers(local: &Local) -> NodeSet {
-    local.nodes.members().intersection(local.nodes.members_maybe_with(Features::EXTENSIONS))
+    local.nodes.members().intersection(local.nodes.members_maybe_with(Features::FORWARDED_COMMANDS))
 }
 
 /// Whether only another node can check a token of this job.

@@ -248,7 +248,8 @@ impl Wait {
             return !local.nodes.is_meeting();
         }
         // Older versions cannot be probed.
-        self.synced.contains_all(maybe_up.intersection(local.nodes.members_maybe_with(Features::EXTENSIONS)))
+        self.synced
+            .contains_all(maybe_up.intersection(local.nodes.members_maybe_with(Features::BARRIER_PROBES)))
             && (!self.is_new_member || local.nodes.expected_targets().len() >= self.reached_by_peers)
     }
 

@@ -100,7 +100,7 @@ impl BatchParts {
 
     /// Repeats the recent withdrawals to a node that has a new link, since it may have missed them.
     pub(super) fn repeat_withdrawals(&self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
-        let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::EXTENSIONS));
+        let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::WHOLE_BATCHES));
         for withdrawal in &self.withdrawn {
             local.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
         }
@@ -129,7 +129,7 @@ pub(super) fn unmark(store: &mut Store, index: JobIndex) {
 
 /// Whether no member is known to lack support for parts and withdrawals.
 pub(super) fn all_support_whole_batches(local: &Local) -> bool {
-    local.nodes.members_known_without(Features::EXTENSIONS).is_empty()
+    local.nodes.members_known_without(Features::WHOLE_BATCHES).is_empty()
 }
 
 /// Identifies the batch to which a replica belongs.

@@ -37,7 +37,8 @@ enum PurgeAction {
 impl PurgeAction {
     fn for_job(local: &Local, index: JobIndex) -> PurgeAction {
         let job = &local.store.jobs[index];
-        let purging_nodes = local.nodes.members_with(Features::SKIPS).union(NodeSet::only(NodeIndex::MYSELF));
+        let purging_nodes =
+            local.nodes.members_with(Features::PURGES).union(NodeSet::only(NodeIndex::MYSELF));
         if job.phase == Phase::Replicating {
             PurgeAction::RefuseAdd
         } else if let Some(until) = awaits_fan_out_until(&local.store, job) {

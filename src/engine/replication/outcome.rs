@@ -14,7 +14,7 @@ use crate::types::extras::{ENDED, KEPT, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
 /// The features that a node needs in order to receive outcomes.
-const OUTCOME_FEATURES: Features = Features::BATCH.union(Features::SKIPS);
+const OUTCOME_FEATURES: Features = Features::BATCH.union(Features::OUTCOMES);
 
 /// Sends `nodes` a job's outcome, if this node has one. Older versions keep no outcomes, and are skipped.
 pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {

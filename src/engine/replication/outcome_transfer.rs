@@ -65,7 +65,8 @@ impl Replicator {
 
     /// Returns how many outcomes a leaving node still has to transfer. Returns 0 if no member could ever take them.
     pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
-        if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::EXTENSIONS).is_empty() {
+        if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::OUTCOME_TRANSFER).is_empty()
+        {
             return 0;
         }
         let transfer = &self.outcome_transfer;
@@ -81,7 +82,8 @@ impl Replicator {
 
     /// Offers the next outcomes, and repeats offers that were not answered.
     pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
-        let targets = drain::target_nodes(local).intersection(local.nodes.members_with(Features::EXTENSIONS));
+        let targets =
+            drain::target_nodes(local).intersection(local.nodes.members_with(Features::OUTCOME_TRANSFER));
         if targets.is_empty() {
             return;
         }

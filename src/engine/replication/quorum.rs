@@ -16,7 +16,7 @@ use crate::types::{NodeSet, UnixMillis};
 /// without the majority if none of the silent members can be expected to answer.
 pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, order: GroupOrder) -> bool {
     let members = local.nodes.members();
-    let silent = members.without(answered).without(local.nodes.members_known_without(Features::KEYS));
+    let silent = members.without(answered).without(local.nodes.members_known_without(Features::GROUPS));
     let expected = silent
         .intersection(local.nodes.recipients())
         .intersection(local.nodes.possible_holders())

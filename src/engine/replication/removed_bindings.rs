@@ -30,7 +30,7 @@ fn send(local: &mut Local, index: JobIndex, receivers: NodeSet, out: &mut Effect
     }
     let queues = &local.store.queues;
     for name in queues.policies.names_matching(queues.name(local.store.jobs[index].queue)) {
-        for node in receivers.intersection(local.nodes.members_with(Features::SKIPS)).iter() {
+        for node in receivers.intersection(local.nodes.members_with(Features::POLICIES)).iter() {
             let Some(link) = local.nodes.link_up(node) else { continue };
             if !local.policies.sent_removed_bindings.insert((link, name.clone())) {
                 continue;

@@ -285,7 +285,7 @@ fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
     if motion.in_flight == BARRIER_MOTION {
         // A node that is too old for barriers may have joined since the job was added. It would name no jobs under the
         // limit 0, so it gets the limit 1.
-        let older = voters.without(local.nodes.members_with(Features::QUEUE_CONTROLS));
+        let older = voters.without(local.nodes.members_with(Features::BARRIERS));
         quorum::send_group_message(
             local,
             older,

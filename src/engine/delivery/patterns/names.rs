@@ -104,7 +104,7 @@ impl RemoteQueues {
 
     fn ask(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
         *self = RemoteQueues { asked_at: local.store.now, ..RemoteQueues::default() };
-        let supporting = local.nodes.members_with(Features::KEYS);
+        let supporting = local.nodes.members_with(Features::PATTERNS);
         local.nodes.send_all(supporting, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
     }
 

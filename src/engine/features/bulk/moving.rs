@@ -338,7 +338,8 @@ fn is_ordered_dead_letter(extras: &Extras<'_>) -> bool {
 /// that are down or run an older version are not waited for.
 fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
-    let able = local.nodes.request_recipients().intersection(local.nodes.members_with(Features::EXTENSIONS));
+    let able =
+        local.nodes.request_recipients().intersection(local.nodes.members_with(Features::CONFIRMS_SHIPMENTS));
     *nodes = nodes.intersection(able).intersection(local.nodes.expected_targets());
     task.last_job_at = local.store.now;
     if nodes.is_empty() {
@@ -408,7 +409,7 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     let answering = local.nodes.members().without(local.nodes.absent_peers());
     // Older nodes do not confirm that they have sent everything, and RC1 nodes are not asked for the matches of a
     // search.
-    let confirming = answering.without(local.nodes.members_known_without(Features::EXTENSIONS));
+    let confirming = answering.without(local.nodes.members_known_without(Features::CONFIRMS_SHIPMENTS));
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked = if task.matches.is_some() {
             answering.intersection(local.nodes.request_recipients())

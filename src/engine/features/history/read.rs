@@ -178,8 +178,8 @@ impl RetainedReads {
         let queue = reading.queue.to_vec().into();
         let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
         // Members of versions without retained jobs have none to miss.
-        let members = local.nodes.members_maybe_with(Features::KEYS);
-        let asked = local.nodes.members_with(Features::KEYS).intersection(local.nodes.recipients());
+        let members = local.nodes.members_maybe_with(Features::RETAINED_JOBS);
+        let asked = local.nodes.members_with(Features::RETAINED_JOBS).intersection(local.nodes.recipients());
         let request_id =
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);

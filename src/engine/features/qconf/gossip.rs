@@ -25,7 +25,7 @@ use crate::types::{NodeIndex, PolicyRow};
 /// Sends the digest of this node's map to a node that has answered a ping. Sends nothing if the map is empty.
 pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
     let knows_nothing = local.store.queues.policies.is_empty() && local.policies.users.shared().is_none();
-    if knows_nothing || !local.nodes.members_with(Features::SKIPS).contains(node) {
+    if knows_nothing || !local.nodes.members_with(Features::POLICIES).contains(node) {
         return;
     }
     local.policies.drop_old_tombstones(&mut local.store);

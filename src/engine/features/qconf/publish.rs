@@ -113,7 +113,7 @@ pub(crate) fn change_users(local: &mut Local, change: UsersChange, source: Sourc
 
 /// Sends `rows` to the members that support them, and returns those members.
 fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
-    let supporting = local.nodes.members_with(Features::SKIPS);
+    let supporting = local.nodes.members_with(Features::POLICIES);
     for rows in rows.chunks(ROWS) {
         local.nodes.send_all(supporting, &Message::Policies { rows: rows.to_vec() }, out);
     }

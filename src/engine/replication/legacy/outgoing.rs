@@ -154,7 +154,9 @@ pub(in crate::engine::replication) fn hand_over(
     };
     if !job.is_at_most_once() {
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
-    } else if local.nodes.members_with(Features::EXTENSIONS).contains(to) && job.phase != Phase::Replicating {
+    } else if local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to)
+        && job.phase != Phase::Replicating
+    {
         // This node keeps a stub of the job, which sends RELEASE. A new job needs ENQUEUE too, because its replica does
         // not list this node as a holder, and only a holder can release it.
     } else if local.nodes.with_batches().contains(to) && job.phase != Phase::Queued {

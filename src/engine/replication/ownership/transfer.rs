@@ -34,7 +34,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     }
     let knows_ownership = local.nodes.with_ownership().contains(to);
     // Whether the receiver supports the two phases.
-    let reserves = local.nodes.members_with(Features::EXTENSIONS).contains(to);
+    let reserves = local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to);
     let (two_phase, others): (Vec<JobIndex>, _) =
         jobs.iter().partition(|index| reserves && local.store.jobs[**index].is_at_most_once());
     two_phase.into_iter().for_each(|index| reserve_at(local, index, to, out));
@@ -150,7 +150,7 @@ pub(in crate::engine::replication) fn hand_over(
         return false;
     }
     // Such an old node would never confirm the term, so no stub is kept.
-    if is_at_most_once && !local.nodes.members_with(Features::EXTENSIONS).contains(to) {
+    if is_at_most_once && !local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to) {
         local.store.drop_record(index);
         return true;
     }
