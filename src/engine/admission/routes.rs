@@ -3,9 +3,12 @@
 //! A job lists the bound queues whose filters it passes in two of its extras: `TARGETS` has each queue with its retry
 //! time, and `TARGET_TTLS` those with their own TTL.
 //!
-//! The batch is admitted as one model job, which lists every queue that some body could reach. Each job
-//! then lists only its own queues, and the batch is charged for those. `add_jobs` calls `Routes::find` before
-//! admission, and `Routes::extras` after it.
+//! Admission checks a batch once, as one *model* job that stands for all its jobs. The model lists every queue that
+//! some body could reach. Each job then lists only its own queues, and the batch is charged for those. For example, if
+//! the queues `eu` and `us` are bound with filters on the body's region, the model lists both, and a job for Europe
+//! only `eu`.
+//!
+//! `add_jobs` calls `Routes::find` before admission, and `Routes::extras` after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

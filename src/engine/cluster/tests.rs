@@ -117,7 +117,7 @@ fn a_table_comes_back_as_it_was_stored() {
 fn a_holder_that_is_no_member_keeps_its_row_when_it_becomes_one() {
     let mut engine = engine("");
     assert_eq!(engine.local.holder_row(id(1)), Some(NodeIndex::MYSELF));
-    let row = engine.local.holder_row(id(2)).expect("there is room for a stranger");
+    let row = engine.local.holder_row(id(2)).expect("a non-member gets a row");
     assert_eq!(engine.local.holder_row(id(2)), Some(row), "it has one row");
     assert!(engine.local.nodes.is_alone() && engine.local.nodes.known() == 1, "it is not shown");
     join(&mut engine, 2);
@@ -161,7 +161,7 @@ fn a_forgotten_node_keeps_its_row_until_it_is_released_or_returns() {
 #[test]
 fn a_non_member_can_be_forgotten() {
     let mut engine = engine("");
-    let row = engine.local.holder_row(id(2)).expect("there is room");
+    let row = engine.local.holder_row(id(2)).expect("a non-member gets a row");
     let out = ask(&mut engine, ClusterRequest::Forget { id: id(2) });
     assert!(matches!(out.iter().last(), Some(Effect::Reply { reply: Reply::Ok, .. })));
     assert_eq!(engine.local.nodes.table[row].standing, Standing::Forgotten);

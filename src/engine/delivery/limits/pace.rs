@@ -1,10 +1,19 @@
 //! Keeps the *pace record* of a queue with a slow `rate`: the time until which the granted permits use up the rate.
 //!
-//! The record is stored like a job's outcome, on disk and on all nodes. It therefore survives a restart and a change of
-//! the queue's coordinator, either of which would otherwise allow the next permit too early.
+//! Say that a queue allows one job per hour, and that its coordinator grants a permit at 9:00. The pace is then 10:00.
+//! If the coordinator restarted or was replaced at 9:05 and forgot that, the next job would run 55 minutes early. So
+//! the record is stored like a job's outcome, on disk and on all nodes.
 //!
-//! Outcomes are stored under job IDs, so a pace record has an ID of that type. It has two times: `PLACE` is the pace after
-//! the last granted permit, and `TOKEN` that after the last refunded one. Nodes merge records by taking the later of each.
+//! A permit that no worker has used is *refunded*, which sets the pace back. Nodes merge records by taking the later of
+//! each time, so a refund cannot lower the stored pace. The record therefore has two times, in extras that mean
+//! something else in a job:
+//!
+//! | Extra | The pace after |
+//! | --- | --- |
+//! | `PLACE` | the last granted permit |
+//! | `TOKEN` | the last permit that was refunded later |
+//!
+//! The record holds back the next permit only while `PLACE` is later than `TOKEN`.
 
 use crate::bus::internal::Message;
 use crate::engine::api::Effects;
@@ -19,8 +28,8 @@ use crate::types::{Extras, JobId, NodeSet, UnixMillis};
 /// A rate is slow if its permits are at least this far apart. Forgetting its pace would then let noticeably more jobs
 /// through.
 const SLOW_RATE_NANOS: u64 = 1_000_000_000;
-/// A record's ID is derived like that of a job with a deduplication key. This takes the place of the number that
-/// distinguishes successive jobs with the same key.
+/// Outcomes are stored under job IDs, so a record's ID is derived like that of a job with a deduplication key. This
+/// takes the place of the number that distinguishes successive jobs with the same key.
 const RECORD_NUMBER: u64 = u64::MAX - 2;
 
 /// Returns the ID of a queue's pace record, or `None` if the queue has no slow rate. Each rate has its own ID.
@@ -58,8 +67,10 @@ fn publish(local: &mut Local, id: JobId, until: UnixMillis, extras: Extras<'stat
     );
 }
 
-/// Whether a record is about a later permit than `pace` is, and that permit was not refunded. Compares the time that its
-/// writer stored in it, because its expiry counts from its arrival, which a partition can delay by many seconds.
+/// Whether a record is about a later permit than `pace` is, and that permit was not refunded.
+///
+/// This compares the times in the record, and not its expiry. The expiry counts from the record's arrival, which a
+/// network partition can delay by many seconds.
 pub(super) fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
     let refunded = record.extras.number(TOKEN).unwrap_or(0);
     record.extras.number(PLACE).is_none_or(|until| until > pace.0.max(refunded))

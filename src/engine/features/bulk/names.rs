@@ -56,8 +56,9 @@ impl NameReports {
 
 /// The names that have turned out to be queues, each with the time until which that counts.
 ///
-/// A command may remove the last trace of its queue, or the queue's only node may fall silent. The repetition of that
-/// command must not reach other queues.
+/// Say that CANCEL IN removes the last jobs of a queue that is named `a*`, or that the only node with this queue falls
+/// silent. If the client repeats the command, no node reports the queue. Without this memory, the name would now be a
+/// prefix, and the command would cancel the jobs of `ab`.
 #[derive(Debug, Default)]
 pub(super) struct KnownQueues(BTreeMap<Box<[u8]>, UnixMillis>);
 

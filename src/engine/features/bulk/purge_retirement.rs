@@ -1,13 +1,22 @@
 //! Drops a purge from the policies once it can affect no job at any member.
 //!
-//! A node has *applied* a purge when its passes over the jobs and outcomes have ended, the removals are on disk, and
-//! no topic job from before the purge can still fan out into a purged queue. In a round, a node sends the digests of
-//! purges that it has applied in ASKPURGED. Each member answers PURGED with those that it has applied too, and the node
-//! deletes the ones that all have named.
+//! Each QPURGE is stored in the policy map (`purge.rs`), so an application that purges often would fill the map. But a
+//! purge that is dropped too early lets a member bring the purged jobs back. So all members must have *applied* it,
+//! which means at each of them:
 //!
-//! A few purges stay for an hour, for a node that is restored or joins again with old jobs. If there are many, they go
-//! at once, and QPURGE is answered no faster than they go. While a member is unreachable or runs an earlier release,
-//! all stay.
+//! - The background passes that remove the purged jobs and outcomes have ended.
+//! - The removals are on disk.
+//! - No topic job from before the purge can still fan out into a purged queue.
+//!
+//! Any node finds that out in a *round*, in which a purge is named by the digest of its row:
+//!
+//! 1. The node sends ASKPURGED, with the purges that it has applied.
+//! 2. Each member answers PURGED, with those of them that it has applied too.
+//! 3. The node deletes the purges that all members have named.
+//!
+//! While there are at most [`FEW`] purges, each stays for an hour, in case a node is restored or joins again with old
+//! jobs. If there are more, they are dropped as soon as possible. Beyond `Store::max_stored_purges`, QPURGE is answered
+//! no faster than they are dropped. While a member is unreachable or runs an earlier release, all stay.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +36,8 @@ const FEW: usize = 16;
 const CALM_INTERVAL: Millis = Millis(600_000);
 /// The time between two rounds while there are many. It grows with each round in a row that drops none.
 const BUSY_INTERVAL: ExpBackoff = ExpBackoff::new(Millis(25), Millis(60_000));
-/// After this many such rounds, QPURGE no longer waits for them.
+/// After this many rounds in a row that drop no purge, QPURGE no longer waits. Otherwise an unreachable member would
+/// block it.
 const MAX_AWAITED_ROUNDS: u8 = 6;
 /// How often the end of the passes is checked for.
 const POLL_INTERVAL: Millis = Millis(10);
@@ -39,7 +49,8 @@ const MAX_PER_ROUND: usize = 1024;
 /// The state of applying purges, and of this node's round.
 #[derive(Debug, Default)]
 pub(crate) struct Retirement {
-    /// The serial number up to which the passes and the disk are done with the purges.
+    /// The purges up to this serial number (`StoredPurge::serial`) have had their passes, and their removals are on
+    /// disk.
     applied: u64,
     /// The next value of `applied`, and when the disk has synced it.
     syncing: Option<(u64, UnixMillis)>,
@@ -83,6 +94,7 @@ impl Retirement {
         }
     }
 
+    /// Whether too many purges are stored, while the rounds can still be expected to drop some.
     fn is_behind(&self, store: &Store) -> bool {
         self.fruitless_rounds < MAX_AWAITED_ROUNDS
             && self.next_round.is_some()
@@ -94,7 +106,7 @@ impl Retirement {
         if has_many { BUSY_INTERVAL.delay(self.fruitless_rounds) } else { CALM_INTERVAL }
     }
 
-    /// Does what is due.
+    /// Checks whether the passes have ended, and begins a round, if either is due.
     pub(crate) fn continue_retiring(&mut self, local: &mut Local, purges: &mut Purges, out: &mut Effects) {
         let now = local.store.now;
         if self.check_at.is_some_and(|at| at <= now || self.syncing.is_none()) {
@@ -135,7 +147,8 @@ impl Retirement {
 
     /// Whether this node has applied a purge.
     fn has_applied(&self, store: &Store, purges: &Purges, purge: &StoredPurge) -> bool {
-        // New jobs are dated after the purge. They must stay so when it is gone here, but not yet at other nodes.
+        // This node's clock must have passed the purge's time. Once the purge is dropped here, new jobs are dated by
+        // that clock, and a node that still has the purge would remove earlier ones.
         purge.serial <= self.applied && purge.until < store.now && !awaits_fan_out(purges, purge)
     }
 
@@ -150,7 +163,8 @@ impl Retirement {
             // Only another pass can show that those topic jobs are gone.
             purges.request_pass(&mut local.store);
         }
-        // This node's own passes end once QPURGE is slowed down, so waiting for them is no failure.
+        // A round that only waits for this node's own passes does not count as fruitless. They will end, because QPURGE
+        // is slowed down meanwhile.
         let awaits_passes = digests.is_empty() && self.check_at.is_some() && !local.store.disk.fails;
         self.fruitless_rounds =
             if has_many { self.fruitless_rounds.saturating_add(u8::from(!awaits_passes)) } else { 0 };

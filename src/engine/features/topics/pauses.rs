@@ -1,5 +1,14 @@
-//! Handles a pause of the output that cannot stop the bound queues of its topics (`store/policy/map/topic_pauses.rs`):
-//! a member is too old for that, or the user may not pause them. It is refused if it would then stop nothing.
+//! Handles a pause of a topic's output in the cases in which it cannot stop the bound queues.
+//!
+//! A topic delivers nothing itself, so pausing its output normally stops the queues that are bound to it
+//! (`store/policy/map/topic_pauses.rs`). There are two exceptions:
+//!
+//! - The user may not pause all of those queues. The request then arrives wrapped in `SparingBoundQueues`, and the
+//!   pause is stored with a field that *spares* them.
+//! - A member runs a release that would go on delivering from them.
+//!
+//! In both cases, a request that would have no other effect is refused, so that nobody believes the workers to be
+//! stopped. The error lists the bound queues, which can be paused by name.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +21,8 @@ use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::TARGETS;
 
-/// Records whether a request that pauses an output spares the bound queues. Returns the request to run, or its refusal.
+/// Checks a request before it runs. If it pauses an output, also records whether that pause spares the bound queues.
+/// Returns the unwrapped request, or its refusal.
 pub(crate) fn prepare<'a>(
     local: &mut Local,
     request: QueueRequest<'a>,
@@ -43,10 +53,12 @@ pub(crate) fn prepare<'a>(
     Ok(request)
 }
 
-/// Returns the refusal to pause the output of `name`, if that names only topics. It has their bound queues.
+/// Returns the refusal to pause the output of `name`, with the names of its bound queues. Returns `None` if the request
+/// has an effect even without those queues.
 fn refusal_of(store: &Store, name: &[u8]) -> Option<Reply> {
     let policies = &store.queues.policies;
-    // The request also resumes a paused input. A topic delivers the jobs from before its first binding itself.
+    // It has one if the name also covers ordinary queues, if it resumes a paused input, or if the topic still has jobs
+    // from before its first binding, which it delivers itself.
     if !policies.is_only_topic(name) || policies.policy_of(name).pause.input || has_own_jobs(store, name) {
         return None;
     }

@@ -74,7 +74,8 @@ pub(crate) struct PolicyMap {
     topic_pauses: TopicPauses,
     /// The values of `dead-queue`, each with the number of names that have it.
     dead_queues: BTreeMap<Name, usize>,
-    /// The queues that have entered or left `dead_queues` since `take_relinked_queues`.
+    /// The queues that have entered or left `dead_queues`, and whose cached policies must follow.
+    /// `take_relinked_queues` takes them.
     changed_dead_queues: Vec<Name>,
     /// The latest time seen in any stamp.
     clock: HybridClock,
@@ -262,7 +263,7 @@ impl PolicyMap {
         old != new
     }
 
-    /// Whether [`PolicyMap::set_local_pause`] would store a pause where there is none.
+    /// Whether `name` has no local pause state yet, and [`PolicyMap::set_local_pause`] would store this one.
     pub(crate) fn needs_local_pause(&self, name: &[u8], state: PauseState) -> bool {
         self.entry(name).is_none_or(|entry| entry.local_pause.is_none())
             && self.is_local_state_needed(name, state)

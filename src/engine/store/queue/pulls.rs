@@ -1,8 +1,12 @@
 //! Decides when a node whose workers never wait pulls jobs from nodes that have no workers
 //! (`delivery/routing/pulling.rs`).
 //!
-//! A node normally asks for jobs only when a worker waits. If its workers are always busy, the jobs on other nodes
-//! could starve. A pull requests such jobs.
+//! A node normally asks for jobs only when a worker waits. Say that all workers are connected to node A, where they
+//! always find a job, and that a producer adds some jobs at node B. Those would starve. So A *pulls*: it asks for jobs
+//! although no worker waits.
+//!
+//! The first pull is due when workers have been busy for [`PERIOD`]. While pulls bring no job, the time between them
+//! grows to four seconds. A worker that waits stops the timer.
 
 use crate::bus::MAX_JOBS;
 use crate::types::{ExpBackoff, Millis, UnixMillis};
@@ -15,14 +19,15 @@ const BACKOFF: ExpBackoff = ExpBackoff::new(PERIOD, Millis(4000));
 /// The pulls of one queue.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pulls {
-    /// `None` until a worker finds a backlog here, or one job after another, or passes over the empty queue.
+    /// When the next pull is due. `None` until workers turn out to be busy: one leaves jobs in the queue, or takes its
+    /// last job twice without waiting in between, or passes over the empty queue for another.
     next_at: Option<UnixMillis>,
     /// How many pulls were made since a job last arrived.
     unanswered: u8,
     /// How many jobs workers have taken since the last pull, and when they took the last.
     taken: u32,
     taken_at: UnixMillis,
-    /// Whether that job has left the queue empty, and no worker has waited since.
+    /// Whether the latest job that was taken left the queue empty, and no worker has waited since.
     was_last: bool,
 }
 
@@ -34,7 +39,8 @@ impl Pulls {
         (self.taken, self.taken_at) = (self.taken.saturating_add(1), now);
         let was_last = std::mem::replace(&mut self.was_last, is_last);
         if is_last {
-            // Normally the worker waits next. But it did not after the previous job, if that was the last one too.
+            // After the last job, a worker normally waits, and no pull is needed. Two last jobs without a wait show a
+            // worker that stays busy, as when each job adds the next one.
             return was_last && self.is_due(now);
         }
         // A pull brings a limited number of jobs, so fast workers pull early.
@@ -59,7 +65,8 @@ impl Pulls {
         self.next_at = self.next_at.map(|at| at.min(now));
     }
 
-    /// Whether a pull is due for workers that are so slow that this node counts as having none between their fetches.
+    /// Whether a pull is due, and no job was taken for [`PERIOD`]. To other nodes, a node with such slow workers seems
+    /// to have none, so they could pull its jobs away before the next fetch.
     pub(crate) fn is_due_for_slow_workers(&self, now: UnixMillis) -> bool {
         self.next_at.is_some_and(|at| at <= now) && !self.has_workers(now)
     }
