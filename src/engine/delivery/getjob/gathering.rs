@@ -1,11 +1,25 @@
 //! Gives a busy worker the jobs that it would get from a single node.
 //!
-//! The job that is next for a worker may be on another node (`routing/watching.rs`), or lack a vote (`groups/`) or a permit
-//! (`limits.rs`). Each takes a round trip. If the worker took another job meanwhile, that queue would lose its turn at every fetch.
+//! # The problem
 //!
-//! So a fetch first *gathers*: it works out its share of each queue (`shares.rs`), requests what is lacking, and waits for the
-//! answers. Then the whole request runs again. The client waits in no line, since a line hands out one job. Instead its shares
-//! count as *claims* on their queues, for which votes and permits are requested, and which other nodes cannot pull.
+//! Say that a worker repeats `GETJOB FROM urgent bulk` at node A, which has a backlog in `bulk`. The jobs of `urgent`
+//! are at node B. The worker always finds a job and never blocks, so B is not asked, and `urgent` starves. The same
+//! happens if the next job is here, but lacks a vote (`groups/`) or a permit (`limits.rs`). Each takes a round trip,
+//! and meanwhile the worker would take a job of another queue.
+//!
+//! # The solution
+//!
+//! A *fetch*, which is one GETJOB, first *gathers*:
+//!
+//! 1. It works out its *share* of each queue: how many jobs it would get there from a single node (`shares.rs`). A
+//!    *supplier* is another node that has reported jobs in the queue (`routing/watching.rs`).
+//! 2. It requests what the shares lack: the jobs of suppliers (`remote_jobs.rs`), votes and permits.
+//! 3. It waits for the answers, for at most [`ANSWER_TIMEOUT`]. Then the whole request runs again.
+//!
+//! The client waits in no line, since a line hands out one job. Instead its shares count as *claims* on their queues.
+//! Votes and permits are requested for that many jobs, and other nodes cannot pull them.
+//!
+//! In these files, `prompt` is the set of nodes that answer quickly enough for a worker to wait for them.
 //!
 //! Invariant: a queue's claims are the sum of its shares in [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
 
@@ -30,14 +44,16 @@ const ANSWER_TIMEOUT: Millis = Millis(100);
 pub(in crate::engine::delivery) const GATHER_TIMEOUT: Millis = Millis(200);
 /// For how long no client waits for a vote after one has waited in vain. A stalled node delays the votes of all queues.
 const VOTE_PAUSE: Millis = Millis(2000);
-/// How many votes may run for later fetches. Their jobs go before any job that arrives meanwhile.
+/// How many votes may be called in advance, for later fetches. Few, because a job that has won its vote is delivered
+/// before any job that arrives meanwhile.
 const MAX_VOTES_AHEAD: u32 = 8;
 
 /// The limits on how often clients gather.
 #[derive(Debug, Default)]
 pub(in crate::engine::delivery) struct Gathering {
+    /// Until when no client waits for a vote ([`VOTE_PAUSE`]).
     skips_votes_until: UnixMillis,
-    /// When a client last began to wait for jobs that are only older than its node's own.
+    /// When the last optional wait began (`remote_jobs.rs`).
     pub(super) optional_wait_at: UnixMillis,
     /// The shares of the current fetch. The buffer is reused, so that GETJOB does not allocate.
     pub(in crate::engine::delivery) shares: Vec<Share>,
@@ -46,13 +62,12 @@ pub(in crate::engine::delivery) struct Gathering {
 /// How a client chooses among its queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::engine::delivery) enum Choice {
-    /// It names one queue, and blocks if this node lacks a job, which serves it as well.
+    /// It names one queue. No other queue can take its turn, so if a job, vote or permit is lacking, it simply blocks.
     Single,
+    /// It names several queues, in the order in which it prefers them.
     Named,
-    /// A pattern, whose workers fetch about this many jobs within the period of a pull.
-    Pattern {
-        intake: u32,
-    },
+    /// It fetches by a pattern. The pattern's workers take about `intake` jobs within `Routing::pull_period`.
+    Pattern { intake: u32 },
 }
 
 impl Delivery {
@@ -65,7 +80,8 @@ impl Delivery {
         (count, choice): (u64, Choice),
         out: &mut Effects,
     ) -> bool {
-        // A limit that this node coordinates can turn out to be reached at once. The next queue then has the turn.
+        // If this node coordinates a limit, a refusal of a permit comes at once. The shares are then planned again, so
+        // that the next queue gets the turn.
         for _ in 0..queues.len() {
             let prompt = self.nodes_to_pull_from(local, queues);
             if !self.plan_named(&local.store, queues, count, prompt) {
@@ -227,7 +243,7 @@ impl Delivery {
                 gatherer.shares.iter().filter(|share| self.is_awaiting(&local.store, share, Choice::Named));
             match awaited.next() {
                 None => self.end_wait(local, key.slot, out),
-                // The later clients come after this one.
+                // This client still waits for one vote or permit of this queue. Later clients must not overtake it.
                 Some(share) if share.queue_id == queue_id && share.jobs == 1 && share.pulls_for.is_none() => {
                     return;
                 }
@@ -268,6 +284,7 @@ pub(in crate::engine::delivery) enum Requested {
     Nothing,
     /// A permit was refused at once, so the shares are different now.
     Answered,
+    /// The client should wait for answers.
     Awaited,
 }
 

@@ -1,8 +1,13 @@
-//! Decides whether a share of a fetch needs jobs of other nodes, and pulls them (`gathering.rs`).
+//! Decides whether a share of a fetch needs jobs of other nodes, and pulls them. `gathering.rs` defines the terms.
 //!
-//! A worker always waits for jobs that it would otherwise pass over, or that have a higher priority. A wait for jobs that are only
-//! older is *optional*: a node allows one in the period of a pull, so that quick workers lose little time. Those are back soon
-//! enough for the jobs that arrive without a wait.
+//! | A supplier has | The worker |
+//! | --- | --- |
+//! | jobs of a queue that the worker would otherwise pass over | waits for a pull |
+//! | jobs of a higher priority than those here | waits for a pull |
+//! | jobs that are only older than those which the worker can get here | may wait for a pull |
+//!
+//! The last kind of wait is *optional*. A node allows one per `Routing::pull_period`, so that quick workers lose little
+//! time. Without the wait the pull is still sent, and a quick worker gets its jobs with one of its next fetches.
 
 use std::cmp::Reverse;
 
@@ -21,8 +26,9 @@ use crate::types::{NodeSet, UnixMillis};
 struct Shortage {
     /// The nodes to pull from.
     nodes: NodeSet,
+    /// The lowest priority that is worth pulling.
     min_priority: i64,
-    /// How many local jobs are as good.
+    /// How many local jobs have at least that priority.
     present: u32,
 }
 
@@ -84,6 +90,7 @@ impl Delivery {
         }
     }
 
+    /// Returns whether an optional wait is allowed now, and if so, records it.
     fn begin_optional_wait(&mut self, now: UnixMillis) -> bool {
         let is_allowed = now.since(self.gathering.optional_wait_at) >= self.routing.pull_period();
         if is_allowed {
@@ -96,7 +103,8 @@ impl Delivery {
 /// Returns what this node lacks of the next `count` jobs of a queue, if one of the nodes in `prompt` has it.
 fn shortage(store: &Store, queue: &Queue, count: u32, is_behind: bool, prompt: NodeSet) -> Option<Shortage> {
     let takes_any = is_behind || queue.candidate_count() < count;
-    // A held job displaces no local one, or every fetch after an acknowledgement would wait for a pull in vain.
+    // A supplier's *held* jobs wait for a limit or for their groups. They do not go before local jobs, or every fetch
+    // after an acknowledgement would wait for a pull in vain.
     let comes_first = |supplier: &&Supplier| {
         takes_any
             || supplier.supply.availability == Availability::Ready

@@ -1,5 +1,8 @@
-//! Works out what a fetch would get from each of its queues if the cluster were one node, and what this node lacks for that
-//! (`gathering.rs`).
+//! Works out what a fetch would get from each of its queues if the cluster were one node, and what this node lacks for
+//! that. `gathering.rs` defines the terms.
+//!
+//! A single node takes one job from each queue in turn. So for `GETJOB COUNT 4 FROM a b`, with one job in `a` and nine
+//! in `b`, the shares are 1 and 3.
 
 use crate::bus::MAX_JOBS;
 use crate::engine::runtime::QueueId;
@@ -11,16 +14,20 @@ use crate::types::{NodeSet, UnixMillis};
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine::delivery) struct Share {
     pub(super) queue_id: QueueId,
-    /// With 0, the client waits only to learn whether other nodes have jobs.
+    /// How many jobs the client should get from the queue. With 0, it waits only to learn whether other nodes have any.
     pub(super) jobs: u32,
     /// How many jobs the queue is likely to have for the client.
     pub(in crate::engine::delivery) expected: u32,
     /// Whether the queue has its turn only because of the older jobs of other nodes, although it has jobs here.
     pub(in crate::engine::delivery) is_behind: bool,
-    /// The client waits for pulls until the queue has its jobs with at least this priority.
+    /// If set, the client waits for the open pulls until this node has the share's jobs with at least this priority.
+    /// `i64::MIN` accepts any job, and `i64::MAX` in effect waits for the answers.
     pub(super) pulls_for: Option<i64>,
-    /// How many of the queue's permits were finished when the client asked for one. It ignores the refusals of earlier requests,
-    /// or a worker that has just acknowledged a job would leave before the permit comes which that has freed.
+    /// The value of `Limiter::finished` when the client asked for a permit. A refusal that the coordinator sent before
+    /// it knew this count is ignored.
+    ///
+    /// Say that a worker acknowledges a job of a queue with `in-flight 1`, and fetches again at once. An earlier
+    /// refusal must not send it to another queue, because its acknowledgement has just freed the permit.
     pub(super) finished_permits: u64,
 }
 
@@ -36,7 +43,8 @@ impl Share {
         }
     }
 
-    /// How many jobs the share claims. A client that waits to learn of jobs would take the first.
+    /// How many jobs the share claims. That is at least one: a client that only waits to learn of jobs will take one if
+    /// there is any.
     pub(super) fn claim(&self) -> u32 {
         self.jobs.max(1)
     }

@@ -1,7 +1,11 @@
-//! Works out what a fetch by a pattern would get from a single node (`getjob/gathering.rs`).
+//! Works out what a fetch by a pattern would get from a single node. `getjob/gathering.rs` defines the terms.
 //!
-//! The index of a prefix has only the queues with local jobs. Each prefix therefore also lists a few watched queues that have jobs
-//! on other nodes. The jobs of any further queues are pulled when other nodes name them (`names.rs`).
+//! A pattern serves its queues in the order of their oldest jobs, but the index of a prefix has only the queues with
+//! local jobs. Say that a worker fetches from `mail.*`, and that `mail.b` has the oldest job, at another node. The
+//! index would never offer `mail.b`.
+//!
+//! Each prefix therefore also lists up to [`MAX_SUPPLIED`] queues that have suppliers, and a fetch merges these with
+//! the first queues of the index. The jobs of any further queues are pulled when other nodes name them (`names.rs`).
 
 use super::prefixes::Patterns;
 use super::{MAX_SKIPPED_QUEUES, PatternWait};
@@ -19,8 +23,8 @@ use crate::types::{Millis, NodeSet};
 
 /// How many queues with jobs on other nodes a prefix lists. Each fetch visits all of them.
 pub(super) const MAX_SUPPLIED: usize = 32;
-/// How much younger than those of another node the local jobs of a queue may be. Without that margin, nodes that work off one
-/// backlog side by side would keep exchanging jobs.
+/// A queue with local jobs is pulled only if another node has a job that is older by more than this. Without that
+/// margin, nodes that work off one backlog side by side would keep exchanging jobs.
 const MAX_LEAD: Millis = Millis(500);
 
 impl Patterns {
@@ -106,7 +110,8 @@ pub(super) fn may_be_hidden(store: &Store, prefix: &[u8], queue: &[u8]) -> bool 
     is_derived_queue_hidden_from(prefix, queue) || store.queues.policies.policy_of(queue).is_dead_queue()
 }
 
-/// Returns the position that the jobs of other nodes give a queue, unless its local jobs decide that.
+/// Returns a queue's position in the pattern's order according to the jobs of its suppliers, and its share. Returns
+/// `None` if those jobs do not matter, as when the local ones are about as old.
 fn remote_candidate(store: &Store, queue_id: QueueId, prompt: NodeSet) -> Option<(Position, Share)> {
     let queue = store.queues.queue(queue_id)?;
     let turn = queue.turn_for(shares::suppliers(queue, prompt).map(|supplier| supplier.supply.oldest).min()?);

@@ -32,7 +32,8 @@ const MAX_PULL_PERIOD: Millis = Millis(100);
 const SLOW_PERIOD: Millis = Millis(2000);
 
 impl Routing {
-    /// Returns for how long a pull should keep the workers busy.
+    /// Returns for how long the jobs of one pull should keep the workers busy: eight round trips, but between 10 and
+    /// 100 ms.
     pub(in crate::engine::delivery) fn pull_period(&self) -> Millis {
         Millis(ROUND_TRIPS_PER_PULL * self.pull_quarters / 4).clamp(HEAD_START, MAX_PULL_PERIOD)
     }
@@ -128,6 +129,8 @@ impl Delivery {
         if let Some(queue_id) = intern_if_capacity(&mut local.store, name) {
             local.store.queues.open(queue_id, now);
             answer = self.send_pulled_jobs(local, queue_id, sender, pull, out);
+            // What the sender will believe this node's supply to be: what the answer says, or no jobs after its first
+            // PULL. Otherwise its belief does not change.
             let known = if pull.is_awaited { Some(answer.0) } else { pull.is_first.then(Supply::default) };
             local.store.queues.open(queue_id, now).traffic_mut(now).watchers.subscribe(sender, known, now);
             local.store.agenda.mark_ready(queue_id);
@@ -168,7 +171,8 @@ impl Delivery {
         (supply, moved.at_most_once)
     }
 
-    /// Handles SUPPLY. `following` is set if it answers a pull.
+    /// Handles SUPPLY. If the message answers a pull, `following` is the number of pulled jobs that will arrive after
+    /// it.
     pub(crate) fn supply_message(
         &mut self,
         local: &mut Local,

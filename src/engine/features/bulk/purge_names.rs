@@ -1,7 +1,9 @@
-//! Recognizes a QPURGE of `sync/*.dead`, the name under which the metrics sum the dead letters of the queues `sync/*`.
+//! Catches a QPURGE whose name has a `*` before `.dead`, which would silently purge nothing.
 //!
-//! Only a final `*` is a wildcard, so that names one queue. If no node has it, but some node has such dead letters, the
-//! purge is refused. The nodes are asked as for QSTAT GLOBAL (`query/global.rs`).
+//! The metrics sum the dead letters of the queues `sync/*` under the name `sync/*.dead`, so an operator may try to
+//! purge that name. But only a final `*` is a wildcard, and the command would address one queue of exactly that name.
+//! So the purge is refused if no node has that queue, while some node has dead letters in a queue such as
+//! `sync/42.dead`. The nodes are asked as for QSTAT GLOBAL (`query/global.rs`).
 
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;

@@ -13,7 +13,8 @@ use crate::engine::runtime::Bulk;
 use crate::engine::store::Store;
 use crate::types::{JobId, Millis, UnixMillis};
 
-/// The most commits that are kept, in about 3 MB. An older one that is lost waits for its job's status check.
+/// The most commits that are remembered, in about 3 MB. If an older one was lost, its job stays prepared until its
+/// status check.
 const MAX_KEPT: usize = 100_000;
 /// How many jobs one repeated message names.
 const BATCH_SIZE: usize = 1000;
@@ -76,8 +77,8 @@ impl ForwardedCommits {
         self.send(local, jobs, out);
     }
 
-    /// Forgets the commits that are so old that their link, had it broken, would have timed out. Keeps all while a member is
-    /// unreachable, since it may own their jobs.
+    /// Forgets the commits that must have arrived: if their link had broken, it would have timed out by now. Keeps all
+    /// while a member is unreachable, since it may own their jobs.
     fn forget_arrived(&mut self, local: &Local) {
         let (now, nodes) = (local.store.now, &local.nodes);
         self.check_at = now + CHECK_INTERVAL;

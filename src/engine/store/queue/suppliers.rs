@@ -17,15 +17,19 @@ longer!(WATCH_LIFETIME.0, TRUSTED_FOR.0, "a node does not rely on a subscription
 pub(crate) struct Supplier {
     pub(crate) node: NodeIndex,
     pub(crate) supply: Supply,
-    /// Until this time its jobs do not displace local ones. With many priorities, every few jobs would otherwise need a pull.
+    /// Until this time, its jobs do not go before local ones even if they have a higher priority. Set when it has
+    /// answered a pull and has only lower priorities left. With many priorities, every few jobs would otherwise need a
+    /// pull.
     pub(crate) yields_until: UnixMillis,
     /// How many jobs of the queue had been acknowledged here when it last reported.
     acknowledged: u64,
 }
 
 impl Supplier {
-    /// Whether a pull may bring a job, if `acknowledged` jobs have been acknowledged here. An acknowledgement releases a held
-    /// job before its node could report that.
+    /// Whether a pull may bring a job. `acknowledged` is the queue's current count of acknowledgements on this node.
+    ///
+    /// A supplier whose jobs are all held is worth a pull if a job was acknowledged here since its report. That may
+    /// have released the next job of a group there, and the new report may still be on its way.
     pub(crate) fn is_worth_a_pull(&self, acknowledged: u64) -> bool {
         self.supply.availability == Availability::Ready || self.acknowledged != acknowledged
     }
@@ -43,12 +47,14 @@ struct OpenPull {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suppliers {
     known: Vec<Supplier>,
-    /// When this node last subscribed, and at which nodes. Those are forgotten if messages may have been lost.
+    /// When this node last subscribed.
     watched_at: UnixMillis,
+    /// The nodes at which it did. Emptied if messages may have been lost, so that it subscribes again.
     watched: NodeSet,
     /// Oldest first.
     open_pulls: Vec<OpenPull>,
-    /// How many jobs have yet to follow the answers to pulls.
+    /// How many pulled jobs are still on their way, although their pulls were answered. An at-most-once job arrives
+    /// after the answer, because its transfer has two phases.
     following: u32,
 }
 

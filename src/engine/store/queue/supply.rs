@@ -1,5 +1,16 @@
-//! Counts what a queue could deliver, by what its jobs still lack. A cluster compares these counts with those of other nodes, and
-//! with what busy workers need (`delivery/getjob/gathering.rs`).
+//! Counts the jobs that a queue could deliver. Busy workers compare these counts with what they need
+//! (`delivery/getjob/gathering.rs`), and other nodes are sent a summary, the queue's *supply*.
+//!
+//! A job of an ordered group needs a vote, and a job of a limited queue needs a permit. Each of these counts includes
+//! the next one:
+//!
+//! | Count | Jobs that lack |
+//! | --- | --- |
+//! | [`Queue::candidate_count`] | at most a vote and a permit |
+//! | [`Queue::voted_count`] | at most a permit |
+//! | [`Queue::deliverable_count`] | nothing |
+//!
+//! A job that waits behind an earlier job of its group is in none of them.
 
 use super::Queue;
 use super::rules::priority_of;
@@ -35,7 +46,7 @@ impl Queue {
         self.voted_count().min(self.limiter().map_or(u32::MAX, |limiter| limiter.permits()))
     }
 
-    /// How many jobs the clients that wait outside the line will take.
+    /// How many jobs the gathering clients will take. Those clients are not in the line.
     pub(crate) fn claims(&self) -> u32 {
         self.traffic.as_ref().map_or(0, |traffic| traffic.claims)
     }

@@ -22,7 +22,8 @@ pub(crate) struct Watchers {
     all: Vec<Watcher>,
     /// When the current change of the supply is reported, if it lasts.
     report_at: Option<UnixMillis>,
-    /// Until this time the jobs that this node has pulled ahead are kept for its own workers.
+    /// Until this time, new supply is not reported. This node has pulled those jobs in advance for its own workers, and
+    /// other nodes should not pull them away.
     pub(crate) stock_until: UnixMillis,
 }
 
@@ -32,16 +33,20 @@ impl Watchers {
         self.all.is_empty()
     }
 
-    /// Begins or renews a node's subscription. `known` is the supply that the node knows of, if that has changed.
+    /// Begins or renews a node's subscription. `known` is what that node now believes the supply to be, or `None` if
+    /// its belief is unchanged.
     pub(crate) fn subscribe(&mut self, node: NodeIndex, known: Option<Supply>, now: UnixMillis) {
         let before = self.all.extract_if(.., |watcher| watcher.node == node).next();
         let told = known.or(before.map_or(Some(Supply::default()), |before| before.told));
         self.all.push(Watcher { node, until: now + WATCH_LIFETIME, told });
     }
 
-    /// Returns the nodes that must be told of `supply` now, and when to check again. A supply that has fallen is reported at
-    /// once, so that no worker waits for a pull in vain. So is a released job that no local worker will take, or each job of a group
-    /// would wait for the head start.
+    /// Returns the nodes that must be sent `supply` now, and when to check again.
+    ///
+    /// A change is normally reported only if it lasts for [`HEAD_START`]. Two changes are reported at once:
+    ///
+    /// - The availability has fallen. Otherwise a worker of another node would wait for a pull in vain.
+    /// - The jobs were held, and this node has no workers. Otherwise each job of a group would wait for the head start.
     pub(crate) fn review(
         &mut self,
         supply: Supply,

@@ -1,4 +1,8 @@
-//! Works out from the nodes' views of a chain of IDs what has become of its first job.
+//! Works out from the nodes' views of a chain of IDs what has become of its first job. `mod.rs` defines the terms.
+//!
+//! In the chain, jobs and their dead letters alternate. It is followed for as long as each job is dead and its dead
+//! letter is gone. Say that a job was dead-lettered and redriven, and that the redriven job is running. The finding is
+//! then that running job, or the dead first job if the request does not follow redrives.
 
 use super::views::{View, chain};
 use crate::engine::api::reply::{JobDetails, StatusReport};
@@ -26,6 +30,8 @@ pub(super) enum Finding<'a> {
 }
 
 impl<'a> Finding<'a> {
+    /// Follows the chain of `first`, using the best view of each ID. `follows` says whether to continue with redriven
+    /// jobs.
     pub(super) fn of(
         first: JobId,
         follows: bool,
@@ -50,7 +56,8 @@ impl<'a> Finding<'a> {
         finding
     }
 
-    /// Returns the view that must be current for the finding to be true.
+    /// Returns the view on which the finding rests: that of the job, or of its dead letter. The finding is final if
+    /// that view is conclusive.
     pub(super) fn basis(self) -> Option<&'a View> {
         match self {
             Finding::Job(view) | Finding::Letter { letter: view, .. } => Some(view),

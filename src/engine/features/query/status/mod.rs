@@ -3,8 +3,9 @@
 //! That is the job's owner, or any node that knows of its end. A node with a replica therefore asks only the owner (ASKSHOW), and a
 //! node without one asks all. The reply goes out as soon as an answer (SHOWN) is conclusive.
 //!
-//! A dead job lives on as a dead letter, and after a redrive as another job. Their IDs derive from the job's, so one question covers
-//! this *chain* of IDs. `views.rs` builds a node's answer, and `findings.rs` interprets the answers.
+//! A dead job lives on as a dead letter, and after a redrive as another job. Their IDs derive from the job's, so one
+//! request covers this *chain* of IDs. A node answers with a *view* of each ID that it knows (`views.rs`), and
+//! `findings.rs` interprets the views. A view is *conclusive* if it comes from the owner or reports an end.
 //!
 //! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another *round*.
 
@@ -119,7 +120,8 @@ impl Inquiry {
 /// The `SHOW … GLOBAL` requests that wait for other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct StatusQueries {
-    /// By the request ID of their current round. The low byte is the round, so the earliest deadline comes first.
+    /// By the request ID of their current round. Its low byte counts the rounds, and the other bytes number the
+    /// inquiries. All have the same timeout, so the first entry has the earliest deadline.
     open: BTreeMap<u64, Inquiry>,
     begun: u64,
 }
@@ -164,6 +166,7 @@ impl StatusQueries {
                     inquiry.views.retain(View::has_ended);
                     (inquiry.first, inquiry.asked, inquiry.answered) =
                         (first, NodeSet::EMPTY, NodeSet::EMPTY);
+                    // Count the round in the low byte, so that late answers to the previous one are ignored.
                     question = question & !0xff | (question + 1) & 0xff;
                 }
                 Step::Reply(reply) => {

@@ -33,7 +33,8 @@ impl View {
         self.details.extras.get(ENDED) == Some(EndReason::Dead.word().as_bytes())
     }
 
-    /// Whether a redrive can have made the job. The record of an end keeps no such mark, unless it is an outcome.
+    /// Whether a redrive may have made the job. A redriven job and its outcome have the extra `REDRIVEN`. An ended job
+    /// without an outcome, and so without `ENDED_AT`, has lost its extras, and may have had it.
     pub(super) fn may_be_redriven(&self) -> bool {
         self.details.extras.get(REDRIVEN).is_some()
             || self.has_ended() && self.details.extras.get(ENDED_AT).is_none()
@@ -44,7 +45,8 @@ impl View {
         self.has_ended() || self.owner == Some(self.node)
     }
 
-    /// Returns a key by which the better of two views of a job is the greater. A dead job can still be completed by its worker.
+    /// Returns a key by which the better of two views of a job is the greater. An end beats an unfinished state. Any
+    /// other end beats `dead`, because a worker can still complete a dead-lettered job. Then the later term wins.
     pub(super) fn rank(&self) -> impl Ord {
         (self.has_ended(), !self.is_dead(), self.term, self.is_conclusive(), self.queue().is_some())
     }

@@ -4,6 +4,9 @@
 //! 2. The most specific own state among the name and its prefixes applies.
 //! 3. The timed pauses of these names are added, except those of prefixes above a name whose own state is `none`. Such a
 //!    name is *exempt* (`exemptions.rs`).
+//!
+//! For example, if `mail.*` is paused, `mail.bulk` inherits that. If `mail.urgent` has the own state `none`, it is
+//! exempt, and stops only for a timed pause of its own name.
 
 use super::entry::Entry;
 use super::{PAUSE, PolicyMap};
@@ -59,8 +62,9 @@ impl PolicyMap {
         pause_from(self.entries_above(name), scope)
     }
 
-    /// Whether `state` must be stored as the local state of `name`. A pause that equals an inherited one must, because it
-    /// outlasts that.
+    /// Whether `state` must be stored as the local state of `name`, because the state that the name has without it
+    /// differs or may change. For example, a queue that is paused while its prefix is paused too must stay paused when
+    /// the prefix is resumed.
     pub(super) fn is_local_state_needed(&self, name: &[u8], state: PauseState) -> bool {
         match self.entry(name).and_then(|entry| entry.own_pause(Scope::Cluster)) {
             Some(shared) => shared != state,

@@ -1,7 +1,13 @@
-//! Finds the bound queues that deliver nothing because the output of a topic is paused. No row is stored for them.
+//! Finds the bound queues that deliver nothing because the output of a topic is paused. Such a queue is *held back*. No
+//! row is stored for it: each node derives this from the pauses and the bindings.
 //!
-//! A pause whose name also covers the bound queue does not count, because the queue's own state then decides. It can thus
-//! be exempt from a pause of all queues. Nor does a binding count that was made without permission to pause the queue.
+//! For example, if the queue `billing` is bound to the topic `orders`, pausing the output of `orders` holds `billing`
+//! back. There are three exceptions:
+//!
+//! - The paused name also covers the bound queue, as `*` does. The queue's own pause state then decides, so that it can
+//!   be exempt from a pause of all queues.
+//! - The binding was made by a user who may not pause the queue.
+//! - The pause was made by a user who may not pause all bound queues ([`SPARES_BOUND_QUEUES`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -56,7 +62,8 @@ fn stops_bound_queues(entry: &Entry) -> bool {
 }
 
 impl PolicyMap {
-    /// Follows the changes since the last call. Returns the queues that are now held back, or no longer, or by another topic.
+    /// Updates `held` for the changes since the last call. Returns the queues whose entries there were added, removed
+    /// or changed.
     pub(super) fn review_topic_pauses(&mut self) -> Vec<Name> {
         let mut queues = std::mem::take(&mut self.topic_pauses.changed_queues);
         for name in std::mem::take(&mut self.topic_pauses.changed_names) {
@@ -85,6 +92,7 @@ impl PolicyMap {
         })
     }
 
+    /// Returns the topic, or the prefix of topics, whose pause holds `queue` back.
     fn paused_topic_of(&self, queue: &[u8]) -> Option<Name> {
         if self.topic_pauses.paused.is_empty() {
             return None;
