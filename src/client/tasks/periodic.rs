@@ -217,7 +217,7 @@ impl<'a> Reconciler<'a> {
                 Some(owner) if *owner != ownership.version => Role::NewOwner,
                 _ => Role::Owner,
             };
-            ownership.claim(client).map(|()| role)
+            ownership.write_record(client).map(|()| role)
         });
         match role {
             Err(error) if is_ruled_out(&error) => {

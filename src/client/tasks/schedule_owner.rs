@@ -110,7 +110,7 @@ impl Ownership {
     }
 
     /// Writes the record, unless another worker of this version just has.
-    pub(super) fn claim(&mut self, client: &mut Client) -> Result<(), Error> {
+    pub(super) fn write_record(&mut self, client: &mut Client) -> Result<(), Error> {
         if self.record.as_ref().is_some_and(|record| record.owner == self.version && record.age < RENEW_AFTER)
         {
             return Ok(());

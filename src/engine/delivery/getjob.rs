@@ -8,7 +8,7 @@
 //! 4. `getjob/gathering.rs`, `getjob/shares.rs` and `getjob/remote_jobs.rs`: give a busy worker the jobs that it would get from a
 //!    single node.
 //! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
-//! 6. `getjob/claims.rs`: the memory that a blocked client reserves.
+//! 6. `getjob/charges.rs`: the memory that a blocked client reserves.
 //!
 //! Every job passes through this file, so the rare cases are in functions that are marked as cold or never inlined.
 //!
@@ -16,7 +16,7 @@
 
 mod batches;
 mod blocking;
-pub(super) mod claims;
+pub(super) mod charges;
 pub(super) mod gathering;
 mod remote_jobs;
 pub(super) mod shares;
@@ -33,7 +33,7 @@ use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeSet, UnixMillis};
 use blocking::FetchOptions;
-use claims::intern_if_capacity;
+use charges::intern_if_capacity;
 use gathering::{Choice, GATHER_TIMEOUT};
 use waiters::Continuation;
 

@@ -111,8 +111,8 @@ impl Delivery {
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
             }
-            if queue.claims() != self.waiters.claims_on(queue_id) {
-                return Err(format!("queue {slot} counts {} claims", queue.claims()));
+            if queue.earmarks() != self.waiters.earmarks_on(queue_id) {
+                return Err(format!("queue {slot} counts {} earmarks", queue.earmarks()));
             }
             if queue.has_next() && waiting > 0 && !queue.is_purging() && !local.rt.is_joining {
                 return Err(format!("queue {slot} has jobs and waiting clients at rest"));

@@ -26,7 +26,7 @@ mod pace;
 mod requests;
 
 use super::Delivery;
-use super::getjob::claims::intern_if_capacity;
+use super::getjob::charges::intern_if_capacity;
 use super::routing::watching::repeat_supply_reports;
 use crate::bus::Matching;
 use crate::bus::level::Level;

@@ -20,7 +20,7 @@ pub(super) mod prefixes;
 mod waking;
 
 use super::Delivery;
-use super::getjob::claims::claim_for_pattern;
+use super::getjob::charges::charge_for_pattern;
 use super::getjob::gathering::GATHER_TIMEOUT;
 use super::getjob::waiters::Continuation;
 use super::limits::awaits_permit;
@@ -261,7 +261,7 @@ impl Delivery {
 /// Whether other clients already wait for all the permits of a queue that could come now.
 fn has_enough_takers(queue: &Queue) -> bool {
     let is_slow = queue.limiter().is_some_and(|limiter| limiter.interval().0 > AHEAD_MILLIS);
-    (queue.line.len() + queue.claims()) as usize >= if is_slow { 1 } else { queue.transferable_count() }
+    (queue.line.len() + queue.earmarks()) as usize >= if is_slow { 1 } else { queue.transferable_count() }
 }
 
 /// Parks a queue that has just been asked for a job, if it has got no permit. Returns whether the queue is parked.
@@ -288,7 +288,8 @@ fn when_empty(local: &Local, wait: &PatternWait, held: &[QueueId]) -> WhenEmpty 
         WhenEmpty::NoJob
     } else if local.nodes.is_leaving() {
         WhenEmpty::Refuse(Refusal::Leaving)
-    } else if let Err(refusal) = local.store.check_claim(&claim_for_pattern(&local.store, wait, held.len())) {
+    } else if let Err(refusal) = local.store.check_charge(&charge_for_pattern(&local.store, wait, held.len()))
+    {
         WhenEmpty::Refuse(refusal)
     } else {
         WhenEmpty::Block

@@ -1,5 +1,5 @@
-//! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first claims the key in the
-//! whole cluster.
+//! ENQUEUE: queues jobs, and commits prepared ones. A prepared job with a deduplication key first resolves the key in
+//! the whole cluster.
 //!
 //! Only a job's owner may queue it; another holder first acquires it. `prepared.rs` describes prepared jobs.
 
@@ -44,7 +44,7 @@ impl Scope {
 }
 
 /// Queues or commits a job that this node holds, and returns whether it did, or `None` while the job's key is being
-/// claimed. With `has_arrived`, the job was just acquired for this command, so it also counts if it went straight into
+/// resolved. With `has_arrived`, the job was just acquired for this command, so it also counts if it went straight into
 /// its queue.
 pub(super) fn enqueue(
     cx: &mut Context<'_>,
@@ -58,8 +58,9 @@ pub(super) fn enqueue(
     };
     let phase = cx.local.store.jobs[index].phase;
     if is_prepared(&cx.local.store, id) {
-        let is_claiming_key = phase != Phase::Replicating && cx.searches.claim_key(cx.local, index, client);
-        return (!is_claiming_key).then(|| commit(cx, id));
+        let is_resolving_key =
+            phase != Phase::Replicating && cx.searches.resolve_key(cx.local, index, client);
+        return (!is_resolving_key).then(|| commit(cx, id));
     }
     if phase == Phase::AwaitingJobs {
         return Some(after::enqueue(&mut cx.local.store, index));
@@ -97,7 +98,7 @@ impl JobCommands {
     }
 
     /// Continues a commit after the other nodes have reported which job, if any, holds the prepared job's key.
-    pub(crate) fn key_claimed(
+    pub(crate) fn key_resolved(
         &mut self,
         cx: &mut Context<'_>,
         job: JobId,

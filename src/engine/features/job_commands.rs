@@ -26,7 +26,7 @@ use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
 #[derive(Debug)]
 pub(super) enum Act {
     Enqueue(Scope),
-    /// Commits a prepared job whose key has been claimed.
+    /// Commits a prepared job whose key has been resolved.
     Commit,
     Worker(WorkerCommand),
     /// ACKJOB … TOKEN … THEN.
@@ -56,7 +56,7 @@ pub(crate) struct Context<'a> {
     pub(crate) out: &'a mut Effects,
 }
 
-/// The commands that wait for their jobs to be acquired, or for the jobs' keys to be claimed.
+/// The commands that wait for their jobs to be acquired, or for the jobs' keys to be resolved.
 #[derive(Debug, Default)]
 pub(crate) struct JobCommands {
     parked: BTreeMap<JobId, Vec<(Caller, Act)>>,
@@ -152,7 +152,7 @@ impl JobCommands {
         self.commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let mut tally = Tally::default();
         for id in job_ids(ids).filter(|id| scope.includes(&cx.local.store, id)).collect::<Vec<_>>() {
-            // The outer `None` means that the job is being acquired, and the inner one that its key is being claimed.
+            // The outer `None` means that the job is being acquired, and the inner one that its key is being resolved.
             let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, scope, Some(client), false));
             if result.is_none() {
                 self.park(id, Caller::Counting(client), Act::Enqueue(scope));

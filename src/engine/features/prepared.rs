@@ -79,7 +79,7 @@ pub(super) fn commit_prepared(
         return false;
     }
     local.store.journal.hold_replies(Hold::Policy);
-    if !resolve::claim_key_here(local, replicator, index, out) {
+    if !resolve::resolve_key_here(local, replicator, index, out) {
         // Another job has taken the key meanwhile, and replaces this one.
         replicator.end_known(local, index, EndReason::Dropped, out);
         return true;

@@ -19,7 +19,7 @@ use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::WaitsFor;
-use crate::engine::store::{Claim, Cost, Reservation, Store};
+use crate::engine::store::{Charge, Cost, Reservation, Store};
 use crate::types::extras::{ENDED, ENDED_IN, KEPT};
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 use batch::PollBatch;
@@ -147,7 +147,7 @@ impl EndWaits {
         WaitRestriction { hidden, unchecked, payer }: &WaitRestriction,
         out: &mut Effects,
     ) {
-        let reservation = match local.store.reserve(claim_for(&local.store, request, payer.as_deref())) {
+        let reservation = match local.store.reserve(charge_for(&local.store, request, payer.as_deref())) {
             Ok(reservation) => reservation,
             Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
         };
@@ -398,20 +398,20 @@ impl EndWaits {
     }
 }
 
-/// Builds the memory claim of a wait. Each job is charged to the tenants of its queue. A job that is unknown here is
+/// Builds the memory charge of a wait. Each job is charged to the tenants of its queue. A job that is unknown here is
 /// charged to `payer`, or else like the nearest known job.
-fn claim_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Claim {
-    let (mut claim, mut last, mut jobs) = (Claim::default(), None, 0);
+fn charge_for(store: &Store, request: &WaitJob<'_>, payer: Option<&[u8]>) -> Charge {
+    let (mut charge, mut last, mut jobs) = (Charge::default(), None, 0);
     for id in request.ids.iter().filter_map(|text| JobId::parse(text).ok()) {
         let queue = store.queue_of(&id).or(payer).or(last);
         // Charge each run of jobs from the same queue at once.
         if last.is_some() && queue != last {
-            claim.add(store, last, Cost::wait(std::mem::take(&mut jobs) * JOB_BYTES));
+            charge.add(store, last, Cost::wait(std::mem::take(&mut jobs) * JOB_BYTES));
         }
         (last, jobs) = (queue, jobs + 1);
     }
-    claim.add(store, last, Cost::wait(jobs * JOB_BYTES));
-    claim
+    charge.add(store, last, Cost::wait(jobs * JOB_BYTES));
+    charge
 }
 
 /// Whether a node that may hold the job is unreachable: one that has not been declared failed yet, or the one that

@@ -101,7 +101,7 @@ impl Engine {
             Event::PartialPartitionChanged => delivery.review_all_reports(&mut local.store),
             Event::TransferredJobEnded(job) => delivery.seek_again(local, &job, out),
             Event::Acquired(_)
-            | Event::KeyClaimed { .. }
+            | Event::KeyResolved { .. }
             | Event::SuspendForKey { .. }
             | Event::ResumeSuspended(..) => {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
@@ -283,7 +283,7 @@ fn parked_job_due(local: &mut Local, replicator: &mut Replicator, job: &JobId, o
 fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) {
     match event {
         Event::Acquired(job) => features.commands.job_acquired(cx, job),
-        Event::KeyClaimed { job, client, holder } => features.commands.key_claimed(cx, job, holder, client),
+        Event::KeyResolved { job, client, holder } => features.commands.key_resolved(cx, job, holder, client),
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
         Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
         _ => unreachable!("the caller has handled the others"),

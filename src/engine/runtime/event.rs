@@ -44,7 +44,7 @@ pub(crate) enum Event {
     KeyedJobLate { key: KeyMark, job: JobId },
     /// The search for the key of a prepared job that is being committed has finished. `holder` is another job
     /// that has the key and keeps it, if any.
-    KeyClaimed { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
+    KeyResolved { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
     /// The job with a key is about to be replaced, so its owner must suspend it.
     SuspendForKey { key: KeyMark, job: JobId },
     /// The result of `SuspendForKey`, from the job's owner or from a timeout.

@@ -44,10 +44,10 @@ pub(crate) struct CreationClock {
     last: Ctime,
     /// An upper bound on the times of all queues that run ahead. Once the shared clock has passed it, a new job needs
     /// no look at its queue, which is the usual case.
-    horizon: Ctime,
+    ahead_until: Ctime,
     /// How many times were given out ahead of the shared clock, in all queues together. A job of a queue that runs
     /// ahead gets the queue's earliest time plus this count, which keeps the jobs in order without a counter per queue.
-    dated_ahead: u64,
+    times_given_ahead: u64,
     /// The queues whose jobs were dated far ahead when they were loaded, each with a time just after its latest job.
     restored: BTreeMap<Box<[u8]>, Ctime>,
 }
@@ -62,25 +62,25 @@ impl CreationClock {
     #[cold]
     #[inline(never)]
     fn date_in_queue(&mut self, queues: &QueueTable, queue: QueueId) -> Ctime {
-        let earliest = self.own_time(queues, queues.name(queue));
+        let earliest = self.earliest_time_in(queues, queues.name(queue));
         self.date_from(earliest, 1)
     }
 
     /// Reserves `count` consecutive times that are not before `earliest`, and returns the first. If the shared clock is
     /// later than those, reserves nothing and returns its time.
     fn date_from(&mut self, earliest: Ctime, count: u64) -> Ctime {
-        let ctime = Ctime(earliest.0 + self.dated_ahead);
+        let ctime = Ctime(earliest.0 + self.times_given_ahead);
         if ctime < self.last {
             return self.last;
         }
-        self.dated_ahead += count;
-        self.horizon = self.horizon.max(Ctime(ctime.0 + count));
+        self.times_given_ahead += count;
+        self.ahead_until = self.ahead_until.max(Ctime(ctime.0 + count));
         ctime
     }
 
     /// Returns the earliest time that a new job in the queue `name` may have: after the queue's last purge, and after
     /// its restored jobs. If `name` ends in `*`, returns the latest such time of all matching queues.
-    fn own_time(&self, queues: &QueueTable, name: &[u8]) -> Ctime {
+    fn earliest_time_in(&self, queues: &QueueTable, name: &[u8]) -> Ctime {
         let (restored, policies) = (&self.restored, &queues.policies);
         let (purged_until, restored) = match name.strip_suffix(b"*") {
             Some(prefix) => {
@@ -101,11 +101,11 @@ impl CreationClock {
             return;
         }
         // The shared clock has overtaken all queues that ran ahead, so their state can be dropped.
-        if self.horizon < self.last {
-            self.dated_ahead = 0;
+        if self.ahead_until < self.last {
+            self.times_given_ahead = 0;
             self.restored.clear();
         }
-        self.horizon = self.horizon.max(Ctime(first_after(purged_until).0 + self.dated_ahead));
+        self.ahead_until = self.ahead_until.max(Ctime(first_after(purged_until).0 + self.times_given_ahead));
     }
 
     /// Returns the creation time to use for a job loaded from the AOF. Also ensures that new jobs of its queue are
@@ -124,13 +124,13 @@ impl CreationClock {
         };
         let earliest = self.restored.entry(queue.into()).or_default();
         *earliest = Ctime(ctime.0 + 1).max(*earliest);
-        self.horizon = self.horizon.max(Ctime(earliest.0 + self.dated_ahead));
+        self.ahead_until = self.ahead_until.max(Ctime(earliest.0 + self.times_given_ahead));
         ctime
     }
 
     /// Whether the jobs of a queue are dated ahead of the shared clock.
     pub(crate) fn is_dated_ahead(&self, queues: &QueueTable, queue: QueueId) -> bool {
-        self.horizon > self.last && self.own_time(queues, queues.name(queue)) > self.last
+        self.ahead_until > self.last && self.earliest_time_in(queues, queues.name(queue)) > self.last
     }
 }
 
@@ -140,7 +140,11 @@ impl Store {
     pub(crate) fn new_ctime(&mut self, queue: QueueId) -> Ctime {
         let ctime = Ctime::at(self.now).max(Ctime(self.creation.last.0 + 1));
         self.creation.last = ctime;
-        if ctime > self.creation.horizon { ctime } else { self.creation.date_in_queue(&self.queues, queue) }
+        if ctime > self.creation.ahead_until {
+            ctime
+        } else {
+            self.creation.date_in_queue(&self.queues, queue)
+        }
     }
 
     /// Reserves `count` consecutive creation times for jobs in `queue` that must also survive another queue's purge up
@@ -153,8 +157,10 @@ impl Store {
     ) -> Option<Ctime> {
         let earliest = first_after(until);
         (earliest > Ctime::at(self.now).max(Ctime(self.creation.last.0 + 1))).then(|| {
-            self.creation
-                .date_from(earliest.max(self.creation.own_time(&self.queues, self.queues.name(queue))), count)
+            self.creation.date_from(
+                earliest.max(self.creation.earliest_time_in(&self.queues, self.queues.name(queue))),
+                count,
+            )
         })
     }
 
@@ -165,12 +171,13 @@ impl Store {
     pub(crate) fn close_generation(&mut self, name: &[u8]) -> Ctime {
         self.creation.date_jobs_after(self.now.max(self.creation.last.millis()), self.now);
         let clock = &self.creation;
-        if clock.horizon <= clock.last {
+        if clock.ahead_until <= clock.last {
             return clock.last;
         }
-        let latest = Ctime(self.creation.own_time(&self.queues, name).0 + clock.dated_ahead).max(clock.last);
-        self.creation.dated_ahead += 1;
-        self.creation.horizon = self.creation.horizon.max(Ctime(latest.0 + 1));
+        let latest = Ctime(self.creation.earliest_time_in(&self.queues, name).0 + clock.times_given_ahead)
+            .max(clock.last);
+        self.creation.times_given_ahead += 1;
+        self.creation.ahead_until = self.creation.ahead_until.max(Ctime(latest.0 + 1));
         latest
     }
 }

@@ -84,7 +84,7 @@ pub(crate) use lifecycle::create::Draft;
 pub(crate) use lifecycle::due::Due;
 pub(crate) use lifecycle::ownership::Todo;
 pub(crate) use memory::MemoryLevel;
-pub(crate) use memory::meter::{Claim, Cost, Purpose, Reservation};
+pub(crate) use memory::meter::{Charge, Cost, Purpose, Reservation};
 pub(crate) use outcomes::successor_of;
 pub(crate) use phase::Phase;
 pub(crate) use queue::Queue;

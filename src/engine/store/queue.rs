@@ -351,7 +351,7 @@ impl Queue {
     pub(crate) fn next_to_vote_on(&self, others: usize, ahead: u32) -> Option<JobIndex> {
         self.discipline
             .as_ref()?
-            .next_to_vote_on(self.line.len() as usize + others, (self.claims() + ahead) as usize)
+            .next_to_vote_on(self.line.len() as usize + others, (self.earmarks() + ahead) as usize)
     }
 
     /// Returns the next granted job if its vote has expired.
@@ -529,7 +529,7 @@ impl Queue {
         let is_paused = self.policy.pause != PauseState::NONE;
         self.is_empty()
             && self.line.is_empty()
-            && self.claims() == 0
+            && self.earmarks() == 0
             && !is_paused
             && !is_counting
             && !asks

@@ -22,7 +22,7 @@
 //!   of a schedule, and no client chose it.
 //! * A prepared job waits for its commit, and takes its key only then.
 //!
-//! `add_unique`, `ask_about_key` and `claim_key` queue a waiter. The router calls `start_ready_searches` at
+//! `add_unique`, `ask_about_key` and `resolve_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
 //! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas, and
 //! `backpressure.rs` delays the job while the other nodes are full.
@@ -379,13 +379,18 @@ impl KeyLookups {
         self.search(local, KeyMark::new(queue, name), queue, name, Waiter::new(Some(client), operation));
     }
 
-    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyClaimed`]
+    /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyResolved`]
     /// reports the result.
     ///
     /// Returns false if the job has no key, or if this node is alone.
     ///
-    /// [`Event::KeyClaimed`]: crate::engine::runtime::event::Event::KeyClaimed
-    pub(crate) fn claim_key(&mut self, local: &mut Local, index: JobIndex, client: Option<ClientId>) -> bool {
+    /// [`Event::KeyResolved`]: crate::engine::runtime::event::Event::KeyResolved
+    pub(crate) fn resolve_key(
+        &mut self,
+        local: &mut Local,
+        index: JobIndex,
+        client: Option<ClientId>,
+    ) -> bool {
         let job = &local.store.jobs[index];
         let extras = local.store.jobs.extras(job);
         // The value of `KEY` is the key's 16-byte hash (its mark), followed by the key itself.

@@ -118,7 +118,7 @@ impl KeyLookups {
                     self.answer_known(local, replicator, client, id, &addition.unique, out)
                 }
                 KeyOperation::Commit { job, client, .. } => {
-                    local.store.emit(Event::KeyClaimed { job, client, holder: Some(id) })
+                    local.store.emit(Event::KeyResolved { job, client, holder: Some(id) })
                 }
                 KeyOperation::Show => {
                     let reply = match job {
@@ -192,7 +192,7 @@ impl KeyLookups {
                 if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {
                     replicator.cancel(local, &[old], out);
                 }
-                local.store.emit(Event::KeyClaimed { job, client, holder: None });
+                local.store.emit(Event::KeyResolved { job, client, holder: None });
             }
             (client, KeyOperation::Show) => answer_key(client, Reply::NoSuchJob, out),
             // CANCEL KEY. A node that has not answered may have the job.
@@ -506,9 +506,9 @@ pub(crate) fn is_prepared(store: &Store, id: &JobId) -> bool {
     job.is_some_and(|job| job.phase != Phase::Ended && store.jobs.extras(job).get(PREPARED).is_some())
 }
 
-/// Claims a prepared job's key against the jobs on this node, and cancels the job that it replaces, if any.
+/// Resolves a prepared job's key against the jobs on this node, and cancels the job that it replaces, if any.
 /// Returns false if another job keeps the key, so that the prepared job is not needed.
-pub(crate) fn claim_key_here(
+pub(crate) fn resolve_key_here(
     local: &mut Local,
     replicator: &mut Replicator,
     index: JobIndex,

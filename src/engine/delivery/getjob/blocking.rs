@@ -5,8 +5,8 @@
 //! A queue that is marked as ready is served and re-evaluated at the end of the engine's current step.
 
 use super::batches;
-use super::claims::{LINE_ENTRY_BYTES, claim_for, reserve_lines};
-use super::gathering::release_claims;
+use super::charges::{LINE_ENTRY_BYTES, charge_for, reserve_lines};
+use super::gathering::release_earmarks;
 use super::waiters::{Continuation, Polls, Waiter};
 use crate::bus::MAX_JOBS;
 use crate::engine::api::request::{Wait, With};
@@ -89,7 +89,7 @@ impl Delivery {
         queues.dedup();
         let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
         let continuation = Continuation::Pattern(pattern);
-        let reservation = local.store.grant(claim_for(&local.store, &queues, &continuation));
+        let reservation = local.store.grant(charge_for(&local.store, &queues, &continuation));
         let continuation = Some(Box::new(continuation));
         let waiter = Waiter {
             client,
@@ -244,7 +244,7 @@ impl Delivery {
         local.rt.blocked.remove(waiter.client);
         if let Some(continuation) = waiter.continuation.as_deref() {
             if let Some(at) = self.waiters.gatherers.iter().position(|gatherer| gatherer.key.slot == slot) {
-                release_claims(local, &self.waiters.gatherers.remove(at).shares);
+                release_earmarks(local, &self.waiters.gatherers.remove(at).shares);
             }
             if let Continuation::Pattern(pattern) = continuation {
                 self.patterns.leave(&mut local.store, pattern);

@@ -16,14 +16,15 @@
 //! 2. It requests what the shares lack: the jobs of suppliers (`remote_jobs.rs`), votes and permits.
 //! 3. It waits for the answers, for at most [`ANSWER_TIMEOUT`]. Then the whole request runs again.
 //!
-//! The client waits in no line, since a line hands out one job. Instead its shares count as *claims* on their queues.
+//! The client waits in no line, since a line hands out one job. Instead its shares *earmark* jobs of their queues.
 //! Votes and permits are requested for that many jobs, and other nodes cannot pull them.
 //!
 //! In these files, `prompt` is the set of nodes that answer quickly enough for a worker to wait for them.
 //!
-//! Invariant: a queue's claims are the sum of its shares in [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
+//! Invariant: a queue's earmarks are the sum of its shares in
+//! [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
 
-use super::claims::claim_for;
+use super::charges::charge_for;
 use super::shares::{self, Answer, Share, awaits, expected_jobs};
 use super::waiters::{Continuation, Gatherer, Waiter};
 use crate::engine::api::request::With;
@@ -131,7 +132,7 @@ impl Delivery {
         with_jobs > 0
     }
 
-    /// Requests the jobs, votes and permits that the planned shares lack. If an answer is awaited, they stay claimed.
+    /// Requests the jobs, votes and permits that the planned shares lack. If an answer is awaited, they stay earmarked.
     pub(in crate::engine::delivery) fn request_shares(
         &mut self,
         local: &mut Local,
@@ -142,7 +143,7 @@ impl Delivery {
         let mut shares = std::mem::take(&mut self.gathering.shares);
         let mut requested = Requested::Nothing;
         if shares.iter().any(|share| may_lack(&local.store, share)) {
-            add_claims(&mut local.store, &shares);
+            add_earmarks(&mut local.store, &shares);
             for share in &mut shares {
                 self.request_jobs(local, share, choice, prompt, out);
                 if self.request_votes_and_permits(local, share, choice, out) {
@@ -152,7 +153,7 @@ impl Delivery {
             if shares.iter().any(|share| self.is_awaiting(&local.store, share, choice)) {
                 requested = Requested::Awaited;
             } else {
-                release_claims(local, &shares);
+                release_earmarks(local, &shares);
             }
         }
         self.gathering.shares = shares;
@@ -177,7 +178,7 @@ impl Delivery {
             let traffic = queue.traffic.as_ref().filter(|_| queue.limiter().is_none());
             let ahead =
                 traffic.map_or(0, |traffic| traffic.demand.taken_within(period, now)).min(MAX_VOTES_AHEAD);
-            self.call_votes_for_claims(local, share.queue_id, ahead, out);
+            self.call_votes_for_earmarks(local, share.queue_id, ahead, out);
         }
         let lacks_permit = awaits(&local.store, share, Answer::Permit);
         if lacks_permit {
@@ -218,7 +219,7 @@ impl Delivery {
             batch_size: 1,
             lease,
             polls: None,
-            reservation: local.store.grant(claim_for(&local.store, &[], &continuation)),
+            reservation: local.store.grant(charge_for(&local.store, &[], &continuation)),
             continuation: Some(Box::new(continuation)),
         };
         let key = self.join_lines(local, waiter, out);
@@ -302,21 +303,21 @@ fn may_lack(store: &Store, share: &Share) -> bool {
     queue.is_some_and(|queue| queue.deliverable_count() < share.jobs.max(1) || !queue.suppliers().is_empty())
 }
 
-fn add_claims(store: &mut Store, shares: &[Share]) {
+fn add_earmarks(store: &mut Store, shares: &[Share]) {
     for share in shares {
-        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).claims += share.claim();
+        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).earmarks += share.earmarks();
     }
 }
 
-/// Ends the claims of a client, and has the permits that it leaves unused dropped at the end of the step.
-pub(super) fn release_claims(local: &mut Local, shares: &[Share]) {
+/// Ends the earmarks of a client, and has the permits that it leaves unused dropped at the end of the step.
+pub(super) fn release_earmarks(local: &mut Local, shares: &[Share]) {
     for share in shares {
         if local.store.queues.queue(share.queue_id).is_some_and(Queue::is_parked) {
             // If the client blocks instead, it renews the request before the step ends.
             note_worker_left(local, share.queue_id);
         }
         let store = &mut local.store;
-        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).claims -= share.claim();
+        store.queues.open(share.queue_id, store.now).traffic_mut(store.now).earmarks -= share.earmarks();
         store.queues.watch_idle(share.queue_id, store.now);
         store.agenda.mark_ready(share.queue_id);
     }

@@ -65,7 +65,7 @@ impl Delivery {
             }
             return;
         };
-        let needed = traffic.claims.saturating_sub(present.saturating_add(traffic.suppliers.requested()));
+        let needed = traffic.earmarks.saturating_sub(present.saturating_add(traffic.suppliers.requested()));
         let extra = match choice {
             // Imported jobs are never refused, so they must not overfill the queue.
             _ if queue.policy().has_length_limit() || traffic.suppliers.is_awaiting() => 0,
@@ -75,7 +75,7 @@ impl Delivery {
         // A worker that comes while others wait for the same pull waits with them.
         let is_optional = matches!(choice, Choice::Pattern { intake: 1.. })
             && min_priority == i64::MIN
-            && traffic.claims == share.jobs;
+            && traffic.earmarks == share.jobs;
         if !is_optional || self.begin_optional_wait(now) {
             share.pulls_for = Some(if share.is_behind { i64::MAX } else { min_priority });
         }
@@ -126,6 +126,6 @@ fn shortage(store: &Store, queue: &Queue, count: u32, is_behind: bool, prompt: N
         false => best.supply.priority.min(queue.next_priority(&store.jobs).saturating_add(1)),
     };
     let present =
-        if is_behind { 0 } else { queue.candidates_from(min_priority, queue.claims(), &store.jobs) };
+        if is_behind { 0 } else { queue.candidates_from(min_priority, queue.earmarks(), &store.jobs) };
     Some(Shortage { nodes, min_priority, present })
 }

@@ -43,9 +43,9 @@ impl Share {
         }
     }
 
-    /// How many jobs the share claims. That is at least one: a client that only waits to learn of jobs will take one if
-    /// there is any.
-    pub(super) fn claim(&self) -> u32 {
+    /// How many jobs the share earmarks. That is at least one: a client that only waits to learn of jobs will take one
+    /// if there is any.
+    pub(super) fn earmarks(&self) -> u32 {
         self.jobs.max(1)
     }
 }
@@ -68,7 +68,7 @@ pub(in crate::engine::delivery) fn divide(shares: &mut [Share], count: u64) {
 pub(in crate::engine::delivery) fn expected_jobs(queue: &Queue, prompt: NodeSet, now: UnixMillis) -> u32 {
     let jobs = if suppliers(queue, prompt).next().is_some() { u32::MAX } else { queue.candidate_count() };
     let permits = queue.limiter().map_or(u32::MAX, |limiter| limiter.likely_permits(now));
-    jobs.min(permits).saturating_sub(queue.claims() + queue.line.len()).max(queue.deliverable_count())
+    jobs.min(permits).saturating_sub(queue.earmarks() + queue.line.len()).max(queue.deliverable_count())
 }
 
 /// Returns those of the nodes in `prompt` from which a pull may bring a job.

@@ -150,10 +150,10 @@ impl Waiters {
         waiter
     }
 
-    /// Sums the shares of a queue. The audit compares this with its claims.
-    pub(crate) fn claims_on(&self, queue_id: QueueId) -> u32 {
+    /// Sums the shares of a queue. The audit compares this with its earmarks.
+    pub(crate) fn earmarks_on(&self, queue_id: QueueId) -> u32 {
         let shares = self.gatherers.iter().flat_map(|gatherer| &gatherer.shares);
-        shares.filter(|share| share.queue_id == queue_id).map(Share::claim).sum()
+        shares.filter(|share| share.queue_id == queue_id).map(Share::earmarks).sum()
     }
 
     /// Counts the waiters of a queue by visiting all slots. The audit compares this with the length of the line.

@@ -75,8 +75,8 @@ impl Delivery {
         }
     }
 
-    /// Calls votes until a queue has a vote for each of its claims, and `ahead` more.
-    pub(in crate::engine::delivery) fn call_votes_for_claims(
+    /// Calls votes until a queue has a vote for each of its earmarks, and `ahead` more.
+    pub(in crate::engine::delivery) fn call_votes_for_earmarks(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,

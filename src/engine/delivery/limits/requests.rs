@@ -33,13 +33,13 @@ impl Delivery {
         let (now, me) = (local.store.now, local.nodes.me());
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
-        let is_for_claims = |queue: &Queue| queue.claims() > 0 && queue.line.len() + extra_clients == 0;
+        let is_for_earmarks = |queue: &Queue| queue.earmarks() > 0 && queue.line.len() + extra_clients == 0;
         let may_try = coordinator != me
-            && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
+            && local.store.queues.queue(queue_id).is_some_and(is_for_earmarks)
             && may_withdraw(local, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         let (jobs, clients) =
-            (queue.transferable_count() as u32, queue.line.len() + queue.claims() + extra_clients);
+            (queue.transferable_count() as u32, queue.line.len() + queue.earmarks() + extra_clients);
         let Some(limiter) = queue.limiter_mut() else { return };
         let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.

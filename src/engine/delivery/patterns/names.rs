@@ -21,7 +21,7 @@ use crate::bus::internal::Message;
 use crate::bus::level::Level;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::claims::intern_if_capacity;
+use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::delivery::routing::watching::watchable_nodes;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;

@@ -11,7 +11,7 @@ use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::line::WaiterKey;
-use crate::engine::store::{Claim, Cost, Reservation, Store};
+use crate::engine::store::{Charge, Cost, Reservation, Store};
 use crate::types::{Ctime, Millis, NodeId, UnixMillis};
 
 /// How long a prefix and its index are kept after their last use.
@@ -88,9 +88,9 @@ impl Patterns {
     /// Registers a client's prefix, unless it is already in use. Refuses a new prefix for which there is no memory.
     pub(super) fn admit(&mut self, store: &mut Store, prefix: &[u8]) -> Result<(), Refusal> {
         if !self.by_prefix.contains_key(prefix) {
-            let mut claim = Claim::default();
-            claim.add(store, Some(prefix), Cost::wait(PATTERN_BYTES + 2 * prefix.len()));
-            let reservation = store.reserve(claim)?;
+            let mut charge = Charge::default();
+            charge.add(store, Some(prefix), Cost::wait(PATTERN_BYTES + 2 * prefix.len()));
+            let reservation = store.reserve(charge)?;
             self.touch(store, prefix, Indexing::Incremental).reservation = reservation;
         }
         Ok(())

@@ -81,12 +81,12 @@ impl Delivery {
         else {
             return;
         };
-        let (has_claims, has_watchers, has_requesters) =
-            (traffic.claims > 0, !traffic.watchers.is_empty(), traffic.has_requesters());
+        let (has_earmarks, has_watchers, has_requesters) =
+            (traffic.earmarks > 0, !traffic.watchers.is_empty(), traffic.has_requesters());
         if !traffic.held_polls.is_empty() {
             self.resume_polls(local, queue_id, out);
         }
-        if has_claims {
+        if has_earmarks {
             self.resume_gatherers(local, queue_id, out);
         }
         if has_watchers {

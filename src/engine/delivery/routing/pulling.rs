@@ -13,7 +13,7 @@ use crate::bus::MAX_JOBS;
 use crate::bus::pulls::Pull;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::claims::intern_if_capacity;
+use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::{Bulk, QueueId};

@@ -18,7 +18,7 @@ use crate::bus::level::Level;
 use crate::bus::pulls::{Availability, Pull, Supply};
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::claims::intern_if_capacity;
+use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::runtime::{Bulk, QueueId};
 use crate::engine::store::Store;

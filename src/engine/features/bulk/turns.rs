@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use crate::engine::api::ClientId;
 use crate::engine::api::request::Order;
-use crate::engine::store::{Claim, Cost, Reservation, Store};
+use crate::engine::store::{Charge, Cost, Reservation, Store};
 use crate::types::UnixMillis;
 use crate::types::search::Search;
 
@@ -80,9 +80,9 @@ impl Turns {
         if own.waiting_bytes + call.bytes() > MOST_WAITING_BYTES {
             return Turn::Refused;
         }
-        let mut claim = Claim::default();
-        claim.add(store, call.search.queue.as_deref(), Cost::wait(call.bytes()));
-        let Ok(reservation) = store.reserve(claim) else { return Turn::Refused };
+        let mut charge = Charge::default();
+        charge.add(store, call.search.queue.as_deref(), Cost::wait(call.bytes()));
+        let Ok(reservation) = store.reserve(charge) else { return Turn::Refused };
         own.waiting_bytes += call.bytes();
         own.waiting.push_back(Waiting { call, deadline, reservation });
         Turn::Later

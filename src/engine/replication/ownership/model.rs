@@ -117,7 +117,7 @@ enum Action {
     Suspect(usize),
     Command(usize),
     /// A holder bids because its record names no owner that it could rely on.
-    Claim(usize),
+    BidWithoutOwner(usize),
     TimeOut(usize),
     Transfer(usize, usize),
     Deliver(usize),
@@ -353,7 +353,7 @@ impl Model for Protocol {
             let (node, owns) = (state.nodes[at], state.owns(at));
             // A holder that has consented waits for the result of that bid first.
             let defers = state.nodes.iter().any(|node| node.bid.is_some()) && node.last_bid > 0;
-            allow(state.must_bid(at) && !defers && node.last_bid < 3, 1, Action::Claim(at));
+            allow(state.must_bid(at) && !defers && node.last_bid < 3, 1, Action::BidWithoutOwner(at));
             allow(state.may_bid(at), left.suspicions, Action::Suspect(at));
             allow(state.may_bid(at), left.commands, Action::Command(at));
             allow(node.bid.is_some(), left.timeouts, Action::TimeOut(at));
@@ -392,7 +392,7 @@ impl Model for Protocol {
                 state.budget.commands -= 1;
                 state.open_bid(at, true);
             }
-            Action::Claim(at) => state.open_bid(at, false),
+            Action::BidWithoutOwner(at) => state.open_bid(at, false),
             Action::TimeOut(at) => {
                 (state.budget.timeouts, state.has_timed_out) = (state.budget.timeouts - 1, true);
                 state.win(at);

@@ -44,14 +44,14 @@ impl Store {
     /// delivered. `lease` defaults to the job's retry time.
     #[inline]
     pub(crate) fn deliver(&mut self, queue: QueueId, lease: Option<Millis>, out: &mut Effects) -> bool {
-        let Some(job) = self.claim(queue, Taker::Worker) else { return false };
+        let Some(job) = self.dequeue(queue, Taker::Worker) else { return false };
         self.hand_to_worker(job, lease, out);
         true
     }
 
     /// Dequeues the next job for another node. The caller must transfer it in the same step.
     pub(crate) fn take_for_node(&mut self, queue: QueueId) -> Option<JobIndex> {
-        let index = self.claim(queue, Taker::Node)?;
+        let index = self.dequeue(queue, Taker::Node)?;
         self.set_state(index, Phase::Standby);
         Some(index)
     }
@@ -67,23 +67,23 @@ impl Store {
 
     /// Takes the next job out of its queue.
     #[inline]
-    fn claim(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+    fn dequeue(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         // Rare states in which a job may have to be skipped, or the queue's cached policy may be outdated.
         if self.disk.fails || self.queues.sweep.is_some() || self.spill.suspects.exist() {
-            return self.claim_with_checks(name, taker);
+            return self.dequeue_with_checks(name, taker);
         }
-        let job = self.claim_any(name, taker)?;
-        if self.set_aside_if_expired(job) { self.claim_with_checks(name, taker) } else { Some(job) }
+        let job = self.dequeue_unchecked(name, taker)?;
+        if self.set_aside_if_expired(job) { self.dequeue_with_checks(name, taker) } else { Some(job) }
     }
 
-    /// Like `claim`, but skips the jobs that cannot be delivered now, up to a limit.
+    /// Like `dequeue`, but skips the jobs that cannot be delivered now, up to a limit.
     #[cold]
     #[inline(never)]
-    fn claim_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+    fn dequeue_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         self.update_policy_now(name);
         let mut suspended = 0;
         for _ in 0..MAX_SKIPPED_PER_FETCH {
-            let job = self.claim_any(name, taker)?;
+            let job = self.dequeue_unchecked(name, taker)?;
             if self.suspend_if_unrecordable(job) {
                 suspended += 1;
                 if suspended == MAX_SUSPENDED_PER_FETCH {
@@ -130,7 +130,7 @@ impl Store {
 
     /// Takes the next job out of its queue, without checking whether it can be delivered.
     #[inline(always)]
-    fn claim_any(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+    fn dequeue_unchecked(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         let queue = self.queues.queue_mut(name)?;
         let job = queue.take_next(&mut self.jobs, self.now, taker)?;
         if queue.is_empty() {

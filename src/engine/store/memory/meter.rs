@@ -111,12 +111,12 @@ type Shares = BTreeMap<Box<[u8]>, Cost>;
 /// The memory that a request will hold while it is blocked. The request may involve the queues or jobs of several
 /// tenants.
 #[derive(Debug, Default)]
-pub(crate) struct Claim {
+pub(crate) struct Charge {
     total: Cost,
     shares: Option<Box<Shares>>,
 }
 
-/// A claim that was granted. It counts until [`Store::release`], or until a flush, after which it must be dropped.
+/// A charge that was granted. It counts until [`Store::release`], or until a flush, after which it must be dropped.
 #[derive(Debug, Default)]
 #[must_use]
 pub(crate) struct Reservation {
@@ -124,7 +124,7 @@ pub(crate) struct Reservation {
     shares: Option<Box<Shares>>,
 }
 
-impl Claim {
+impl Charge {
     /// Adds a cost, and also charges it to each tenant of `queue`.
     #[inline]
     pub(crate) fn add(&mut self, store: &Store, queue: Option<&[u8]>, cost: Cost) {
@@ -202,24 +202,24 @@ impl Store {
         if has_room { Ok(()) } else { Err(Refusal::OutOfMemory) }
     }
 
-    /// Checks whether a claim would be granted.
+    /// Checks whether a charge would be granted.
     #[inline]
-    pub(crate) fn check_claim(&self, claim: &Claim) -> Result<(), Refusal> {
-        self.check_node(Purpose::Wait, claim.total)?;
-        let Some(shares) = &claim.shares else { return Ok(()) };
+    pub(crate) fn check_charge(&self, charge: &Charge) -> Result<(), Refusal> {
+        self.check_node(Purpose::Wait, charge.total)?;
+        let Some(shares) = &charge.shares else { return Ok(()) };
         shares.iter().try_for_each(|(tenant, cost)| self.check_tenant(tenant, Purpose::Wait, *cost))
     }
 
-    /// Grants a claim if it fits. Its queues are counted only when the caller creates them.
+    /// Grants a charge if it fits. Its queues are counted only when the caller creates them.
     #[inline]
-    pub(crate) fn reserve(&mut self, claim: Claim) -> Result<Reservation, Refusal> {
-        self.check_claim(&claim)?;
-        Ok(self.grant(claim))
+    pub(crate) fn reserve(&mut self, charge: Charge) -> Result<Reservation, Refusal> {
+        self.check_charge(&charge)?;
+        Ok(self.grant(charge))
     }
 
-    /// Grants the claim of an already admitted request, without checking the limits.
+    /// Grants the charge of an already admitted request, without checking the limits.
     #[inline]
-    pub(crate) fn grant(&mut self, Claim { total, shares }: Claim) -> Reservation {
+    pub(crate) fn grant(&mut self, Charge { total, shares }: Charge) -> Reservation {
         self.memory.waiters += total.waits as usize;
         if let Some(shares) = &shares {
             shares.iter().for_each(|(tenant, cost)| self.tenants.begin_wait(tenant, cost.waits));

@@ -206,10 +206,11 @@ impl Discipline {
         !self.ranks.is_empty() && (!self.is_group_next || self.groups.asked() > 0)
     }
 
-    /// Returns the job on which the nodes should vote next, if `workers` workers want any job, and others have `claims` on jobs.
-    pub(super) fn next_to_vote_on(&self, workers: usize, claims: usize) -> Option<JobIndex> {
+    /// Returns the job on which the nodes should vote next, if `workers` workers want any job, and others have
+    /// `earmarks` on jobs.
+    pub(super) fn next_to_vote_on(&self, workers: usize, earmarks: usize) -> Option<JobIndex> {
         let (asked, granted) = (self.groups.asked(), self.groups.granted());
-        let is_wanted = asked + granted < claims || granted == 0 && asked < workers + claims;
+        let is_wanted = asked + granted < earmarks || granted == 0 && asked < workers + earmarks;
         let (_, job) = self.groups.first_ready()?;
         (is_wanted && self.is_group_next && !self.rules.pause.output).then_some(job)
     }

@@ -8,7 +8,7 @@
 //! entry. A B-tree takes the *late* jobs. The front of the queue is the lesser of the two fronts.
 //!
 //! The ring is a double-ended queue of chunks of up to 508 slot numbers. A job's ticket encodes its chunk and its place
-//! in that chunk, so a job that leaves from the middle (acknowledged, or claimed by another node) clears its place at
+//! in that chunk, so a job that leaves from the middle (acknowledged, or taken by another node) clears its place at
 //! once. There are thus no stale entries that reused slots, repeated queueing or wrapping counters could be confused
 //! with. The holes that remain are cleaned up as follows:
 //!

@@ -47,13 +47,13 @@ impl Queue {
     }
 
     /// How many jobs the gathering clients will take. Those clients are not in the line.
-    pub(crate) fn claims(&self) -> u32 {
-        self.traffic.as_ref().map_or(0, |traffic| traffic.claims)
+    pub(crate) fn earmarks(&self) -> u32 {
+        self.traffic.as_ref().map_or(0, |traffic| traffic.earmarks)
     }
 
     /// How many jobs no waiting client of this node will take.
     pub(crate) fn spare_count(&self) -> u32 {
-        let takers = (self.claims() + self.line.len()).saturating_sub(self.open_votes());
+        let takers = (self.earmarks() + self.line.len()).saturating_sub(self.open_votes());
         (self.transferable_count() as u32).saturating_sub(takers)
     }
 

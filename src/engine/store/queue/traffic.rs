@@ -59,7 +59,7 @@ pub(crate) struct Traffic {
     pub(crate) suppliers: Suppliers,
     pub(crate) watchers: Watchers,
     /// How many jobs the clients that wait outside the line will take (`delivery/getjob/gathering.rs`).
-    pub(crate) claims: u32,
+    pub(crate) earmarks: u32,
     /// The `NOHANG` clients that wait for the vote or the permit of a job (`delivery/routing/polls.rs`).
     pub(crate) held_polls: Vec<WaiterKey>,
     /// The requests that were sent to the providers only.
@@ -84,7 +84,7 @@ impl Traffic {
             pulls: Pulls::default(),
             suppliers: Suppliers::default(),
             watchers: Watchers::default(),
-            claims: 0,
+            earmarks: 0,
             held_polls: Vec::new(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
@@ -134,7 +134,7 @@ impl Traffic {
     /// Whether a client or a node follows the queue from outside its line.
     #[inline]
     pub(crate) fn has_followers(&self) -> bool {
-        self.claims > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty() || self.has_requesters()
+        self.earmarks > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty() || self.has_requesters()
     }
 
     /// Whether any node must be notified of new jobs.

@@ -1,7 +1,7 @@
 //! Computes and reserves the memory of a blocked GETJOB: its record, its entry in each queue's line of blocked clients,
 //! and the queues that it creates.
 //!
-//! A [`Claim`] is an amount that has yet to be checked against the limits of the node and of tenants. Granting it gives
+//! A [`Charge`] is an amount that has yet to be checked against the limits of the node and of tenants. Granting it gives
 //! a [`Reservation`].
 
 use super::waiters::{Continuation, Slot};
@@ -10,7 +10,7 @@ use crate::engine::delivery::patterns::PatternWait;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::heap::block_bytes;
 use crate::engine::store::queue::line::WaiterKey;
-use crate::engine::store::{Claim, Cost, Purpose, Reservation, Store};
+use crate::engine::store::{Charge, Cost, Purpose, Reservation, Store};
 use crate::types::UnixMillis;
 
 /// The memory for each line that a client is in.
@@ -18,29 +18,29 @@ pub(super) const LINE_ENTRY_BYTES: usize = size_of::<QueueId>() + size_of::<Wait
 /// The memory for a blocked client, without its entries in lines.
 const WAITER_BYTES: usize =
     size_of::<Slot>() + size_of::<(UnixMillis, u32)>() + size_of::<(ClientId, u32)>() + 32;
-/// The claim is checked after every so many names, so that an oversized list is refused before all of it is collected.
+/// The charge is checked after every so many names, so that an oversized list is refused before all of it is collected.
 const NAMES_PER_CHECK: usize = 1024;
 
 /// Reserves the memory for waiting in the named queues, and returns their IDs in the same order. Creates all missing
-/// queues, or none if the claim is refused.
+/// queues, or none if the charge is refused.
 pub(super) fn reserve_lines<'a>(
     store: &mut Store,
     names: impl Iterator<Item = &'a [u8]>,
 ) -> Result<(Vec<QueueId>, Reservation), Refusal> {
-    let (mut ids, mut missing, mut claim) = (Vec::new(), Vec::new(), Claim::default());
+    let (mut ids, mut missing, mut charge) = (Vec::new(), Vec::new(), Charge::default());
     for (at, name) in names.enumerate() {
-        claim.add(store, Some(name), Cost::wait(LINE_ENTRY_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
-        // A missing queue gets a placeholder, which is replaced below once the claim is granted.
+        charge.add(store, Some(name), Cost::wait(LINE_ENTRY_BYTES + if at == 0 { WAITER_BYTES } else { 0 }));
+        // A missing queue gets a placeholder, which is replaced below once the charge is granted.
         ids.push(store.queues.find(name).unwrap_or_else(|| {
-            claim.add(store, Some(name), Cost::queue(name));
+            charge.add(store, Some(name), Cost::queue(name));
             missing.push((at, name));
             QueueId::NONE
         }));
         if ids.len().is_multiple_of(NAMES_PER_CHECK) {
-            store.check_claim(&claim)?;
+            store.check_charge(&charge)?;
         }
     }
-    let reservation = store.reserve(claim)?;
+    let reservation = store.reserve(charge)?;
     for (at, name) in missing {
         ids[at] = store.queues.intern(name);
     }
@@ -50,31 +50,32 @@ pub(super) fn reserve_lines<'a>(
     Ok((ids, reservation))
 }
 
-/// Returns the claim of a client that waits in `lines` and has a continuation.
-pub(super) fn claim_for(store: &Store, lines: &[QueueId], continuation: &Continuation) -> Claim {
+/// Returns the charge of a client that waits in `lines` and has a continuation.
+pub(super) fn charge_for(store: &Store, lines: &[QueueId], continuation: &Continuation) -> Charge {
     match continuation {
-        Continuation::Pattern(wait) => claim_for_pattern(store, wait, lines.len()),
+        Continuation::Pattern(wait) => charge_for_pattern(store, wait, lines.len()),
         Continuation::Named { queues, .. } => {
             let name_bytes = queues.iter().map(|name| size_of_val(name) + block_bytes(name.len())).sum();
-            claim_for_waiter(store, queues.first().map(|name| &**name), name_bytes, lines.len())
+            charge_for_waiter(store, queues.first().map(|name| &**name), name_bytes, lines.len())
         }
     }
 }
 
-/// Returns the claim of a client that fetches by a pattern, and waits in `lines` lines.
-pub(in crate::engine::delivery) fn claim_for_pattern(
+/// Returns the charge of a client that fetches by a pattern, and waits in `lines` lines.
+pub(in crate::engine::delivery) fn charge_for_pattern(
     store: &Store,
     wait: &PatternWait,
     lines: usize,
-) -> Claim {
-    claim_for_waiter(store, Some(&wait.prefix), block_bytes(wait.prefix.len()), lines)
+) -> Charge {
+    charge_for_waiter(store, Some(&wait.prefix), block_bytes(wait.prefix.len()), lines)
 }
 
-/// Returns the claim of a client whose request has `text_bytes` of names. The name `queue` selects the tenant to charge.
-fn claim_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, lines: usize) -> Claim {
-    let mut claim = Claim::default();
-    claim.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_ENTRY_BYTES));
-    claim
+/// Returns the charge of a client whose request has `text_bytes` of names. The name `queue` selects the tenant to
+/// charge.
+fn charge_for_waiter(store: &Store, queue: Option<&[u8]>, text_bytes: usize, lines: usize) -> Charge {
+    let mut charge = Charge::default();
+    charge.add(store, queue, Cost::wait(WAITER_BYTES + text_bytes + lines * LINE_ENTRY_BYTES));
+    charge
 }
 
 /// Returns the ID of a queue that a worker names, or `None` if the name is new and there is no capacity for another queue.
