@@ -28,6 +28,10 @@ use table::{InDerivedJob, in_derived_job};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Tag(pub u16);
 
+/// In an outcome: the retained job, if its queue retains bodies.
+// The released name of `RETAINED`.
+pub const KEPT: Tag = RETAINED;
+
 /// Describes how replies present one kind of extra.
 #[derive(Clone, Copy, Debug)]
 pub struct ExtraRow {

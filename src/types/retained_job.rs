@@ -1,9 +1,9 @@
 //! The encoding of a retained job, which is stored in the job's outcome if its queue has `keep-body yes`.
 //!
-//! An outcome's extra `KEPT` holds the retained job for QREAD and REPLAY, and `SPILLED` the location of its body if
+//! An outcome's extra `RETAINED` holds the retained job for QREAD and REPLAY, and `SPILLED` the location of its body if
 //! that is on disk.
 
-use super::extras::{ATTRIBUTES, KEPT, SPILLED};
+use super::extras::{ATTRIBUTES, RETAINED, SPILLED};
 use super::{Ctime, Extras, Filter, JsonBody, SpilledBody};
 
 /// A retained job. It is encoded as the creation time and four length-prefixed byte strings. Versions before
@@ -60,8 +60,8 @@ impl<'a> RetainedJob<'a> {
 /// Returns the outcome with `body` stored in its retained job, and without a reference to a spilled body.
 pub(crate) fn inline_retained_body(outcome: &Extras<'_>, body: &[u8]) -> Extras<'static> {
     let outcome = outcome.without(SPILLED);
-    match outcome.get(KEPT).and_then(RetainedJob::read) {
-        Some(kept) => outcome.with(KEPT, &RetainedJob { body, ..kept }.write()),
+    match outcome.get(RETAINED).and_then(RetainedJob::read) {
+        Some(retained) => outcome.with(RETAINED, &RetainedJob { body, ..retained }.write()),
         None => outcome.to_static(),
     }
 }

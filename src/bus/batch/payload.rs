@@ -47,7 +47,7 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
             to.numbers(&[*question, from.0, until.0, u64::from(*count)]).name(queue).name(filter)
         }
         Message::Kept { question, whole, jobs } => {
-            to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, kept)| to.id(id).name(kept))
+            to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, retained)| to.id(id).name(retained))
         }
         Message::Reports { .. }
         | Message::Pull { .. }

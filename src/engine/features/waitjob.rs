@@ -20,7 +20,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::outcome;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::store::{Charge, Cost, Reservation, Store};
-use crate::types::extras::{ENDED, ENDED_IN, KEPT};
+use crate::types::extras::{ENDED, ENDED_IN, RETAINED};
 use crate::types::{ExpBackoff, Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 use batch::PollBatch;
 
@@ -424,7 +424,7 @@ fn may_have_unreachable_holder(local: &Local, id: &JobId) -> bool {
 /// The outcome of a job without its retained body, which WAITJOB does not return.
 fn outcome_of(store: &Store, id: JobId) -> Option<Extras<'static>> {
     let JobEnd::Ended(outcome) = end_of(store, id) else { return None };
-    Some(outcome.without(KEPT).to_static())
+    Some(outcome.without(RETAINED).to_static())
 }
 
 /// What this node knows about the end of a job.

@@ -1,7 +1,7 @@
 //! Exchanges outcomes with other nodes. An outcome outlives the job's record.
 //!
-//! An outcome is a list of extras. With `KEPT` it retains the job's body, and with `SPILLED` that body is in a file of
-//! this node, which means nothing to another node.
+//! An outcome is a list of extras. With `RETAINED` it retains the job's body, and with `SPILLED` that body is in a file
+//! of this node, which means nothing to another node.
 
 use crate::bus::Features;
 use crate::bus::internal::Message;
@@ -10,7 +10,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::Event;
 use crate::engine::store::outcomes::SHORT_KEEP;
 use crate::engine::store::{Job, Phase, Store};
-use crate::types::extras::{ENDED, KEPT, SPILLED};
+use crate::types::extras::{ENDED, RETAINED, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
 /// The features that a node needs in order to receive outcomes.
@@ -20,9 +20,9 @@ const OUTCOME_FEATURES: Features = Features::BATCH.union(Features::OUTCOMES);
 pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
     let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
-    if extras.get(KEPT).is_some() {
+    if extras.get(RETAINED).is_some() {
         // A holder of the job has the body, and can retain it by itself.
-        extras.remove(KEPT);
+        extras.remove(RETAINED);
         extras.remove(SPILLED);
     }
     let nodes = nodes.intersection(local.nodes.members_with(OUTCOME_FEATURES));

@@ -220,11 +220,12 @@ impl Engine {
                 // Ignore a request whose filter only a later version can parse.
                 if let Ok(filter) = read_filter(&filter) {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
-                    read::ask_kept(local, sender, question, &request, out);
+                    read::send_retained_jobs(local, sender, question, &request, out);
                 }
             }
             Message::Kept { question, whole, jobs } => {
-                if let Some(page) = features.readings.kept_message(local, sender, question, whole, jobs, out)
+                if let Some(page) =
+                    features.readings.on_retained_jobs(local, sender, question, whole, jobs, out)
                 {
                     features.replays.replay_page(local, replicator, searches, page, out);
                 }

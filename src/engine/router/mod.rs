@@ -425,7 +425,7 @@ impl Engine {
                 return features.statuses.show_global(local, client, *show, out);
             }
             QueueRequest::ReadKept(request) => {
-                return features.readings.read_kept(local, client, &request, out);
+                return features.readings.read_retained(local, client, &request, out);
             }
             QueueRequest::Replay { queue, what, restriction } => {
                 return features.replays.replay(

@@ -4,8 +4,8 @@
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
 //! with a result, or if a client is waiting for its end.
 //!
-//! An outcome's contents are extras. An outcome with `KEPT` *retains* the job with its body, which may be spilled to a
-//! file. `WINDOW` says how long the deduplication key stays reserved.
+//! An outcome's contents are extras. An outcome with `RETAINED` *retains* the job with its body, which may be spilled
+//! to a file. `WINDOW` says how long the deduplication key stays reserved.
 
 mod eviction;
 mod expiry;
@@ -29,8 +29,8 @@ use super::topic_successors::TopicSuccessors;
 use crate::engine::api::ClientId;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEPT, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, RESULT,
-    RESULT_DROPPED, SPILLED, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, RESULT,
+    RESULT_DROPPED, RETAINED, SPILLED, WINDOW,
 };
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 pub(super) use eviction::EvictedFor;
@@ -181,7 +181,7 @@ impl Outcomes {
             if tag == RESULT {
                 change(&mut self.bytes_with_results, outcome.memory_bytes());
                 change(&mut self.result_bytes, value.len());
-            } else if tag == KEPT {
+            } else if tag == RETAINED {
                 change(&mut self.bytes, retained::INDEX_BYTES);
                 change(&mut self.retained_bytes, value.len() + retained::INDEX_BYTES);
             }

@@ -1,6 +1,6 @@
 //! Retained jobs: the bodies that queues with `keep-body yes` keep in the outcomes of finished jobs.
 //!
-//! The extra `KEPT` of an outcome holds the retained job. Retained jobs can be read and replayed later.
+//! The extra `RETAINED` of an outcome holds the retained job. Retained jobs can be read and replayed later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -9,7 +9,7 @@ use super::Store;
 use super::heap::tree_entry_bytes;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{
-    ATTRIBUTES, BARRIER, GROUP, KEPT, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, SPILLED,
+    ATTRIBUTES, BARRIER, GROUP, KEY, KEY_MARK_LEN, PLACE, PREPARED, PRIORITY, RETAINED, SPILLED,
 };
 use crate::types::{Ctime, EndReason, Extras, JobId, RetainedJob};
 
@@ -33,13 +33,13 @@ pub(crate) struct RetainedIndex(BTreeMap<Box<[u8]>, BTreeSet<(Ctime, JobId)>>);
 
 impl RetainedIndex {
     pub(crate) fn insert(&mut self, outcome: &Extras<'_>, id: JobId) {
-        if let Some(retained) = outcome.get(KEPT).and_then(RetainedJob::read) {
+        if let Some(retained) = outcome.get(RETAINED).and_then(RetainedJob::read) {
             self.0.entry(retained.queue.into()).or_default().insert((retained.created, id));
         }
     }
 
     pub(crate) fn remove(&mut self, outcome: &Extras<'_>, id: JobId) {
-        if let Some(retained) = outcome.get(KEPT).and_then(RetainedJob::read)
+        if let Some(retained) = outcome.get(RETAINED).and_then(RetainedJob::read)
             && let Some(places) = self.0.get_mut(retained.queue)
         {
             places.remove(&(retained.created, id));
@@ -77,11 +77,11 @@ impl Store {
         }
         // An uncommitted job is not retained, because a replay would deliver it. A fanned-out job always qualifies,
         // because replicas learn of a topic job's commit only through its fan-out.
-        let is_kept = why == EndReason::Distributed
+        let is_retained = why == EndReason::Distributed
             || (matches!(why, EndReason::Acknowledged | EndReason::Expired)
                 && self.jobs.extras_at(index).get(PREPARED).is_none());
         let fits = |queue: &[u8]| job.body().len() <= MAX_BODY_LEN && queue.len() <= MAX_QUEUE_NAME_LEN;
-        let Some(queue) = self.queues.name_of(job).filter(|queue| is_kept && fits(queue)) else {
+        let Some(queue) = self.queues.name_of(job).filter(|queue| is_retained && fits(queue)) else {
             return;
         };
         let extras = self.jobs.extras_at(index);
@@ -103,7 +103,7 @@ impl Store {
             body: job.body().bytes().unwrap_or_default(),
             ordering: ordering.bytes(),
         };
-        outcome.set(KEPT, &retained.write());
+        outcome.set(RETAINED, &retained.write());
         // A body that is on disk stays there, and the outcome refers to it.
         if let Some(at) = job.body().spilled() {
             outcome.set(SPILLED, &at.to_bytes());

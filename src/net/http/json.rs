@@ -22,8 +22,8 @@ use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{
-    CALLBACK_DATA, DEAD_LETTER, ENDED, ExtraKind, ExtraRow, HISTORY, KEPT, KEY_MARK_LEN, LAST_ERROR,
-    ORIGINAL_RETRY, Pairs, RUN_TIME,
+    CALLBACK_DATA, DEAD_LETTER, ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR,
+    ORIGINAL_RETRY, Pairs, RETAINED, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::{
@@ -194,7 +194,7 @@ fn job(found: &FoundJob<'_>) -> Value {
         json!({ "line": String::from_utf8_lossy(last.line), "error": bytes(&failure::pattern(last.line)) })
     });
     // A body on disk is empty here.
-    let retained = job.extras.get(KEPT).and_then(RetainedJob::read).filter(|job| !job.body.is_empty());
+    let retained = job.extras.get(RETAINED).and_then(RetainedJob::read).filter(|job| !job.body.is_empty());
     let callback_data = match retained {
         Some(retained) => {
             callback::data_of(retained.body).map(|data| error_text::start_of(data, RETAINED_SHOWN))

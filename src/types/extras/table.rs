@@ -84,7 +84,7 @@ extras! {
     /// In a prepared job that is not committed yet: the time until its transaction status check.
     21: pub PREPARED, Dropped, Common, shown(13, "prepared", Span, 8, Observers);
     /// In an outcome: the retained job, if its queue retains bodies.
-    22: pub KEPT, Inherited, Individual;
+    22: pub(crate) RETAINED, Inherited, Individual;
     /// The job's priority. Jobs with higher numbers are delivered first.
     23: pub PRIORITY, Inherited, Common, shown(10, "priority", Integer, 8, Observers);
     /// The name of the job's group.

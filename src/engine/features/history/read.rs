@@ -6,7 +6,7 @@
 //! A node examines a bounded number of jobs per request. If too few of them match the filter, the read takes several
 //! rounds.
 //!
-//! A spilled body is read before the answer is built. The messages call retained jobs *kept*.
+//! A spilled body is read before the answer is built. The messages and the released API call retained jobs *kept*.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,7 +19,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::spill::for_filters::PARSED_AT_ONCE;
 use crate::engine::store::{BodyReads, Store};
-use crate::types::extras::{KEPT, Pairs};
+use crate::types::extras::{Pairs, RETAINED};
 use crate::types::{Ctime, Filter, JobId, Millis, NodeIndex, NodeSet, RetainedJob, SpilledBody, UnixMillis};
 
 /// How long other nodes may take to answer.
@@ -136,7 +136,7 @@ impl Reading {
 
 impl RetainedReads {
     /// QREAD.
-    pub(crate) fn read_kept(
+    pub(crate) fn read_retained(
         &mut self,
         local: &mut Local,
         client: ClientId,
@@ -148,7 +148,7 @@ impl RetainedReads {
     }
 
     /// Starts a read. Returns the page if the read is for a replay and finishes at once, as `answer_locally` and
-    /// `kept_message` also do.
+    /// `on_retained_jobs` also do.
     pub(super) fn read_page(
         &mut self,
         local: &mut Local,
@@ -201,11 +201,11 @@ impl RetainedReads {
         out: &mut Effects,
     ) -> Option<Page> {
         let (jobs, whole) = answer(local, NodeIndex::MYSELF, request_id, range, reads, out)?;
-        self.kept_message(local, NodeIndex::MYSELF, request_id, whole, jobs, out)
+        self.on_retained_jobs(local, NodeIndex::MYSELF, request_id, whole, jobs, out)
     }
 
     /// Handles the KEPT message, a node's answer.
-    pub(crate) fn kept_message(
+    pub(crate) fn on_retained_jobs(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -277,7 +277,7 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
     for (examined, (id, outcome)) in outcomes.enumerate() {
         let extras = &outcome.extras;
         let Some((retained, job)) =
-            extras.get(KEPT).and_then(|retained| Some((retained, RetainedJob::read(retained)?)))
+            extras.get(RETAINED).and_then(|retained| Some((retained, RetainedJob::read(retained)?)))
         else {
             continue;
         };
@@ -291,7 +291,7 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
             continue;
         }
         let inline = reads_body.then(|| reads.outcome(id, extras));
-        let job = inline.as_ref().and_then(|extras| RetainedJob::read(extras.get(KEPT)?)).unwrap_or(job);
+        let job = inline.as_ref().and_then(|extras| RetainedJob::read(extras.get(RETAINED)?)).unwrap_or(job);
         if reads_body {
             body_bytes += SpilledBody::of(extras).map_or(job.body.len(), |at| at.len as usize);
         }
@@ -302,13 +302,13 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
             return (jobs, false);
         }
         bytes += retained.len() + SpilledBody::of(extras).map_or(0, |at| at.len as usize);
-        jobs.push((id, reads.outcome(id, extras).get(KEPT).unwrap_or_default().to_vec()));
+        jobs.push((id, reads.outcome(id, extras).get(RETAINED).unwrap_or_default().to_vec()));
     }
     (jobs, true)
 }
 
 /// Handles the ASKKEPT message, another node's request for this node's retained jobs.
-pub(crate) fn ask_kept(
+pub(crate) fn send_retained_jobs(
     local: &mut Local,
     sender: NodeIndex,
     request_id: u64,

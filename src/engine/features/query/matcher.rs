@@ -16,7 +16,7 @@ use crate::engine::store::derived::{dead_letter_source, derived_suffix, is_deriv
 use crate::engine::store::{BodyReads, Job, Phase};
 use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEPT, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT};
+use crate::types::extras::{ATTRIBUTES, GROUP, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT, RETAINED};
 use crate::types::failure::{self, LastFailure};
 use crate::types::search::{Mode, Search};
 use crate::types::text_search::Needle;
@@ -135,7 +135,7 @@ impl<'a> JobMatcher<'a> {
         let whole = self.reads.outcome(id, record);
         // Charge only the record. Retained bodies on disk are limited separately, by `BodyReads::used_bytes`.
         self.charge(record.bytes().len());
-        let retained = whole.get(KEPT).and_then(RetainedJob::read);
+        let retained = whole.get(RETAINED).and_then(RetainedJob::read);
         let texts = || {
             let retained =
                 retained.into_iter().flat_map(|job| names_and_values(job.attributes).chain([job.body]));

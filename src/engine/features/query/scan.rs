@@ -13,7 +13,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::{Job, JobFlags, Phase, Queue, Store};
 use crate::types::UnixMillis;
-use crate::types::extras::KEPT;
+use crate::types::extras::RETAINED;
 
 /// How many slots are visited for each element asked for.
 const SLOTS_PER_ELEMENT: usize = 10;
@@ -123,7 +123,7 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
             if !outcome.is_of_job() {
                 continue;
             }
-            let texts = || outcome.extras.without(KEPT).bytes().len();
+            let texts = || outcome.extras.without(RETAINED).bytes().len();
             match request.reply {
                 JScanReply::Id if room.take(ELEMENT_BYTES) => ids.push(id),
                 JScanReply::All if room.take(DETAILS_BYTES + texts()) => {

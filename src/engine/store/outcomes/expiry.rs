@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::Outcome;
 use super::rows::Row;
 use crate::engine::store::derived::{is_bare_resend_key, is_key_promised};
-use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, KEY, RESULT, WINDOW};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEY, RESULT, RETAINED, WINDOW};
 use crate::types::{Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
@@ -59,8 +59,7 @@ impl Expiry {
         now: UnixMillis,
     ) -> UnixMillis {
         let traits = ExpiryInfo::of(outcome);
-        let (name, due) =
-            traits.while_protected().filter(|(_, due)| *due > now).unwrap_or(traits.unprotected());
+        let (name, due) = traits.while_pinned().filter(|(_, due)| *due > now).unwrap_or(traits.unpinned());
         let name = if is_of_tenant { OF_TENANT } else { name };
         self.bytes[name.0 as usize] += outcome.memory_bytes();
         match self.list_mut(name) {
@@ -72,8 +71,8 @@ impl Expiry {
 
     pub(super) fn remove(&mut self, row: Row, outcome: &Outcome) {
         let traits = ExpiryInfo::of(outcome);
-        // The list depends on whether the outcome was still protected when it was inserted, and whether it had a tenant.
-        let places = traits.while_protected().into_iter().chain([traits.unprotected()]);
+        // The list depends on whether the outcome was still pinned when it was inserted, and whether it had a tenant.
+        let places = traits.while_pinned().into_iter().chain([traits.unpinned()]);
         for (name, due) in places.flat_map(|(name, due)| [(name, due), (OF_TENANT, due)]) {
             if self.list_mut(name).is_some_and(|list| list.remove(&Entry { due, row })) {
                 self.bytes[name.0 as usize] -= outcome.memory_bytes();
@@ -153,7 +152,7 @@ impl ExpiryInfo {
                 ENDED_AT => ended_at += span(value).unwrap_or(Millis(0)),
                 ENDED_IN => queue = value,
                 WINDOW => window = span(value),
-                KEPT => is_retained = true,
+                RETAINED => is_retained = true,
                 KEY => has_bare_key = is_bare_resend_key(value),
                 RESULT => {
                     has_result = true;
@@ -172,19 +171,19 @@ impl ExpiryInfo {
     }
 
     pub(super) fn is_pinned_at(&self, now: UnixMillis) -> bool {
-        self.while_protected().is_some_and(|(_, end)| end > now)
+        self.while_pinned().is_some_and(|(_, end)| end > now)
     }
 
     /// Returns the list and due time that apply while the outcome is pinned. An outcome with a long result is
     /// not listed as pinned, because that result may still be evicted.
-    fn while_protected(&self) -> Option<(ListKey, UnixMillis)> {
+    fn while_pinned(&self) -> Option<(ListKey, UnixMillis)> {
         let end = self.pinned_until?.min(self.until);
         let list = self.long_result_len.map_or((Class::Pinned, 0), |_| self.list(Class::LongResult, end));
         Some((list, end))
     }
 
     /// Returns the list and due time that apply when the outcome is not pinned.
-    fn unprotected(&self) -> (ListKey, UnixMillis) {
+    fn unpinned(&self) -> (ListKey, UnixMillis) {
         let class = self.long_result_len.map_or(Class::Plain, |_| Class::LongResult);
         let due = self.key_spent_at.unwrap_or(self.until);
         (self.list(class, due), due)

@@ -14,7 +14,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::agenda::Agenda;
 use crate::engine::store::policy::map::QueuePolicy;
-use crate::types::extras::{ENDED_AT, ENDED_IN, KEPT, KEY, RESULT, SPILLED, SURVIVES_PURGE, WINDOW};
+use crate::types::extras::{ENDED_AT, ENDED_IN, KEY, RESULT, RETAINED, SPILLED, SURVIVES_PURGE, WINDOW};
 use crate::types::{EndReason, Extras, JobId, Millis, RetainedJob, UnixMillis};
 
 /// How many outcomes one batch of the scan visits.
@@ -129,7 +129,7 @@ impl Store {
         };
         let len = extras.bytes().len();
         extras.remove(RESULT);
-        extras.remove(KEPT);
+        extras.remove(RETAINED);
         extras.remove(SPILLED);
         if extras.bytes().len() < len || key_ends < until {
             self.journal.log_outcome(id, key_ends, &extras);
@@ -155,7 +155,7 @@ impl Store {
 }
 
 fn queue_of<'a>(outcome: &'a Extras<'_>) -> Option<&'a [u8]> {
-    let retained = || outcome.get(KEPT).and_then(RetainedJob::read).map(|job| job.queue);
+    let retained = || outcome.get(RETAINED).and_then(RetainedJob::read).map(|job| job.queue);
     outcome.get(ENDED_IN).or_else(retained)
 }
 
@@ -169,7 +169,7 @@ fn is_key_released(outcome: &Extras<'_>, until: UnixMillis) -> bool {
 /// Whether a purge covers an outcome. A retained job is judged by its creation time, and any other by its
 /// end.
 fn is_purged(outcome: &Extras<'_>, policy: &Policy) -> bool {
-    if let Some(job) = outcome.get(KEPT).and_then(RetainedJob::read) {
+    if let Some(job) = outcome.get(RETAINED).and_then(RetainedJob::read) {
         return policy.has_purged(job.created, |filter| job.passes(Some(filter)));
     }
     let time = |tag| outcome.number(tag).map(UnixMillis);

@@ -2,7 +2,7 @@
 
 use super::Outcome;
 use crate::engine::store::Store;
-use crate::types::extras::{ENDED, ENDED_AT, KEPT};
+use crate::types::extras::{ENDED, ENDED_AT, RETAINED};
 use crate::types::{EndReason, JobId, Millis, UnixMillis};
 
 /// The time between two scans. Several fit into the second half of [`MIN_KEEP`], in which a renewal is due.
@@ -39,7 +39,7 @@ impl Store {
         let extension = Millis(2 * self.now.since(ended_at).0).min(MAX_EXTENSION);
         let is_due = until.since(ended_at) >= MIN_KEEP && until.since(self.now).0 < extension.0 / 2;
         // What cannot be evicted would take memory from new jobs.
-        let is_evictable = self.memory.evicts && extras.get(KEPT).is_none();
+        let is_evictable = self.memory.evicts && extras.get(RETAINED).is_none();
         if is_due && is_evictable && self.disk.take_for_text(extras.bytes().len()) {
             let extras = extras.clone();
             self.replace_outcome(id, self.now + extension, extras);

@@ -1,7 +1,7 @@
 //! The owners of spillable bodies: jobs, and outcomes that retain a body. Reads an owner's body, and replaces it by a
 //! reference into a segment file or back.
 //!
-//! An outcome's extra `KEPT` holds the retained job, and `SPILLED` the location of its body if that is on disk.
+//! An outcome's extra `RETAINED` holds the retained job, and `SPILLED` the location of its body if that is on disk.
 
 use crate::aof::BodySource;
 use crate::engine::api::reply::JobDetails;
@@ -12,7 +12,7 @@ use crate::engine::store::job::Job;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
 use crate::engine::store::phase::Phase;
-use crate::types::extras::{KEPT, SPILLED};
+use crate::types::extras::{RETAINED, SPILLED};
 use crate::types::{Extras, JobId, RetainedJob, SpilledBody, spill_retained_body};
 
 /// Identifies the owner of a body.
@@ -38,7 +38,7 @@ pub(super) fn body_of_job(job: &Job) -> Option<BodySource<'_>> {
 
 /// Returns the body that an outcome retains, if any.
 pub(super) fn body_of_outcome<'a>(extras: &'a Extras<'_>) -> Option<BodySource<'a>> {
-    let retained = RetainedJob::read(extras.get(KEPT)?)?;
+    let retained = RetainedJob::read(extras.get(RETAINED)?)?;
     Some(SpilledBody::of(extras).map_or(BodySource::Bytes(retained.body), BodySource::Spilled))
 }
 
@@ -112,7 +112,7 @@ impl Store {
         let outcome = self.outcomes.get(&id).filter(|outcome| SpilledBody::of(&outcome.extras) == Some(at));
         let Some(outcome) = outcome else { return false };
         let (until, mut extras) = (outcome.until, outcome.extras.clone());
-        extras.remove(KEPT);
+        extras.remove(RETAINED);
         extras.remove(SPILLED);
         self.replace_outcome(id, until, extras);
         true

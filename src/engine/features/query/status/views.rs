@@ -8,7 +8,7 @@ use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::{Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::store::{Job, Phase, Store};
-use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEPT, REDRIVEN, SPILLED};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, REDRIVEN, RETAINED, SPILLED};
 use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
 use crate::types::ownership::Stage;
 use crate::types::{EndReason, JobId, NodeId};
@@ -109,7 +109,7 @@ fn local_view(local: &Local, id: JobId) -> Option<View> {
         details.extras.set(ENDED, outcome.get(ENDED)?);
         details.body = None;
     }
-    details.extras.remove(KEPT);
+    details.extras.remove(RETAINED);
     details.extras.remove(SPILLED);
     let status = JobStatus::after_end(details.extras.get(ENDED)?);
     Some(View { node, details: *details, status, owner: None, term: 0, worker: None })
