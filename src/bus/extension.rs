@@ -43,7 +43,7 @@ const MAX_SPAN_MS: u64 = 1 << 50;
 /// Wraps an extension message in a carrier. Returns `None` if the message has an encoding of its own.
 pub(crate) fn pack(message: &Message<'_>) -> Option<Message<'static>> {
     let jobs = vec![row_of(message)?];
-    Some(Message::Kept { question: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
+    Some(Message::Kept { request_id: CARRIER, whole: message.durability() != Durability::Immediate, jobs })
 }
 
 /// Encodes an extension message as a row, or returns `None` for any other message.
@@ -312,7 +312,7 @@ mod tests {
                 rows.extend([row, (JOB, vec![200, 0, 0, 0, 0, 0, 0, 0, 0]), (JOB, vec![2, 0])]);
             }
         }
-        let carrier = Message::Kept { question: CARRIER, whole: false, jobs: rows };
+        let carrier = Message::Kept { request_id: CARRIER, whole: false, jobs: rows };
         let expected = [all_kinds(), all_kinds(), vec![Message::LostJobs]].concat();
         assert_eq!(received(&[carrier.clone(), carrier, Message::LostJobs]), expected);
     }

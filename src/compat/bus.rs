@@ -42,9 +42,9 @@ released_enum! {
         /// Confirms the replicas that arrived in one message.
         GotJobs { jobs: Vec<JobId> },
         /// Requests the ended jobs of a queue that the receiver has retained.
-        AskKept { question: u64, queue: Cow<'a, [u8]>, from: Ctime, to: Ctime, count: u32, filter: Cow<'a, [u8]> },
+        AskKept { question as request_id: u64, queue: Cow<'a, [u8]>, from: Ctime, to: Ctime, count: u32, filter: Cow<'a, [u8]> },
         /// Answers ASKKEPT. With the request ID 0, it carries messages that have no variant here.
-        Kept { question: u64, whole: bool, jobs: Vec<(JobId, Vec<u8>)> },
+        Kept { question as request_id: u64, whole: bool, jobs: Vec<(JobId, Vec<u8>)> },
         /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if
         /// none has.
         AskNames { prefix: Cow<'a, [u8]> },
@@ -80,13 +80,13 @@ released_enum! {
         Policies { rows: Vec<PolicyRow> },
         /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes
         /// share.
-        AskFigures { question: u64, queue: Option<Cow<'a, [u8]>>, after: u64, count: u32 },
+        AskFigures { question as request_id: u64, queue: Option<Cow<'a, [u8]>>, after: u64, count: u32 },
         /// Answers ASKFIGURES.
-        Figures { question: u64, whole: bool, queues: Vec<QueueFigures> },
+        Figures { question as request_id: u64, whole: bool, queues: Vec<QueueFigures> },
         /// Requests one page of jobs or queues for a cluster-wide listing.
-        AskPiece { question: u64, cursor: u64, search: Option<Box<JobSearch<'a>>> },
+        AskPiece { question as request_id: u64, cursor: u64, search: Option<Box<JobSearch<'a>>> },
         /// Answers ASKPIECE.
-        Piece { question: u64, piece: Box<Piece<'a>> },
+        Piece { question as request_id: u64, piece: Box<Piece<'a>> },
         /// Runs a bulk operation on the receiver's jobs that match a search, on behalf of a client of the
         /// sender.
         Order { number: u64, ends: bool, search: Box<JobSearch<'a>> },
@@ -116,9 +116,9 @@ released_enum! {
         AskEnd { job: JobId },
         /// Asks which job has a unique key. Only for peers with
         /// [`Features::KEYS`](crate::bus::Features::KEYS).
-        AskKey { key: KeyMark, question: u64, job: JobId, adds: bool },
+        AskKey { key: KeyMark, question as request_id: u64, job: JobId, adds: bool },
         /// Answers ASKKEY.
-        KeyIs { key: KeyMark, question: u64, answer: KeyAnswer, job: Option<Box<JobImage<'a>>> },
+        KeyIs { key: KeyMark, question as request_id: u64, answer: KeyAnswer, job: Option<Box<JobImage<'a>>> },
     }
     from_core -> Message<'a> {
         later => extension::pack(&later).map_or_else(|| wrap(&later), Convert::convert),
@@ -155,7 +155,7 @@ impl<'a> Message<'a> {
     /// Calls `see` with each core message that this one represents. A carrier can hold several.
     pub(super) fn for_each_core(self, mut see: impl FnMut(CoreMessage<'_>)) {
         match self.into_wire() {
-            CoreMessage::Kept { question: CARRIER, jobs, .. } => {
+            CoreMessage::Kept { request_id: CARRIER, jobs, .. } => {
                 let mut rows = jobs.iter().map(|(job, row)| (*job, &row[..]));
                 std::iter::from_fn(|| extension::unpack(&mut rows)).for_each(see);
             }

@@ -35,6 +35,8 @@ impl<T> Convert<T> for T {
 /// A tuple variant names its field, as in `Int(value: i64)`, so that the conversions can bind it. The first
 /// rule is the entry point. It calls `@declare` for the enum and the conversion to the core, and `@from_core`
 /// for the way back, which generates nothing without a `from_core` block.
+///
+/// `question as request_id: u64` declares a released field that has another name in the core.
 macro_rules! released_enum {
     (
         $(#[$meta:meta])* pub enum $name:ident $(<$life:lifetime>)? = $core:ident $rows:tt
@@ -46,7 +48,7 @@ macro_rules! released_enum {
     (@declare [$($meta:tt)*] $name:ident [$($life:lifetime)?] $core:ident {$(
         $(#[$doc:meta])* $variant:ident
         $(($value:ident: $value_type:ty $(; $default:expr)*))?
-        $({ $($field:ident: $type:ty),+ $(; $added:ident: $added_default:expr)* })?,
+        $({ $($field:ident $(as $core_field:ident)?: $type:ty),+ $(; $added:ident: $added_default:expr)* })?,
     )+}) => {
         $($meta)*
         #[allow(missing_docs, reason = "the variants' texts and the fields' names say it")]
@@ -57,9 +59,12 @@ macro_rules! released_enum {
         impl $(<$life>)? Convert<$core $(<$life>)?> for $name $(<$life>)? {
             fn convert(self) -> $core $(<$life>)? {
                 match self {$(
-                    Self::$variant $(($value))? $({ $($field),+ })? => $core::$variant
-                        $(($value.convert() $(, $default)*))?
-                        $({ $($field: $field.convert(),)+ $($added: $added_default,)* })?,
+                    Self::$variant $(($value))? $({ $($field),+ })? => {
+                        $($(let $field = $field.convert();)+)?
+                        $core::$variant
+                            $(($value.convert() $(, $default)*))?
+                            $({ $($($core_field:)? $field,)+ $($added: $added_default,)* })?
+                    }
                 )+}
             }
         }
@@ -68,12 +73,12 @@ macro_rules! released_enum {
     (@from_core $name:ident [$($life:lifetime)?] $core:ident {$(
         $(#[$doc:meta])* $variant:ident
         $(($value:ident: $value_type:ty $(; $default:expr)*))?
-        $({ $($field:ident: $type:ty),+ $(; $added:ident: $added_default:expr)* })?,
+        $({ $($field:ident $(as $core_field:ident)?: $type:ty),+ $(; $added:ident: $added_default:expr)* })?,
     )+} $target:ty { $($arms:tt)* }) => {
         impl $(<$life>)? Convert<$target> for $core $(<$life>)? {
             fn convert(self) -> $target {
                 match self {
-                    $(Self::$variant $(($value, ..))? $({ $($field,)+ .. })? => {
+                    $(Self::$variant $(($value, ..))? $({ $($($core_field:)? $field,)+ .. })? => {
                         $name::$variant $(($value.convert()))? $({ $($field: $field.convert(),)+ })?.into()
                     })+
                     $($arms)*

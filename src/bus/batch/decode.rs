@@ -2,7 +2,7 @@
 //!
 //! `entries.rs` finds the messages in a batch and calls these methods. `mod.rs` specifies the wire format.
 //!
-//! `question` is a request ID that the reply repeats, and `word` is a message's subtype.
+//! A `request_id` is repeated by the reply, and `word` is a message's subtype.
 
 use std::borrow::Cow;
 
@@ -84,10 +84,10 @@ impl<'a> Input<'a> {
                 Message::Policies { rows }
             }
             kind::ASKFIGURES => {
-                let (question, after) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
+                let (request_id, after) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
                 let count = self.number(u64::from(u32::MAX))? as u32;
                 let queue = if self.rest.is_empty() { None } else { Some(self.name("queue name")?.into()) };
-                Message::AskFigures { question, queue, after, count }
+                Message::AskFigures { request_id, queue, after, count }
             }
             kind::FIGURES => self.statistics_reply()?,
             kind::CANCELLED => Message::Cancelled { jobs: self.job_ids() },
@@ -97,8 +97,8 @@ impl<'a> Input<'a> {
             kind::REPLJOBS => Message::ReplJobs { first: Box::new(self.job()?), others: self.siblings()? },
             kind::ASKKEPT => self.ask_kept()?,
             kind::KEPT => {
-                let (question, [whole]) = (self.number(u64::MAX)?, self.array()?);
-                Message::Kept { question, whole: whole != 0, jobs: self.retained_jobs()? }
+                let (request_id, [whole]) = (self.number(u64::MAX)?, self.array()?);
+                Message::Kept { request_id, whole: whole != 0, jobs: self.retained_jobs()? }
             }
             kind::ASKNAMES => Message::AskNames { prefix: self.name("beginning of names")?.into() },
             kind::NAMES => self.names()?,
@@ -121,15 +121,15 @@ impl<'a> Input<'a> {
             }
             kind::ASKEND => Message::AskEnd { job: self.job_id()? },
             kind::ASKKEY => {
-                let (key, question) = (KeyMark(self.array()?), self.number(u64::MAX)?);
+                let (key, request_id) = (KeyMark(self.array()?), self.number(u64::MAX)?);
                 let (job, [adds]) = (self.job_id()?, self.array()?);
-                Message::AskKey { key, question, job, adds: adds != 0 }
+                Message::AskKey { key, request_id, job, adds: adds != 0 }
             }
             kind::KEYIS => {
-                let (key, question) = (KeyMark(self.array()?), self.number(u64::MAX)?);
+                let (key, request_id) = (KeyMark(self.array()?), self.number(u64::MAX)?);
                 let Some(answer) = self.key_answer()? else { return Ok(None) };
                 let job = if self.rest.is_empty() { None } else { Some(Box::new(self.job()?)) };
-                Message::KeyIs { key, question, answer, job }
+                Message::KeyIs { key, request_id, answer, job }
             }
             _ => return self.search_message(message_kind),
         }))
@@ -140,14 +140,14 @@ impl<'a> Input<'a> {
     fn search_message(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
             kind::ASKSHOW => {
-                let (question, job, [follows]) = (self.number(u64::MAX)?, self.job_id()?, self.array()?);
-                Message::AskShow { question, job, follows: follows != 0 }
+                let (request_id, job, [follows]) = (self.number(u64::MAX)?, self.job_id()?, self.array()?);
+                Message::AskShow { request_id, job, follows: follows != 0 }
             }
             kind::SHOWN => self.shown()?,
             kind::ASKPIECE => {
-                let (question, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
+                let (request_id, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
                 let search = if self.rest.is_empty() { None } else { Some(Box::new(self.search()?)) };
-                Message::AskPiece { question, cursor, search }
+                Message::AskPiece { request_id, cursor, search }
             }
             kind::ORDER => {
                 let (number, [ends]) = (self.number(u64::MAX)?, self.array()?);
@@ -157,16 +157,16 @@ impl<'a> Input<'a> {
                 Message::OrderDone { number: self.number(u64::MAX)?, jobs: self.number(u64::MAX)? }
             }
             kind::ASKUNWRITTEN => Message::AskUnwritten {
-                question: self.number(u64::MAX)?,
+                request_id: self.number(u64::MAX)?,
                 age: Millis(self.number(u64::MAX)?),
                 queue: self.name("queue name")?.into(),
             },
             kind::UNWRITTEN => {
-                let (question, [is_writing, is_failing]) = (self.number(u64::MAX)?, self.array()?);
-                Message::Unwritten { question, is_writing: is_writing != 0, is_failing: is_failing != 0 }
+                let (request_id, [is_writing, is_failing]) = (self.number(u64::MAX)?, self.array()?);
+                Message::Unwritten { request_id, is_writing: is_writing != 0, is_failing: is_failing != 0 }
             }
             kind::PIECE => {
-                Message::Piece { question: self.number(u64::MAX)?, piece: Box::new(self.result_page()?) }
+                Message::Piece { request_id: self.number(u64::MAX)?, piece: Box::new(self.result_page()?) }
             }
             _ => return self.ownership_message(message_kind),
         }))
@@ -199,7 +199,7 @@ impl<'a> Input<'a> {
 
     /// Decodes FIGURES, the reply with queue statistics.
     fn statistics_reply(&mut self) -> Decoded<Message<'a>> {
-        let question = self.number(u64::MAX)?;
+        let request_id = self.number(u64::MAX)?;
         let [whole] = self.array()?;
         let mut queues = Vec::with_capacity((self.rest.len() / BYTES_PER_QUEUE).min(MAX_REPLY_ENTRIES));
         while !self.rest.is_empty() {
@@ -209,16 +209,16 @@ impl<'a> Input<'a> {
             }
             queues.push(self.queue_statistics()?);
         }
-        Ok(Message::Figures { question, whole: whole != 0, queues })
+        Ok(Message::Figures { request_id, whole: whole != 0, queues })
     }
 
     /// Decodes ASKKEPT, which requests the finished jobs that a queue retains.
     fn ask_kept(&mut self) -> Decoded<Message<'a>> {
-        let question = self.number(u64::MAX)?;
+        let request_id = self.number(u64::MAX)?;
         let (from, to) = (Ctime(self.number(u64::MAX)?), Ctime(self.number(u64::MAX)?));
         let count = self.number(u64::from(u32::MAX))? as u32;
         let (queue, filter) = (self.name("queue name")?.into(), self.name("filter")?.into());
-        Ok(Message::AskKept { question, queue, from, to, count, filter })
+        Ok(Message::AskKept { request_id, queue, from, to, count, filter })
     }
 
     /// Decodes NAMES, the reply with the names of the queues that have a prefix.
@@ -261,7 +261,7 @@ impl<'a> Input<'a> {
 
     /// Decodes SHOWN.
     fn shown(&mut self) -> Decoded<Message<'a>> {
-        let (question, mut views) = (self.number(u64::MAX)?, Vec::new());
+        let (request_id, mut views) = (self.number(u64::MAX)?, Vec::new());
         while !self.rest.is_empty() {
             let (job, term) = (self.job()?, self.number(u32::MAX.into())? as u32);
             let next_requeue = self.number(u64::MAX)?.checked_sub(1).map(Millis);
@@ -277,7 +277,7 @@ impl<'a> Input<'a> {
                 worker,
             });
         }
-        Ok(Message::Shown { question, views })
+        Ok(Message::Shown { request_id, views })
     }
 
     fn worker(&mut self) -> Decoded<WorkerFacts> {

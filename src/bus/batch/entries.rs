@@ -123,8 +123,8 @@ impl<'a> Entries<'a> {
         if !self.rows.is_empty() {
             return Some(Rows(Input { rest: self.rows, ..kept }));
         }
-        let (question, [_whole]) = (kept.number(u64::MAX).ok()?, kept.array().ok()?);
-        if question != CARRIER || !self.unpacks {
+        let (request_id, [_whole]) = (kept.number(u64::MAX).ok()?, kept.array().ok()?);
+        if request_id != CARRIER || !self.unpacks {
             return None;
         }
         // Checks that all rows are complete before any is yielded.

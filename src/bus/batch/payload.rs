@@ -22,39 +22,39 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         | Message::OpenJobs { jobs }
         | Message::TakeJobs { jobs }
         | Message::LackJobs { jobs } => to.each(jobs, Payload::id),
-        Message::AskFigures { question, queue, after, count } => {
-            to.numbers(&[*question, *after, u64::from(*count)]).each(queue.as_deref(), Payload::name)
+        Message::AskFigures { request_id, queue, after, count } => {
+            to.numbers(&[*request_id, *after, u64::from(*count)]).each(queue.as_deref(), Payload::name)
         }
         Message::HeldBack { job, pause, totals } => to.id(job).numbers(&[pause.0]).with(*totals, put_totals),
-        Message::Figures { question, whole, queues } => {
-            to.numbers(&[*question]).flag(*whole).each(queues, Payload::statistics)
+        Message::Figures { request_id, whole, queues } => {
+            to.numbers(&[*request_id]).flag(*whole).each(queues, Payload::statistics)
         }
         Message::Match { queue, word } => to.with(*word, |word, out| encode_match(queue, word, out)),
         Message::Trace { job, left, extras } => to.id(job).numbers(&[left.0]).name(extras.bytes()),
         Message::AskEnd { job } => to.id(job),
-        Message::AskKey { key, question, job, adds } => {
-            to.bytes(&key.0).numbers(&[*question]).id(job).flag(*adds)
+        Message::AskKey { key, request_id, job, adds } => {
+            to.bytes(&key.0).numbers(&[*request_id]).id(job).flag(*adds)
         }
-        Message::KeyIs { key, question, answer, job } => to
+        Message::KeyIs { key, request_id, answer, job } => to
             .bytes(&key.0)
-            .numbers(&[*question])
+            .numbers(&[*request_id])
             .with(*answer, put_key_answer)
             .each(job.as_deref(), Payload::job),
         Message::ReplJobs { first, others } => to
             .job(first)
             .each(others, |to, job| to.id(&job.id).bytes(&job.ctime.0.to_le_bytes()).name(job.body.bytes())),
-        Message::AskKept { question, queue, from, to: until, count, filter } => {
-            to.numbers(&[*question, from.0, until.0, u64::from(*count)]).name(queue).name(filter)
+        Message::AskKept { request_id, queue, from, to: until, count, filter } => {
+            to.numbers(&[*request_id, from.0, until.0, u64::from(*count)]).name(queue).name(filter)
         }
-        Message::Kept { question, whole, jobs } => {
-            to.numbers(&[*question]).flag(*whole).each(jobs, |to, (id, retained)| to.id(id).name(retained))
+        Message::Kept { request_id, whole, jobs } => {
+            to.numbers(&[*request_id]).flag(*whole).each(jobs, |to, (id, retained)| to.id(id).name(retained))
         }
         Message::Reports { .. }
         | Message::Pull { .. }
         | Message::Supply { .. }
         | Message::TryPermits { .. } => put_routing(message, to),
-        Message::AskShow { question, job, follows } => to.numbers(&[*question]).id(job).flag(*follows),
-        Message::Shown { question, views } => to.numbers(&[*question]).each(views, Payload::view),
+        Message::AskShow { request_id, job, follows } => to.numbers(&[*request_id]).id(job).flag(*follows),
+        Message::Shown { request_id, views } => to.numbers(&[*request_id]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),
@@ -64,15 +64,15 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         Message::Consent { bids } => to.each(bids, |to, (job, number)| to.id(job).word(*number)),
         Message::Stored { ends } | Message::Settled { ends } => to.word(ends.first).word(ends.len),
         Message::Stopping => to,
-        Message::AskPiece { question, cursor, search } => {
-            to.numbers(&[*question, *cursor]).each(search.as_deref(), Payload::search)
+        Message::AskPiece { request_id, cursor, search } => {
+            to.numbers(&[*request_id, *cursor]).each(search.as_deref(), Payload::search)
         }
-        Message::Piece { question, piece } => to.numbers(&[*question]).page(piece),
+        Message::Piece { request_id, piece } => to.numbers(&[*request_id]).page(piece),
         Message::Order { number, ends, search } => to.numbers(&[*number]).flag(*ends).search(search),
         Message::OrderDone { number, jobs } => to.numbers(&[*number, *jobs]),
-        Message::AskUnwritten { question, queue, age } => to.numbers(&[*question, age.0]).name(queue),
-        Message::Unwritten { question, is_writing, is_failing } => {
-            to.numbers(&[*question]).flag(*is_writing).flag(*is_failing)
+        Message::AskUnwritten { request_id, queue, age } => to.numbers(&[*request_id, age.0]).name(queue),
+        Message::Unwritten { request_id, is_writing, is_failing } => {
+            to.numbers(&[*request_id]).flag(*is_writing).flag(*is_failing)
         }
         frames::any!() | short_entries::any!() | extensions::any!() => {
             unreachable!("{} has no length", message.name())
@@ -257,8 +257,8 @@ fn put_group_message(word: &GroupWord, out: &mut Vec<u8>) {
         numbers.iter().for_each(|number| put_number(*number, out));
     };
     match word {
-        GroupWord::AskClock { question } => begin(0, &[*question]),
-        GroupWord::Clock { question, clock } => begin(1, &[*question, *clock]),
+        GroupWord::AskClock { question: request_id } => begin(0, &[*request_id]),
+        GroupWord::Clock { question: request_id, clock } => begin(1, &[*request_id, *clock]),
         GroupWord::AskTurn(Motion { queue, group, job, place, token, in_flight, remember }) => {
             begin(2, &[*token, *place, u64::from(*in_flight), remember.0]);
             out.extend_from_slice(job.bytes());

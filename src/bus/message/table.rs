@@ -2,7 +2,7 @@
 //!
 //! The table has a section for each encoding. Each row gives a variant and its fields. After `=` follow its name and
 //! number in the protocol, the features that a peer needs to receive it, and what must be stored before it is sent. A
-//! field named `question` is a request ID. The last section is in `carried_rows.rs`.
+//! reply repeats the `request_id` of its request. The last section is in `carried_rows.rs`.
 
 use std::borrow::Cow;
 
@@ -136,7 +136,7 @@ with_carried_rows! {
     /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes share.
     AskFigures {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The queue; `None` asks for several.
         queue: Option<Cow<'a, [u8]>>,
         /// The position in that order after which the page starts.
@@ -156,7 +156,7 @@ with_carried_rows! {
     /// Answers ASKFIGURES.
     Figures {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// Whether this is the last page.
         whole: bool,
         /// The queues, in order.
@@ -189,7 +189,7 @@ with_carried_rows! {
         /// The key.
         key: KeyMark,
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The ID that the job would get if it were added now.
         job: JobId,
         /// True if the sender is about to add the job, false for a lookup.
@@ -200,7 +200,7 @@ with_carried_rows! {
         /// The key.
         key: KeyMark,
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// What the sender knows.
         answer: KeyAnswer,
         /// The job, in reply to a lookup.
@@ -221,7 +221,7 @@ with_carried_rows! {
     /// Requests the ended jobs of a queue that the receiver has retained.
     AskKept {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// The earliest creation time, inclusive.
@@ -236,7 +236,7 @@ with_carried_rows! {
     /// Answers ASKKEPT. With the request ID 0, it carries extension messages instead (`extension.rs`).
     Kept {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// Whether this is the last page.
         whole: bool,
         /// The jobs in order of creation, each with its retained data.
@@ -310,7 +310,7 @@ with_carried_rows! {
     /// Requests one page of jobs or queues for a cluster-wide listing.
     AskPiece {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The position at which the previous page ended, or 0 for the first page.
         cursor: u64,
         /// The jobs to search for, or `None` to list all queues.
@@ -319,7 +319,7 @@ with_carried_rows! {
     /// Answers ASKPIECE.
     Piece {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The page of results.
         piece: Box<Piece<'a>>,
     } = PIECE(65), SKIPS, Immediate;
@@ -342,7 +342,7 @@ with_carried_rows! {
     /// Asks, before a purge, whether the AOF lacks the records of jobs that have left a queue for others.
     AskUnwritten {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The queue, or a prefix followed by `*`.
         queue: Cow<'a, [u8]>,
         /// How long ago the purge was requested.
@@ -351,7 +351,7 @@ with_carried_rows! {
     /// Answers ASKUNWRITTEN.
     Unwritten {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// Whether such records from before the purge are still being written.
         is_writing: bool,
         /// Whether such records cannot be written.
@@ -393,7 +393,7 @@ with_carried_rows! {
     /// Asks what the receiver knows about a job and its dead letter. Needs protocol level 2.
     AskShow {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The job.
         job: JobId,
         /// Whether the jobs and dead letters of three redrives are wanted too.
@@ -402,7 +402,7 @@ with_carried_rows! {
     /// Answers ASKSHOW.
     Shown {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The jobs that the sender knows. Only the last can be unfinished.
         views: Vec<JobView<'a>>,
     } = SHOWN(86), SKIPS, Immediate;

@@ -61,7 +61,7 @@ released_enum! {
         Global(value: Box<GlobalFigures>),
         /// One page of a node's jobs or queues for the dashboard. `question` is the request ID, and there is
         /// no client.
-        Piece { question: u64, piece: Box<Piece<'static>> },
+        Piece { question as request_id: u64, piece: Box<Piece<'static>> },
         /// HELLO.
         Hello { me: NodeId, nodes: Vec<HelloNode> },
         /// CLUSTER MYID.

@@ -96,7 +96,7 @@ pub enum Reply {
     /// One node's page of results for `Request::AskPiece`. It is addressed by request ID, not to a client.
     Piece {
         /// The request ID.
-        question: u64,
+        request_id: u64,
         /// The page.
         piece: Box<Piece<'static>>,
     },

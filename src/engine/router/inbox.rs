@@ -102,11 +102,11 @@ impl Engine {
             Message::OpenJobs { jobs } => {
                 jobs.into_iter().for_each(|job| features.end_waits.job_is_open(&mut local.store, job))
             }
-            Message::AskKey { key, question, job, adds } => {
-                searches.ask_key(local, replicator, sender, (key, question), (job, adds), out);
+            Message::AskKey { key, request_id, job, adds } => {
+                searches.ask_key(local, replicator, sender, (key, request_id), (job, adds), out);
             }
-            Message::KeyIs { key, question, answer, job } => {
-                searches.key_is(local, replicator, sender, key, question, (answer, job.as_deref()), out);
+            Message::KeyIs { key, request_id, answer, job } => {
+                searches.key_is(local, replicator, sender, key, request_id, (answer, job.as_deref()), out);
             }
             Message::Commit { jobs } => {
                 features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
@@ -216,16 +216,16 @@ impl Engine {
     fn feature_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, searches, features, .. } = self;
         match message {
-            Message::AskKept { question, queue, from, to, count, filter } => {
+            Message::AskKept { request_id, queue, from, to, count, filter } => {
                 // Ignore a request whose filter only a later version can parse.
                 if let Ok(filter) = read_filter(&filter) {
                     let request = ReadKept { queue: &queue, from, to, count, filter };
-                    read::send_retained_jobs(local, sender, question, &request, out);
+                    read::send_retained_jobs(local, sender, request_id, &request, out);
                 }
             }
-            Message::Kept { question, whole, jobs } => {
+            Message::Kept { request_id, whole, jobs } => {
                 if let Some(page) =
-                    features.readings.on_retained_jobs(local, sender, question, whole, jobs, out)
+                    features.readings.on_retained_jobs(local, sender, request_id, whole, jobs, out)
                 {
                     features.replays.replay_page(local, replicator, searches, page, out);
                 }
@@ -410,31 +410,31 @@ impl Engine {
     fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, features, .. } = self;
         match message {
-            Message::AskFigures { question, queue, after, count } => {
+            Message::AskFigures { request_id, queue, after, count } => {
                 features.global_queries.answer_statistics_request(
                     local,
                     sender,
-                    question,
+                    request_id,
                     queue.as_deref(),
                     (after, count),
                     out,
                 );
             }
-            Message::Figures { question, whole, queues } => {
-                features.global_queries.figures_message(local, sender, question, whole, queues, out);
+            Message::Figures { request_id, whole, queues } => {
+                features.global_queries.figures_message(local, sender, request_id, whole, queues, out);
             }
-            Message::AskPiece { question, cursor, search } => {
+            Message::AskPiece { request_id, cursor, search } => {
                 let request = PageRequest::from_wire(cursor, search.as_deref());
-                dashboard::answer_page(local, sender, question, &request, &Default::default(), out);
+                dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
             }
-            Message::AskShow { question, job, follows } => {
-                status::answer_show(local, sender, question, (job, follows), out)
+            Message::AskShow { request_id, job, follows } => {
+                status::answer_show(local, sender, request_id, (job, follows), out)
             }
-            Message::Shown { question, views } => {
-                features.statuses.shown_message(local, sender, question, views, out)
+            Message::Shown { request_id, views } => {
+                features.statuses.shown_message(local, sender, request_id, views, out)
             }
-            Message::Piece { question, piece } => {
-                features.pages.page_arrived(local, sender, question, &piece, out);
+            Message::Piece { request_id, piece } => {
+                features.pages.page_arrived(local, sender, request_id, &piece, out);
             }
             _ => unreachable!("the caller has handled the others"),
         }

@@ -40,7 +40,7 @@ impl Report {
     /// The report that another node's message asks for, with the number of its request.
     #[inline]
     pub(in crate::net) fn requested_by(message: &Message<'_>) -> Option<(Report, u64)> {
-        let Message::AskPiece { question: request_id, cursor, search: None } = message else { return None };
+        let Message::AskPiece { request_id, cursor, search: None } = message else { return None };
         let PageRequest::Report(report) = PageRequest::from_wire(*cursor, None) else { return None };
         Some((report, *request_id))
     }
@@ -49,7 +49,7 @@ impl Report {
     pub(in crate::net) fn message(report: &Value, request_id: u64) -> Message<'static> {
         let page = Page::Report(Some(report.to_string().into_bytes().into()));
         let answer = Answer { page, next: Report::after(report).map(PageRequest::Report) };
-        Message::Piece { question: request_id, piece: Box::new(answer.into_wire()) }
+        Message::Piece { request_id, piece: Box::new(answer.into_wire()) }
     }
 
     /// Builds this node's report.

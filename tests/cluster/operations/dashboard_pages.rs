@@ -16,7 +16,7 @@ fn ask(net: &mut Net, search: Option<&JobSearch<'static>>) -> Vec<Piece<'static>
         let mut cursor = 0;
         loop {
             let asked = AskPiece { node: id(place + 1), question: 7, cursor, search: search.cloned() };
-            let Reply::Piece { question: 7, piece: page } =
+            let Reply::Piece { request_id: 7, piece: page } =
                 net.request(place, Request::Queue(QueueRequest::AskPiece(Box::new(asked))))
             else {
                 panic!("no page from {place}")

@@ -74,7 +74,7 @@ impl KeyLookups {
         let is_answered = search.silent.is_empty();
         let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
         let job = search.derived_id.unwrap_or(NO_JOB);
-        let message = Message::AskKey { key, question: search.request_id, job, adds };
+        let message = Message::AskKey { key, request_id: search.request_id, job, adds };
         local.nodes.send_all(asked, &message, out);
         // All nodes of this round are lagging, so there is no answer to wait for.
         if is_answered {
@@ -119,7 +119,7 @@ impl KeyLookups {
                 None => (KeyAnswer::Free, None),
             }
         };
-        let message = Message::KeyIs { key, question: request_id, answer, job: found.map(Box::new) };
+        let message = Message::KeyIs { key, request_id, answer, job: found.map(Box::new) };
         local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     }
 

@@ -42,7 +42,7 @@ pub(crate) fn refuse_if_key_is_taken(
         return false;
     }
     let answer = KeyAnswer::Known(other.id, other.stage);
-    let message = Message::KeyIs { key, question: image.ctime.0, answer, job: None };
+    let message = Message::KeyIs { key, request_id: image.ctime.0, answer, job: None };
     local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
     true
 }

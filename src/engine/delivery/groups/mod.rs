@@ -90,17 +90,17 @@ impl Delivery {
         out: &mut Effects,
     ) {
         match message {
-            GroupWord::AskClock { question } => {
+            GroupWord::AskClock { question: request_id } => {
                 let clock = local.store.next_group_number();
                 quorum::send_group_message(
                     local,
                     NodeSet::only(sender),
-                    &GroupWord::Clock { question, clock },
+                    &GroupWord::Clock { question: request_id, clock },
                     out,
                 );
             }
-            GroupWord::Clock { question, clock } => {
-                replicator.on_clock_received(local, sender, question, clock, out)
+            GroupWord::Clock { question: request_id, clock } => {
+                replicator.on_clock_received(local, sender, request_id, clock, out)
             }
             GroupWord::AskTurn(motion) => {
                 let ballot = self.vote_on(local, sender, &motion, out);

@@ -119,9 +119,9 @@ impl PurgeGuard {
             return self.finish_round(local, purges, held, out);
         }
         let (queue, age) = (held.name.to_vec().into(), now.since(held.began));
-        let question = self.rounds.begin(held, asked, asked, now + ANSWER_TIMEOUT);
-        self.rounds.reply(question, NodeIndex::MYSELF, |_| {});
-        local.nodes.send_all(asked, &Message::AskUnwritten { question, queue, age }, out);
+        let request_id = self.rounds.begin(held, asked, asked, now + ANSWER_TIMEOUT);
+        self.rounds.reply(request_id, NodeIndex::MYSELF, |_| {});
+        local.nodes.send_all(asked, &Message::AskUnwritten { request_id, queue, age }, out);
         local.store.agenda.work_by(now + ANSWER_TIMEOUT);
     }
 
@@ -134,14 +134,14 @@ impl PurgeGuard {
         out: &mut Effects,
     ) {
         match message {
-            Message::AskUnwritten { question, queue, age } => {
+            Message::AskUnwritten { request_id, queue, age } => {
                 let state = hand_offs(&local.store, &queue, local.store.now - age);
                 let (is_writing, is_failing) =
                     (state == HandOffs::BeingWritten, state == HandOffs::Unwritable);
-                let answer = Message::Unwritten { question, is_writing, is_failing };
+                let answer = Message::Unwritten { request_id, is_writing, is_failing };
                 local.nodes.send_all(NodeSet::only(sender), &answer, out);
             }
-            Message::Unwritten { question, is_writing, is_failing } => {
+            Message::Unwritten { request_id, is_writing, is_failing } => {
                 local.nodes.note_answer(sender);
                 let state = match (is_failing, is_writing) {
                     (true, _) => HandOffs::Unwritable,
@@ -150,7 +150,7 @@ impl PurgeGuard {
                 };
                 let merge = |held: &mut HeldPurge| held.hand_offs = held.hand_offs.max(state);
                 if let Some(Gathered::Complete(held) | Gathered::Partial(held, _)) =
-                    self.rounds.reply(question, sender, merge)
+                    self.rounds.reply(request_id, sender, merge)
                 {
                     self.finish_round(local, purges, held, out);
                 }

@@ -183,11 +183,7 @@ impl RetainedReads {
         let request_id =
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
-        local.nodes.send_all(
-            asked,
-            &Message::AskKept { question: request_id, queue, from, to, count, filter },
-            out,
-        );
+        local.nodes.send_all(asked, &Message::AskKept { request_id, queue, from, to, count, filter }, out);
         self.answer_locally(local, request_id, range, &BodyReads::default(), out)
     }
 
@@ -330,11 +326,7 @@ pub(crate) fn answer_node(
     out: &mut Effects,
 ) {
     if let Some((jobs, whole)) = answer(local, node, request_id, range, reads, out) {
-        local.nodes.send(
-            node,
-            Outgoing::Other(Box::new(Message::Kept { question: request_id, whole, jobs })),
-            out,
-        );
+        local.nodes.send(node, Outgoing::Other(Box::new(Message::Kept { request_id, whole, jobs })), out);
     }
 }
 

@@ -80,7 +80,7 @@ pub(super) fn ask_node(
     out: &mut Effects,
 ) {
     let (cursor, search) = request.to_wire();
-    let message = Message::AskPiece { question: id, cursor, search: search.map(Box::new) };
+    let message = Message::AskPiece { request_id: id, cursor, search: search.map(Box::new) };
     local.nodes.send(node, Outgoing::Other(Box::new(message)), out);
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn request_page(local: &mut Local, asked: &AskPiece, out: &mut Effect
             if let Some(page) =
                 answer_page(local, NodeIndex::MYSELF, request_id, &request, &BodyReads::default(), out)
             {
-                out.reply(ClientId::NOBODY, Reply::Piece { question: request_id, piece: Box::new(page) });
+                out.reply(ClientId::NOBODY, Reply::Piece { request_id, piece: Box::new(page) });
             }
         }
         Some(node) => ask_node(local, node, request_id, &request, out),
@@ -124,7 +124,7 @@ pub(crate) fn answer_page(
     }
     local.nodes.send(
         asked_by,
-        Outgoing::Other(Box::new(Message::Piece { question: request_id, piece: Box::new(page) })),
+        Outgoing::Other(Box::new(Message::Piece { request_id, piece: Box::new(page) })),
         out,
     );
     None

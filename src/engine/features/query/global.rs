@@ -124,12 +124,8 @@ impl GlobalQueries {
         let request_id = self.asked.begin(merged, local.nodes.members(), asked, deadline);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         local.store.agenda.work_by(deadline);
-        let message = Message::AskFigures {
-            question: request_id,
-            queue: queue.map(|queue| queue.to_vec().into()),
-            after,
-            count,
-        };
+        let message =
+            Message::AskFigures { request_id, queue: queue.map(|queue| queue.to_vec().into()), after, count };
         local.nodes.send_all(asked, &message, out);
         self.answer_statistics_request(local, NodeIndex::MYSELF, request_id, queue, (after, count), out);
     }
@@ -187,11 +183,7 @@ impl GlobalQueries {
         if to == NodeIndex::MYSELF {
             return self.figures_message(local, to, request_id, whole, queues, out);
         }
-        local.nodes.send(
-            to,
-            Outgoing::Other(Box::new(Message::Figures { question: request_id, whole, queues })),
-            out,
-        );
+        local.nodes.send(to, Outgoing::Other(Box::new(Message::Figures { request_id, whole, queues })), out);
     }
 
     /// Handles FIGURES, a node's answer.

@@ -206,7 +206,7 @@ impl Pages {
             None => {
                 return out.reply(
                     ClientId::NOBODY,
-                    Reply::Piece { question: id, piece: Box::new(page.to_static()) },
+                    Reply::Piece { request_id: id, piece: Box::new(page.to_static()) },
                 );
             }
             Some(Round::Pages(open, answers)) => {

@@ -149,16 +149,16 @@ impl StatusQueries {
     }
 
     /// Replies to an inquiry, or asks the nodes that it needs and stores it.
-    fn advance(&mut self, local: &mut Local, mut question: u64, mut inquiry: Inquiry, out: &mut Effects) {
+    fn advance(&mut self, local: &mut Local, mut request_id: u64, mut inquiry: Inquiry, out: &mut Effects) {
         loop {
             match inquiry.next_step(local) {
                 Step::Ask(nodes) => {
                     let message =
-                        Message::AskShow { question, job: inquiry.first, follows: inquiry.request.follows };
+                        Message::AskShow { request_id, job: inquiry.first, follows: inquiry.request.follows };
                     local.nodes.send_if_supported(nodes.without(inquiry.asked), &message, out);
                     inquiry.asked = inquiry.asked.union(nodes);
                     local.store.agenda.work_by(inquiry.deadline);
-                    self.open.insert(question, inquiry);
+                    self.open.insert(request_id, inquiry);
                     return;
                 }
                 Step::Repeat(first) => {
@@ -167,7 +167,7 @@ impl StatusQueries {
                     (inquiry.first, inquiry.asked, inquiry.answered) =
                         (first, NodeSet::EMPTY, NodeSet::EMPTY);
                     // Count the round in the low byte, so that late answers to the previous one are ignored.
-                    question = question & !0xff | (question + 1) & 0xff;
+                    request_id = request_id & !0xff | (request_id + 1) & 0xff;
                 }
                 Step::Reply(reply) => {
                     local.store.jobs.request_bodies_for_reply(&reply, out);
@@ -182,16 +182,16 @@ impl StatusQueries {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        question: u64,
+        request_id: u64,
         views: Vec<JobView<'_>>,
         out: &mut Effects,
     ) {
-        let Some(mut inquiry) = self.open.remove(&question) else { return };
+        let Some(mut inquiry) = self.open.remove(&request_id) else { return };
         inquiry.answered.insert(sender);
         inquiry.views.extend(
             views.into_iter().map(|view| View::from_wire(&local.store, local.nodes.id(sender), view)),
         );
-        self.advance(local, question, inquiry, out);
+        self.advance(local, request_id, inquiry, out);
     }
 
     /// Replies to the inquiries whose time is over, with what they have found.
@@ -199,8 +199,8 @@ impl StatusQueries {
         while let Some(oldest) =
             self.open.first_entry().filter(|oldest| oldest.get().deadline <= local.store.now)
         {
-            let (question, inquiry) = oldest.remove_entry();
-            self.advance(local, question, inquiry, out);
+            let (request_id, inquiry) = oldest.remove_entry();
+            self.advance(local, request_id, inquiry, out);
         }
     }
 
@@ -217,11 +217,11 @@ impl StatusQueries {
 pub(crate) fn answer_show(
     local: &mut Local,
     sender: NodeIndex,
-    question: u64,
+    request_id: u64,
     (job, follows): (JobId, bool),
     out: &mut Effects,
 ) {
     let views =
         local_views(local, job, follows).into_iter().map(|view| view.into_wire(&local.store, out)).collect();
-    local.nodes.send_if_supported(NodeSet::only(sender), &Message::Shown { question, views }, out);
+    local.nodes.send_if_supported(NodeSet::only(sender), &Message::Shown { request_id, views }, out);
 }
