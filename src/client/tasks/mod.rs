@@ -49,8 +49,8 @@ mod after;
 mod capture;
 mod options;
 mod outage;
-mod outbox;
 mod pipeline;
+mod pipelining;
 mod producer;
 mod waiting;
 

@@ -9,7 +9,7 @@ use super::after::AfterSupport;
 use super::capture::Capture;
 use super::options::Policies;
 use super::outage::{Health, SILENCE_MIN};
-use super::outbox::Outbox;
+use super::pipelining::Backlogs;
 use super::threads::{Call, Threads};
 use super::waiting::Waiters;
 use super::{Error, lock};
@@ -39,7 +39,7 @@ pub(super) struct Shared {
     /// Takes the place of the cluster in a test.
     pub(super) capture: Option<Capture>,
     pub(super) calls: Threads<Call>,
-    pub(super) outbox: Outbox,
+    pub(super) backlogs: Backlogs,
     pub(super) health: Arc<Health>,
 }
 
@@ -77,7 +77,7 @@ impl Disque {
             policies: Arc::default(),
             after: Arc::default(),
             capture,
-            outbox: Outbox::default(),
+            backlogs: Backlogs::default(),
             health: Arc::default(),
         };
         Disque { shared: Arc::new(shared), prefix: Arc::default() }

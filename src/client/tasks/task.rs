@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 
 use super::callbacks::{self, Batch, Member};
 use super::options::Declared;
-use super::{Disque, Error, Handle, State, adding, json, outbox};
+use super::{Disque, Error, Handle, State, adding, json, pipelining};
 use crate::client::options::duration;
 use crate::client::{self, AddOptions, JobId, rerun};
 
@@ -236,7 +236,7 @@ async fn add(
         return adding.await;
     }
     if batch.members.is_empty() {
-        let adding = |caller| outbox::add(&disque.shared, caller, (queue, body), stated);
+        let adding = |caller| pipelining::add(&disque.shared, caller, (queue, body), stated);
         return disque.within_deadline(declared.enqueue_timeout, adding).await;
     }
     let (policies, after) = (Arc::clone(&disque.shared.policies), Arc::clone(&disque.shared.after));

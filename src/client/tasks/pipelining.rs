@@ -24,7 +24,7 @@ const PIPELINE_JOBS_MAX: usize = 32;
 const PIPELINE_BYTES_MAX: usize = 64 * 1024;
 
 #[derive(Default)]
-pub(super) struct Outbox(Mutex<HashMap<Arc<Kind>, Backlog>>);
+pub(super) struct Backlogs(Mutex<HashMap<Arc<Kind>, Backlog>>);
 
 /// What the jobs of a pipeline have in common. Replies come in order, so these jobs must wait for the same nodes for
 /// equally long, and all or none of them may be resent.
@@ -69,7 +69,7 @@ pub(super) async fn add(
 }
 
 fn push(shared: &Arc<Shared>, kind: Arc<Kind>, job: Outgoing) -> Result<(), Error> {
-    let mut backlogs = lock(&shared.outbox.0);
+    let mut backlogs = lock(&shared.backlogs.0);
     let backlog = backlogs.entry(Arc::clone(&kind)).or_default();
     if backlog.senders < SENDERS_MAX {
         shared.calls.push(sender(Arc::clone(shared), kind))?;
@@ -82,10 +82,10 @@ fn push(shared: &Arc<Shared>, kind: Arc<Kind>, job: Outgoing) -> Result<(), Erro
 /// Returns a call that sends one pipeline, and queues itself again if more jobs wait.
 fn sender(shared: Arc<Shared>, kind: Arc<Kind>) -> Call {
     Box::new(move |client| {
-        let mut jobs = shared.outbox.take_pipeline(&kind);
+        let mut jobs = shared.backlogs.take_pipeline(&kind);
         let outcomes = send(client, &shared, &kind.queue, &mut jobs)
             .unwrap_or_else(|error| jobs.iter().map(|_| Err(duplicate(&error))).collect());
-        if !shared.outbox.retire_sender(&kind) {
+        if !shared.backlogs.retire_sender(&kind) {
             shared.calls.requeue(sender(Arc::clone(&shared), kind));
         }
         for (job, outcome) in jobs.into_iter().zip(outcomes) {
@@ -110,7 +110,7 @@ fn send(
     Ok(adding::add_all(client, jobs.collect()))
 }
 
-impl Outbox {
+impl Backlogs {
     /// Takes the oldest jobs whose callers still wait.
     fn take_pipeline(&self, kind: &Kind) -> Vec<Outgoing> {
         let mut backlogs = lock(&self.0);
