@@ -93,7 +93,7 @@ pub(crate) mod internal {
     pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
     pub(crate) use super::features::query::dashboard::MAX_JOBS_PER_PAGE;
     pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
-    pub use super::replication::shortage_scan::ReplicaShortage;
+    pub use super::replication::repair::shortage_scan::ReplicaShortage;
     pub use super::router::Engine;
     pub(crate) use super::sentinel::MASTER_NAME;
     pub use super::sentinel::{Demotion, Failover, FailoverDetector, SentinelView};

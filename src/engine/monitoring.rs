@@ -7,8 +7,8 @@ use super::api::input::HandedJob;
 use super::cluster::health::{Capacity, Pace, Process};
 use super::local::Local;
 use super::replication::Replicator;
-use super::replication::bootstrap::Bootstrap;
-use super::replication::shortage_scan::ReplicaShortage;
+use super::replication::repair::bootstrap::Bootstrap;
+use super::replication::repair::shortage_scan::ReplicaShortage;
 use crate::bus::Features;
 use crate::types::{JobDurations, MemoryParts, NodeId, UnixMillis};
 

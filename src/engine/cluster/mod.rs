@@ -122,7 +122,7 @@ pub(in crate::engine) struct Cluster {
     /// When a peer last connected to `ip` with a PING or MEET.
     ip_used: UnixMillis,
     leaving: bool,
-    /// Whether this node has yet to receive its replicas (`replication/bootstrap.rs`).
+    /// Whether this node has yet to receive its replicas (`replication/repair/bootstrap.rs`).
     is_bootstrapping: bool,
     started_at: UnixMillis,
     messages_sent: u64,

@@ -3,7 +3,7 @@
 //! The running nodes cannot count a job whose holders are all down, so they have to rule it out. When a member is
 //! lost, each other member may have shared a job with it alone. That member is *unverified* until the lost one returns,
 //! or until it reports that each of its replicated jobs has two replicas without the lost one
-//! (`replication/verification.rs`).
+//! (`replication/repair/verification.rs`).
 //!
 //! Members that are lost one after the other, with such a report in between, are therefore harmless. Members that are
 //! lost together stay unverified, which stops a bootstrap and `disque --cluster wait`. `nodes.conf` stores the mark.

@@ -13,7 +13,7 @@ use crate::bus::internal::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::pace::Batch;
+use crate::engine::replication::repair::pace::Batch;
 use crate::engine::runtime::{Bulk, Event};
 use crate::engine::store::Store;
 use crate::engine::store::{Job, JobScan, Phase};

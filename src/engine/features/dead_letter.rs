@@ -16,7 +16,8 @@ use crate::engine::api::policy::values::DeadQueue;
 use crate::engine::api::{AddJob, Effects};
 use crate::engine::local::Local;
 
-use crate::engine::replication::{Replicator, handoff, replica_sender};
+use crate::engine::replication::adding::replica_sender;
+use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::derived::is_result_queue;

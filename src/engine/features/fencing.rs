@@ -20,8 +20,8 @@ use crate::engine::api::{AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::outcome::known_end;
-use crate::engine::replication::responsibility::is_first_of;
+use crate::engine::replication::ends::outcome::known_end;
+use crate::engine::replication::ends::responsibility::is_first_of;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::{Phase, successor_of};
 use crate::engine::timeouts::ACQUIRING_TIMEOUT;

@@ -24,7 +24,7 @@ use crate::bus::internal::Message;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::replica_wait;
+use crate::engine::replication::adding::replica_wait;
 use crate::engine::runtime::{Event, WaitsFor};
 use crate::engine::store::Reservation;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};

@@ -6,7 +6,7 @@ use super::{dead_letter, retry};
 use crate::engine::api::{Effects, JobState, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::responsibility::is_counted_here;
+use crate::engine::replication::ends::responsibility::is_counted_here;
 use crate::engine::replication::{Replicator, handoff, ownership};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Cause, Due, JobFlags, JobScan, Phase, Store, Todo};

@@ -17,7 +17,7 @@ use crate::engine::api::reply::JobEnd;
 use crate::engine::api::request::{WaitJob, WaitRestriction};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::outcome;
+use crate::engine::replication::ends::outcome;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::store::{Charge, Cost, Reservation, Store};
 use crate::types::extras::{ENDED, ENDED_IN, RETAINED};

@@ -14,12 +14,14 @@
 //!
 //! The successor's ID derives from the source's ID alone. So a hand-off that is repeated, by another holder after a
 //! crash or on the other side of a partition, creates the same job. Fan-out and drain protect the replicas by their own
-//! messages, since they create no single successor: see `features/topics/fan_out.rs` and `drain.rs`.
+//! messages, since they create no single successor: see `features/topics/fan_out.rs` and `drain/mod.rs`.
 
+use super::adding::images::possible_receivers;
+use super::adding::{holders, replica_sender};
 use super::ends::collect;
-use super::images::possible_receivers;
-use super::outcome::known_end;
-use super::{Replicator, holders, ownership, repair, replica_sender, send, unreadable};
+use super::ends::outcome::known_end;
+use super::repair::unreadable;
+use super::{Replicator, ownership, repair, send};
 use crate::bus::{Counts, Notice};
 use crate::engine::api::{Effects, JobState};
 use crate::engine::local::Local;

@@ -2,14 +2,14 @@
 //!
 //! The router calls this file. `mod.rs` defines the terms, and lists the files that implement each part.
 
-use super::batch_parts::BatchParts;
-use super::bootstrap::Bootstrap;
-use super::outcome_transfer::OutcomeTransfer;
-use super::pending::Requester;
-use super::pipelines::Pipelines;
+use super::add_variants::batch_parts::BatchParts;
+use super::add_variants::sequence::Sequencer;
+use super::adding::pending::Requester;
+use super::adding::pipelines::Pipelines;
+use super::drain::outcome_transfer::OutcomeTransfer;
 use super::repair::Repairs;
-use super::resync::Resync;
-use super::sequence::Sequencer;
+use super::repair::bootstrap::Bootstrap;
+use super::repair::resync::Resync;
 use super::{Replicator, handoff};
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::cluster::references::NodeReferences;

@@ -14,8 +14,8 @@
 //!
 //! # Invariants
 //!
-//! - A job is in `Phase::Replicating` exactly while it is listed in `pending.rs`, and no node delivers it meanwhile. A
-//!   successor is never in that phase. `audit_pending` checks the list.
+//! - A job is in `Phase::Replicating` exactly while it is listed in `adding/pending.rs`, and no node delivers it
+//!   meanwhile. A successor is never in that phase. `audit_pending` checks the list.
 //! - A job's list of holders only grows, because an omitted holder would miss the end. The exceptions are forgotten
 //!   nodes, the sender of an at-most-once job, and a withdrawn batch.
 //! - While messages arrive, a job has at most one owner. Each side of a network partition may have one, except for an
@@ -25,85 +25,54 @@
 //!
 //! # Reading order
 //!
-//! 1. Adding a job: `create.rs`, `pending.rs`, `replica_wait.rs`, `replica_sender.rs`, `placement.rs`, `images.rs`,
-//!    `replica_receiver.rs`, `holders.rs`, `pipelines.rs` and `removed_bindings.rs`.
-//! 2. Ending it: `ends/`, then `cancel.rs`, `outcome.rs` and `responsibility.rs`.
-//! 3. Changing its owner: `ownership/`.
-//! 4. Replacing it by a successor: `handoff.rs`.
-//! 5. Restoring lost replicas: `repair.rs`, `resync.rs`, `recovery.rs`, `unreadable.rs`, `corrupt.rs`,
-//!    `pace.rs`, `shortage_scan.rs`, `verification.rs` and `bootstrap.rs`.
-//! 6. Leaving the cluster: `drain.rs` and `outcome_transfer.rs`.
-//! 7. Variants of adding: `batch.rs` and `batch_parts.rs` for ADDJOBS, `sequence.rs` and `quorum.rs` for ordered
-//!    groups, `tentative.rs` for keys, and the optimizations in `offers.rs` and `body_reference.rs`.
-//! 8. Older nodes: `legacy/`.
+//! 1. `adding/`: gives a new job its replicas.
+//! 2. `ends/`: ends it on all holders.
+//! 3. `ownership/`: changes its owner.
+//! 4. `handoff.rs`: replaces it by a successor.
+//! 5. `repair/`: restores lost replicas.
+//! 6. `drain/`: gives away the jobs of a node that leaves the cluster.
+//! 7. `add_variants/`: adds batches, and jobs with groups or keys.
+//! 8. `legacy/`: works with older nodes.
 //!
 //! `inbox.rs` and `lifecycle.rs` dispatch messages and events to these files, and `send.rs` has helpers for sending. A
 //! file named `rules.rs` has decisions as pure functions, which the files around it apply.
 
-pub(crate) mod batch;
-pub(crate) mod batch_parts;
-pub(crate) mod body_reference;
-pub(crate) mod bootstrap;
-pub(crate) mod cancel;
-pub(crate) mod corrupt;
-pub(crate) mod create;
+pub(crate) mod add_variants;
+pub(crate) mod adding;
 pub(crate) mod drain;
 pub(crate) mod ends;
 pub(crate) mod handoff;
-mod holders;
-pub(crate) mod images;
 mod inbox;
-pub(crate) mod late_replicas;
 pub(crate) mod legacy;
 pub(crate) mod lifecycle;
-pub(crate) mod offers;
-pub(crate) mod outcome;
-pub(crate) mod outcome_transfer;
 pub(crate) mod ownership;
-pub(crate) mod pace;
-mod patience;
-pub(crate) mod pending;
-mod pipelines;
-pub(crate) mod placement;
-pub(crate) mod quorum;
-pub(crate) mod recovery;
-mod removed_bindings;
 pub(crate) mod repair;
-pub(crate) mod replica_receiver;
-pub(crate) mod replica_sender;
-pub(crate) mod replica_wait;
-pub(crate) mod responsibility;
-mod resync;
 pub(crate) mod send;
-pub(crate) mod sequence;
-pub(crate) mod shortage_scan;
-pub(crate) mod tentative;
-pub(crate) mod unreadable;
-mod verification;
 
-use batch::Batches;
-use batch_parts::BatchParts;
-use bootstrap::Bootstrap;
+use add_variants::batch::Batches;
+use add_variants::batch_parts::BatchParts;
+use add_variants::sequence::Sequencer;
+use adding::patience::Confirmations;
+use adding::pending::Pending;
+use adding::pipelines::Pipelines;
 use drain::Drain;
+use drain::outcome_transfer::OutcomeTransfer;
 use ends::numbering::Numbering;
-use outcome_transfer::OutcomeTransfer;
 use ownership::bids::Bids;
 use ownership::resign::Resignation;
 use ownership::takeover::Takeovers;
-use pending::Pending;
-use pipelines::Pipelines;
-use recovery::Recovery;
 use repair::Repairs;
-use resync::Resync;
-use sequence::Sequencer;
-use shortage_scan::ShortageScan;
-use unreadable::BodyRequests;
+use repair::bootstrap::Bootstrap;
+use repair::recovery::Recovery;
+use repair::resync::Resync;
+use repair::shortage_scan::ShortageScan;
+use repair::unreadable::BodyRequests;
 
 /// The state of the replication work in progress, apart from what the job records hold.
 #[derive(Default)]
 pub(crate) struct Replicator {
     /// The last confirmation of each node.
-    confirmations: patience::Confirmations,
+    confirmations: Confirmations,
     pending: Pending,
     pipelines: Pipelines,
     batches: Batches,

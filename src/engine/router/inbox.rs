@@ -19,11 +19,13 @@ use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::{dashboard, status};
 use crate::engine::features::topics::fan_out;
 use crate::engine::internal::Engine;
-use crate::engine::replication::ends::collect;
-use crate::engine::replication::replica_receiver::Confirm;
-use crate::engine::replication::{
-    body_reference, late_replicas, legacy, outcome, outcome_transfer, unreadable,
-};
+use crate::engine::replication::add_variants::body_reference;
+use crate::engine::replication::adding::late_replicas;
+use crate::engine::replication::adding::replica_receiver::Confirm;
+use crate::engine::replication::drain::outcome_transfer;
+use crate::engine::replication::ends::{collect, outcome};
+use crate::engine::replication::legacy;
+use crate::engine::replication::repair::unreadable;
 use crate::engine::store::queue::allocator::Ask;
 use crate::types::pages::PageRequest;
 use crate::types::search::Search;

@@ -12,7 +12,7 @@ use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, Heartbeat, StepContext};
 use crate::engine::internal::Engine;
-use crate::engine::replication::replica_receiver::has_capacity_for_replicas;
+use crate::engine::replication::adding::replica_receiver::has_capacity_for_replicas;
 use crate::engine::runtime::{Event, Lifecycle};
 use crate::types::{NodeId, UnixMillis};
 

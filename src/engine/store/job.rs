@@ -218,7 +218,8 @@ impl JobFlags {
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
     /// The job's number of replicas is the default of a cluster of one or two nodes, and rises when members join.
     pub(crate) const GROWS: JobFlags = JobFlags(1 << 4);
-    /// The job has a key, and no other node has stored it yet (`replication/tentative.rs`). Receivers clear the flag.
+    /// The job has a key, and no other node has stored it yet (`replication/add_variants/tentative.rs`). Receivers
+    /// clear the flag.
     pub(crate) const TENTATIVE: JobFlags = JobFlags(1 << 5);
     /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
     pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);

@@ -117,7 +117,7 @@ pub(crate) struct Store {
     pub(crate) group_clock: LogicalClock,
     pub(crate) creation: CreationClock,
     /// When a job that waits for its replicas was last added here, or such a replica arrived. Repair yields to the
-    /// producers for a while after that (`replication/pace.rs`).
+    /// producers for a while after that (`replication/repair/pace.rs`).
     pub(crate) last_new_job_at: UnixMillis,
     pub(crate) statistics: Statistics,
 }

@@ -16,7 +16,7 @@ use crate::types::{Ctime, EndReason, JobId, Millis, UnixMillis};
 /// How long a generation takes new IDs.
 ///
 /// Without the tombstone, a late REPLJOB would restore an ended job. One that is later still is refused
-/// (`replication/late_replicas.rs`).
+/// (`replication/adding/late_replicas.rs`).
 const LIFETIME: Millis = Millis(60_000);
 /// The lifetime for cancelled jobs, whose workers ask only occasionally whether they may continue.
 const LIFETIME_FOR_WORKERS: Millis = Millis(3_600_000);

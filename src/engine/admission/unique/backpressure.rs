@@ -1,4 +1,5 @@
-//! Makes a request whose key is free wait until its job may be created as a tentative one (`replication/tentative.rs`).
+//! Makes a request whose key is free wait until its job may be created as a tentative one
+//! (`replication/add_variants/tentative.rs`).
 //!
 //! A request that times out here gets NOREPL and leaves no job. The requests continue in the order of their arrival, so
 //! that pipelined jobs keep their order. Meanwhile the search wins every tie-break, which keeps the key free.

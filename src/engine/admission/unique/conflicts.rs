@@ -1,8 +1,9 @@
 //! Checks a new job's key again when its replicas arrive, which can be long after the search.
 //!
-//! A job is tentative until another node has stored it (`replication/tentative.rs`). A node that has another job with
-//! the key answers such a replica with KEYIS, whose request ID is the tentative job's creation time. The sender then
-//! withdraws its job. A tentative job is never reported as that other job, so two cannot withdraw each other.
+//! A job is tentative until another node has stored it (`replication/add_variants/tentative.rs`). A node that has
+//! another job with the key answers such a replica with KEYIS, whose request ID is the tentative job's creation time.
+//! The sender then withdraws its job. A tentative job is never reported as that other job, so two cannot withdraw each
+//! other.
 //!
 //! A node that is cut off offers its tentative job to one member after the other, and the first that stores it makes it final.
 //! So a job that a package resends meanwhile gets a replica on every reachable member.
@@ -14,8 +15,9 @@ use crate::bus::{KeyAnswer, KeyStage};
 use crate::engine::api::{Effects, Outgoing, Refusal};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::local::Local;
-use crate::engine::replication::pending::Requester;
-use crate::engine::replication::{Replicator, tentative};
+use crate::engine::replication::Replicator;
+use crate::engine::replication::add_variants::tentative;
+use crate::engine::replication::adding::pending::Requester;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};

@@ -24,9 +24,10 @@ use crate::engine::api::{
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
-use crate::engine::replication::create::WaitOptions;
-use crate::engine::replication::pending::Requester;
-use crate::engine::replication::{Replicator, create};
+use crate::engine::replication::Replicator;
+use crate::engine::replication::adding::create;
+use crate::engine::replication::adding::create::WaitOptions;
+use crate::engine::replication::adding::pending::Requester;
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::derived::mark_of;

@@ -3,7 +3,7 @@
 //!
 //! The nodes run Lamport's bakery algorithm, so a group needs no leader, and its jobs may be on any nodes:
 //!
-//! 1. A new job gets a *sequence number* above all that the nodes know (`replication/sequence.rs`).
+//! 1. A new job gets a *sequence number* above all that the nodes know (`replication/add_variants/sequence.rs`).
 //! 2. Before a worker gets the job, its node calls a vote. It sends a *motion* (ASKTURN) to all nodes, and each *voter*
 //!    answers with a *ballot* (TURN) that lists the unfinished jobs which come first.
 //!
@@ -39,7 +39,8 @@ use super::Delivery;
 use crate::bus::GroupWord;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::replication::{Replicator, quorum};
+use crate::engine::replication::Replicator;
+use crate::engine::replication::add_variants::quorum;
 use crate::engine::store::job_table::groups::GroupId;
 use crate::engine::store::queue::groups::Head;
 use crate::engine::store::{Queue, Store};

@@ -23,7 +23,7 @@ use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
-use crate::engine::replication::quorum::{self};
+use crate::engine::replication::add_variants::quorum;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::queue::groups::{Head, Stage};

@@ -21,7 +21,7 @@ use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::features::after;
 use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
-use crate::engine::replication::placement::replica_bytes;
+use crate::engine::replication::adding::placement::replica_bytes;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Bulk, Gather, Gathered, WaitsFor};
 use crate::engine::store::derived::dead_letter_source;

@@ -26,7 +26,7 @@ use crate::engine::api::request::{MoveJobs, Restriction};
 use crate::engine::api::{AddJob, Effects, Refusal, Reply};
 use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
-use crate::engine::replication::placement::replica_bytes;
+use crate::engine::replication::adding::placement::replica_bytes;
 use crate::engine::replication::{Replicator, handoff};
 use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::derived::{DEAD_SUFFIX, dead_letter_source};

@@ -23,7 +23,7 @@ use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, JobState, Outgoing, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::responsibility::acts_for_holders;
+use crate::engine::replication::ends::responsibility::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Job, Phase, Store};

@@ -5,7 +5,7 @@ use crate::bus::internal::Message;
 use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::replication::outcome;
+use crate::engine::replication::ends::outcome;
 use crate::types::{JobId, Millis, UnixMillis};
 
 /// The longest time for which a poll waits for others.

@@ -1,4 +1,4 @@
-//! Decides what a leaving node does next with one of its jobs. `drain.rs` applies the decision.
+//! Decides what a leaving node does next with one of its jobs. `mod.rs` applies the decision.
 //!
 //! An at-most-once job (`RETRY 0`) moves in two phases: the receiver confirms a replica, and the sender then issues it
 //! the term that makes it the owner. The sender keeps a stub until that is confirmed (`ownership/transfer.rs`).

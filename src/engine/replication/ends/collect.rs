@@ -8,14 +8,15 @@
 
 use rand::Rng as _;
 
-use super::super::{handoff, legacy, outcome, resync};
-use super::{NOT_A_HOLDER, bare_end};
+use super::super::{handoff, legacy};
+use super::outcome::known_end;
+use super::{NOT_A_HOLDER, bare_end, outcome};
 use crate::bus::internal::End;
 use crate::bus::{Notice, holders_digest};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::replication::outcome::known_end;
-use crate::engine::replication::pace::attached_bytes;
+use crate::engine::replication::repair::pace::attached_bytes;
+use crate::engine::replication::repair::resync;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase};
@@ -32,7 +33,8 @@ pub(in crate::engine::replication) fn delete_everywhere(
     let (id, holders, is_known_elsewhere) =
         (job.id, job.holders(), job.is_shared() || job.is_ack_placeholder());
     if job.phase != Phase::Ended {
-        // DELJOB is not confirmed, so a link that breaks may lose it. The next link then asks again (`recovery.rs`).
+        // DELJOB is not confirmed, so a link that breaks may lose it. The next link then asks again
+        // (`repair/recovery.rs`).
         local.nodes.references.note_unanswered(holders);
     }
     send::send_notice_to_all(local, holders, id, Notice::DelJob, out);

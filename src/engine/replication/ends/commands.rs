@@ -2,8 +2,8 @@
 //!
 //! A job is *shared* if another node may hold a replica of it.
 
-use super::super::outcome::known_end;
 use super::super::{Replicator, handoff, legacy, send};
+use super::outcome::known_end;
 use super::rules::SecondEnd;
 use super::{collect, receive};
 use crate::bus::Notice;

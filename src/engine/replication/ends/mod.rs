@@ -19,11 +19,16 @@
 //! 2. `collect.rs` sends END, and collects the confirmations one by one.
 //! 3. `receive.rs` handles END and DELJOB, with the decisions in `rules.rs`.
 //! 4. `numbering.rs` confirms many ends with one message, which is the usual path.
+//! 5. `cancel.rs` ends jobs for CANCEL and purges, `outcome.rs` exchanges outcomes, and `responsibility.rs` selects the
+//!    one holder that counts an end.
 
+pub(crate) mod cancel;
 pub(crate) mod collect;
 mod commands;
 pub(super) mod numbering;
+pub(crate) mod outcome;
 pub(super) mod receive;
+pub(crate) mod responsibility;
 mod rules;
 
 use crate::bus::internal::End;

@@ -13,8 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rand::Rng as _;
 
-use super::super::{Replicator, handoff, outcome};
-use super::{bare_end, collect};
+use super::super::{Replicator, handoff};
+use super::{bare_end, collect, outcome};
 use crate::bus::Notice;
 use crate::bus::internal::{End, EndRange, Message};
 use crate::engine::api::{Effects, Hold, Outgoing};

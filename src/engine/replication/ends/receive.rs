@@ -3,14 +3,14 @@
 //! `rules.rs` has the decisions. A topic job ends as `Distributed` when it fans out.
 
 use super::super::{Replicator, handoff};
+use super::outcome::known_end;
+use super::responsibility::is_counted_here;
 use super::rules::{self, Confirmation, IncomingEnd, OnEnd, SecondEnd, StoredEnd};
 use super::{NOT_A_HOLDER, collect};
 use crate::bus::Notice;
 use crate::bus::internal::{End, Message};
 use crate::engine::api::{Effects, Hold, Outgoing, Refusal};
 use crate::engine::local::Local;
-use crate::engine::replication::outcome::known_end;
-use crate::engine::replication::responsibility::is_counted_here;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{JobFlags, Phase, Store};

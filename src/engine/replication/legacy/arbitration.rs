@@ -6,14 +6,15 @@
 
 use std::cmp::Ordering;
 
+use super::super::Replicator;
 use super::super::ownership::{self, live_job, rules};
-use super::super::{Replicator, cancel};
 use super::announce;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Notice, Totals, compare_for_job};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
-use crate::engine::replication::images::ownership_of;
+use crate::engine::replication::adding::images::ownership_of;
+use crate::engine::replication::ends::cancel;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Phase, Store};

@@ -1,12 +1,12 @@
 //! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
 //! them.
 
-use super::super::images::{Report, image_of};
 use super::super::send;
 use crate::bus::internal::Message;
 use crate::bus::{Counts, Features, Notice, Totals};
 use crate::engine::api::{Effects, Hold, Outgoing, PauseState};
 use crate::engine::local::Local;
+use crate::engine::replication::adding::images::{Report, image_of};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
 use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS};

@@ -20,7 +20,7 @@ use super::transfer;
 use crate::bus::internal::Bid;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::replication::images::{ownership_of, report_of};
+use crate::engine::replication::adding::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Phase, Store, Todo};
 use crate::engine::timeouts::{BID_TIMEOUT, COMMAND_TIMEOUT, DELAY_AFTER_CONSENT, HAND_OFF_GRACE};

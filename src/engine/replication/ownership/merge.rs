@@ -3,14 +3,16 @@
 //! [`rules::merge`] decides by the two versions. This file gathers its inputs, applies its decision, and handles the
 //! cases that versions do not settle: prepared jobs, and a job that exists in two queues.
 
-use super::super::images::{ownership_of, queue_checksum};
-use super::super::{Replicator, cancel, holders, repair, send};
+use super::super::{Replicator, repair, send};
 use super::reports::{live_job, report, report_back};
 use super::rules::{self, Merge, Role};
 use crate::bus::Counts;
 use crate::bus::internal::JobReport;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
+use crate::engine::replication::adding::holders;
+use crate::engine::replication::adding::images::{ownership_of, queue_checksum};
+use crate::engine::replication::ends::cancel;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Job, Phase, Store};
 use crate::types::extras::{PROGRESS, QUEUE_CHECKSUM, TOKEN};

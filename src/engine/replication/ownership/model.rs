@@ -1,8 +1,8 @@
 //! A model of ownership, takeover and end for one job with three holders, which is checked exhaustively.
 //!
 //! The engine's own functions in `rules.rs` make every decision. Links keep the order of messages, and may lose any of
-//! them. A link that has lost one eventually comes up again, and its sender then repeats what it knows, as `resync.rs`
-//! does.
+//! them. A link that has lost one eventually comes up again, and its sender then repeats what it knows, as
+//! `repair/resync.rs` does.
 //!
 //! `mod.rs` defines records, terms, transfers and bids. Nodes are numbered from 0, and `at` is the node that
 //! acts. The `stateright` checker tries every order of the actions that a `Budget` allows.

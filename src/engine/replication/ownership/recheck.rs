@@ -1,8 +1,8 @@
 //! Slowly scans the replicas, and reports overdue ones to their owners, at a rate that does not depend on the backlog.
 //!
-//! A link that comes up starts a full comparison (`resync.rs`). This scan finds the losses that happen without one: a
-//! frame that was dropped as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own replicas
-//! here, so that `takeover.rs` can stop watching the others.
+//! A link that comes up starts a full comparison (`repair/resync.rs`). This scan finds the losses that happen without
+//! one: a frame that was dropped as corrupt, or DEBUG FLUSHALL at the owner. It also finds out which nodes still own
+//! replicas here, so that `takeover.rs` can stop watching the others.
 //!
 //! A replica is *overdue* if its due time has passed without news from the owner, which answers the report if it knows
 //! better or lacks the job.

@@ -6,12 +6,12 @@
 //! A job is *live* until it ends.
 
 use super::super::ends::collect;
-use super::super::images::{ownership_of, report_of};
 use super::super::{legacy, send};
 use crate::bus::Counts;
 use crate::bus::internal::{JobReport, Message};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
+use crate::engine::replication::adding::images::{ownership_of, report_of};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
 use crate::engine::timeouts::BID_TIMEOUT;
@@ -115,6 +115,6 @@ pub(in crate::engine::replication) fn report_no_replica(
     } else if legacy::send_no_replica(local, node, id, out) {
         return;
     }
-    // The answer is not confirmed and may be lost, so the next link asks again (`recovery.rs`).
+    // The answer is not confirmed and may be lost, so the next link asks again (`repair/recovery.rs`).
     local.nodes.references.note_unanswered(NodeSet::only(node));
 }

@@ -11,7 +11,7 @@ use super::reports::report_back;
 use super::rules::Merge;
 use crate::bus::internal::JobReport;
 use crate::engine::local::Local;
-use crate::engine::replication::images::{ownership_of, report_of};
+use crate::engine::replication::adding::images::{ownership_of, report_of};
 use crate::engine::runtime::JobIndex;
 use crate::types::NodeIndex;
 use crate::types::ownership::{Ownership, Stage, Version};

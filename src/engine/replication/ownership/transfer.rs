@@ -10,12 +10,13 @@
 //!
 //! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
-use super::super::{Replicator, holders, legacy, placement, removed_bindings};
+use super::super::{Replicator, legacy};
 use super::report;
 use crate::bus::Features;
 use crate::engine::api::{Effects, Outgoing, Replication};
 use crate::engine::local::Local;
-use crate::engine::replication::images::{Report, image_of, ownership_of};
+use crate::engine::replication::adding::images::{Report, image_of, ownership_of};
+use crate::engine::replication::adding::{holders, placement, removed_bindings};
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Due, JobFlags, Phase, Store};

@@ -117,7 +117,7 @@ impl Store {
             self.jobs.job_mut(index).phase = Phase::at_rest(&extras);
         }
         // A lone node assigns the sequence number at once. In a cluster it first asks the others
-        // (`replication/sequence.rs`).
+        // (`replication/add_variants/sequence.rs`).
         if tags.has(GROUP) && !tags.has(PLACE) && self.membership.is_alone {
             extras.append(PLACE, &[&self.next_group_number().to_le_bytes()]);
         }
