@@ -10,9 +10,9 @@ use std::sync::Arc;
 use serde_json::Value;
 use tokio::sync::oneshot;
 
+use super::dashboard::policy::{Row, Table};
 use super::gather::Overview;
 use super::health::Readiness;
-use super::policy::{Row, Table};
 use crate::engine::HandedJob;
 use crate::engine::internal::Engine;
 use crate::net::connections::Deliveries;

@@ -25,11 +25,12 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use super::accept::Slot;
 use super::budget::Buffer;
 use super::call::Call;
+use super::dashboard::searches;
 use super::request::Request;
 use super::response::Response;
 use super::session::Session;
 use super::socket::{Io, READ_TIMEOUT, Socket};
-use super::{commands, health, routes, searches};
+use super::{commands, health, routes};
 use crate::net::connections::Deliveries;
 use crate::net::security::HttpDenial;
 

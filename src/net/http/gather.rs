@@ -9,10 +9,11 @@ use std::fs;
 use nix::sys::resource::{Resource, getrlimit};
 
 use super::call::Call;
+use super::dashboard::policy;
 use super::health::Readiness;
 use super::mailbox::{Mailbox, Unavailable};
 use super::metric_sums::{Sum, Sums};
-use super::{App, durations, policy};
+use super::{App, durations};
 use crate::admin::internal::{InfoSource, MetricsSource};
 use crate::admin::{self, CpuFacts, NodeCounts, ProcessFacts, QueueMetrics};
 use crate::bus::{NodeFlags, NodesConf};

@@ -4,58 +4,33 @@
 //! serializes. It reads server state by sending calls to the event loop, which runs about a millisecond of them per
 //! iteration. Large scrapes therefore do not delay clients, and a stalled event loop can still be reported.
 //!
-//! A node is *silent* if it does not send all its pages, and so is missing from a result.
-//!
 //! * Transport: `accept`, `connection`, `socket`, `request`, `response`.
 //! * Authentication and browser protections: `caller`, `access`.
-//! * Endpoints: `routes`, `health`, `scaling`, `commands`, `dashboard` with `json`, `jobs`, `failures`,
-//!   `failure_groups`, `policy` and `schedules`.
-//! * Workflows: `members` and `steps` find their jobs, and `consequences` relates their failures. `batches`, `workflow`
-//!   and `causes` are the endpoints.
-//! * Data sources: `call`, `mailbox` and `gather` (this node), `session` (commands), `cluster` and `reports` (all nodes),
-//!   `traffic` and `history`. `searches` limits and cancels job searches.
+//! * Endpoints: `routes`, `health`, `scaling`, and `commands` with `replies` and `budget`.
+//! * Metrics: `gather`, `metric_sums` and `durations`.
+//! * Access to the event loop: `call` and `mailbox` for data, and `session` for commands.
+//! * The dashboard: `dashboard/` has its API, and `page/` the files that the browser loads.
 
 mod accept;
 mod access;
-mod actions;
-mod batches;
 mod budget;
-mod bulk;
 mod call;
 mod caller;
-mod causes;
-mod cluster;
 mod commands;
 mod connection;
-mod consequences;
 mod dashboard;
 mod durations;
-mod edits;
-mod failure_groups;
-mod failures;
 mod gather;
 mod health;
-mod history;
-mod jobs;
-mod json;
 mod mailbox;
-mod members;
 mod metric_sums;
-mod partitions;
-mod policy;
 mod replies;
-mod reports;
 mod request;
 mod response;
 mod routes;
 mod scaling;
-mod schedules;
-mod searches;
 mod session;
 mod socket;
-mod steps;
-mod traffic;
-mod workflow;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -78,17 +53,18 @@ use super::socket::listener;
 use super::socket::listener::{ListenError, Place};
 use crate::config::Configuration;
 use caller::{Authenticator, Caller};
+use dashboard::{cluster, failures, history, searches, steps};
 use mailbox::EventLoop;
 use request::Request;
 
 pub(super) use call::Call;
+pub(super) use dashboard::policy::Table;
 pub(super) use gather::Overview;
 pub(super) use health::Readiness;
 pub(crate) use mailbox::Mailbox;
-pub(super) use policy::Table;
 
 /// The most concurrent scans of all jobs or queues, for the dashboard. Further requests wait, which
-/// keeps the mailbox short for health checks. Job searches have their own limit (`searches.rs`).
+/// keeps the mailbox short for health checks. Job searches have their own limit (`dashboard/searches.rs`).
 const DASHBOARD_SCANS: usize = 8;
 
 /// State that the event loop shares with the HTTP thread.

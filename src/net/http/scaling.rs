@@ -6,12 +6,13 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::timeout;
 
+use super::App;
 use super::call::Call;
 use super::caller::Caller;
+use super::dashboard::json;
 use super::request::Request;
 use super::response::Response;
 use super::session::Session;
-use super::{App, json};
 use crate::engine::internal::{is_derived_queue_hidden_from, is_result_queue};
 use crate::resp::Reply;
 use crate::types::counted;

@@ -2,7 +2,7 @@
 //!
 //! A request goes to one node and carries a cursor; the answer carries the next cursor. The answering node therefore
 //! keeps no state, and limits its own work so that a page takes about a millisecond at most. The requester merges the
-//! pages (`net/http/cluster.rs`).
+//! pages (`net/http/dashboard/cluster.rs`).
 //!
 //! Delayed and retrying jobs are counted on demand, because maintaining counters would add a cost to every job.
 //! Counting a million jobs takes about ten milliseconds.

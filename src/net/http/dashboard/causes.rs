@@ -9,13 +9,14 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use super::caller::Caller;
 use super::consequences::Consequences;
 use super::failures::{Failures, Group};
-use super::request::Request;
-use super::response::Response;
 use super::steps::{Scope, Steps};
-use super::{App, json, partitions};
+use super::{json, partitions};
+use crate::net::http::App;
+use crate::net::http::caller::Caller;
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::types::text_search::Needle;
 use crate::types::{QueueFigures, callback, failure};
 

@@ -9,13 +9,14 @@ use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use super::caller::Caller;
 use super::cluster::Sources;
 use super::failure_groups::{Cause, Causes};
-use super::mailbox::Unavailable;
-use super::request::Request;
-use super::response::Response;
-use super::{App, json, partitions};
+use super::{json, partitions};
+use crate::net::http::App;
+use crate::net::http::caller::Caller;
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::types::UnixMillis;
 use crate::types::failure::{self, FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
@@ -31,7 +32,7 @@ pub(super) type Scope = (bool, Vec<u8>);
 
 /// The result of a scan for failures.
 #[derive(Default)]
-pub(super) struct Failures {
+pub(in crate::net::http) struct Failures {
     queues: BTreeMap<Scope, Causes>,
     /// The failed jobs of each schedule, whatever their exceptions.
     schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::App;
 use super::cluster::Queues;
 use super::traffic::{Counters, Interval};
+use crate::net::http::App;
 use crate::types::{QueueFigures, UnixMillis};
 
 const FINE: Resolution = Resolution { period: Duration::from_secs(2), points: 450 };
@@ -181,7 +181,7 @@ impl Ring {
 }
 
 #[derive(Debug)]
-pub(super) struct History {
+pub(in crate::net::http) struct History {
     fine: Ring,
     coarse: Ring,
     previous: Option<Rc<Queues>>,
@@ -274,7 +274,7 @@ impl History {
 }
 
 /// Samples the cluster whenever the dashboard is on.
-pub(super) async fn record(app: Rc<App>) {
+pub(in crate::net::http) async fn record(app: Rc<App>) {
     let mut ticks = interval(FINE.period);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The first tick completes at once.

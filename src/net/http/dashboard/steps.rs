@@ -7,12 +7,12 @@ use std::collections::{BTreeSet, HashMap};
 use std::ops::Index;
 use std::rc::Rc;
 
-use super::App;
-use super::caller::{queue_of, source_queue_of};
 use super::cluster::{Cache, Sources};
-use super::mailbox::Unavailable;
 use super::members::{Member, Status, look_up, members_of};
 use crate::engine::JobStates;
+use crate::net::http::App;
+use crate::net::http::caller::{queue_of, source_queue_of};
+use crate::net::http::mailbox::Unavailable;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{DEAD_LETTER, ENDED};
 use crate::types::failure::{self, LastFailure};
@@ -154,7 +154,7 @@ pub(super) fn callbacks(scope: Scope) -> Search {
 }
 
 #[derive(Default)]
-pub(super) struct Caches {
+pub(in crate::net::http) struct Caches {
     dead: Cache<Steps>,
     delayed: Cache<Steps>,
 }

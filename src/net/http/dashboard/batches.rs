@@ -5,12 +5,13 @@
 
 use serde_json::{Value, json};
 
-use super::caller::{Caller, queue_of};
 use super::jobs::{id_of, unknown_job};
+use super::json;
 use super::members::{Member, Status, describe, look_up, members_of};
-use super::request::Request;
-use super::response::Response;
-use super::{App, json};
+use crate::net::http::App;
+use crate::net::http::caller::{Caller, queue_of};
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::types::after;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{BARRIER, GROUP};

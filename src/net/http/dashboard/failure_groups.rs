@@ -155,7 +155,7 @@ mod tests {
             ),
             ("{n}", ["7", "404", "500", "1234", "99999", "31415926"]),
         ];
-        let templates = include_str!("../../../tests/monitoring/exceptions.txt").lines();
+        let templates = include_str!("../../../../tests/monitoring/exceptions.txt").lines();
         let templates: Vec<&str> =
             templates.filter(|line| !line.is_empty() && !line.starts_with('#')).collect();
         let variant = |template: &str, at: usize| {

@@ -6,15 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::call::Call;
-use super::caller::Caller;
 use super::cluster::Queues;
-use super::mailbox::Unavailable;
-use super::response::Response;
-use super::{App, json};
+use super::json;
 use crate::engine::TopicRequest;
 use crate::engine::internal::{Binder, PolicyField, QConf, QueueRequest};
 use crate::engine::internal::{Reply, Request};
+use crate::net::http::App;
+use crate::net::http::call::Call;
+use crate::net::http::caller::Caller;
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::response::Response;
 use crate::types::{EndReason, QueueFigures};
 
 /// The most topics in one response.
@@ -32,7 +33,7 @@ pub(in crate::net) enum Table {
 
 /// Field, value and source for `Table::Policy`; name, field and value for `Table::Policies`; topic, queue and filter
 /// for `Table::Bindings`.
-pub(super) type Row = [Vec<u8>; 3];
+pub(in crate::net::http) type Row = [Vec<u8>; 3];
 
 impl Table {
     pub(in crate::net) fn request(&self) -> Request<'_> {
@@ -181,7 +182,7 @@ async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> 
 }
 
 /// The queues that policies name as `dead-queue`.
-pub(super) async fn dead_letter_queues(app: &App) -> Result<BTreeSet<Vec<u8>>, Unavailable> {
+pub(in crate::net::http) async fn dead_letter_queues(app: &App) -> Result<BTreeSet<Vec<u8>>, Unavailable> {
     let rows = match app.event_loop.call(|to| Call::Table(Table::Policies, to)).await {
         Err(Unavailable::Loading) => Vec::new(),
         rows => rows?,

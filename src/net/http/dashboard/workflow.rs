@@ -7,14 +7,15 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde_json::{Value, json};
 
-use super::caller::{Caller, queue_of, source_queue_of};
 use super::consequences::Consequences;
 use super::jobs::{id_of, unknown_job};
+use super::json;
 use super::members::{Member, Status, describe, look_up, members_of};
-use super::request::Request;
-use super::response::Response;
 use super::steps::{Scope, Steps};
-use super::{App, json};
+use crate::net::http::App;
+use crate::net::http::caller::{Caller, queue_of, source_queue_of};
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::types::JobId;
 use crate::types::criteria::Criteria;
 

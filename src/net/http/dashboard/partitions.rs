@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode;
 
-use super::caller::Caller;
+use crate::net::http::caller::Caller;
 use crate::types::QueueFigures;
 use crate::types::text_search::Needle;
 

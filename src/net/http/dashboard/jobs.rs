@@ -4,12 +4,13 @@
 
 use serde_json::Value;
 
-use super::caller::Caller;
 use super::cluster::{Jobs, Replicas};
-use super::request::Request;
-use super::response::Response;
-use super::{App, json};
+use super::json;
 use crate::engine::JobStates;
+use crate::net::http::App;
+use crate::net::http::caller::Caller;
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::extras::ENDED;
 use crate::types::search::{Mode, Search};

@@ -10,17 +10,17 @@ use std::task::Poll;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
-use super::caller::Caller;
-use super::request::Request;
-use super::session::HALF_CLOSE_GRACE;
-use super::socket::Socket;
+use crate::net::http::caller::Caller;
+use crate::net::http::request::Request;
+use crate::net::http::session::HALF_CLOSE_GRACE;
+use crate::net::http::socket::Socket;
 
 /// How many searches of one user run at the same time. Further ones wait, and delay no other user and no other view.
 const SEARCHES_PER_USER: usize = 2;
 
 /// A semaphore for each user who is searching.
 #[derive(Default)]
-pub(super) struct Searches(RefCell<BTreeMap<Vec<u8>, Weak<Semaphore>>>);
+pub(in crate::net::http) struct Searches(RefCell<BTreeMap<Vec<u8>, Weak<Semaphore>>>);
 
 impl Searches {
     /// Waits until the caller may start another search, which lasts until the permit is dropped.
@@ -39,12 +39,15 @@ impl Searches {
     }
 }
 
-pub(super) fn is_search(request: &Request) -> bool {
+pub(in crate::net::http) fn is_search(request: &Request) -> bool {
     matches!(request.path(), "/api/jobs" | "/api/job-ids" | "/api/resume")
 }
 
 /// Runs a search, and abandons it soon after its client has closed the connection. Returns `None` in that case.
-pub(super) async fn while_connected<T>(client: &Socket, search: impl Future<Output = T>) -> Option<T> {
+pub(in crate::net::http) async fn while_connected<T>(
+    client: &Socket,
+    search: impl Future<Output = T>,
+) -> Option<T> {
     let mut search = pin!(search);
     let before_close = poll_fn(|context| match search.as_mut().poll(context) {
         Poll::Ready(result) => Poll::Ready(Some(result)),

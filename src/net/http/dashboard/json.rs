@@ -12,14 +12,14 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::caller::queue_of;
 use super::cluster::{Jobs, Queues, Replicas};
-use super::gather::Overview;
 use super::history::{Chart, Point};
 use super::members;
 use super::traffic::{Counters, Interval};
 use crate::bus::{NodeFlags, NodeLine};
 use crate::engine::JobState;
+use crate::net::http::caller::queue_of;
+use crate::net::http::gather::Overview;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{
     CALLBACK_DATA, DEAD_LETTER, ENDED, ExtraKind, ExtraRow, HISTORY, KEY_MARK_LEN, LAST_ERROR,
@@ -327,7 +327,7 @@ pub(super) fn name(name: &Value) -> Option<Vec<u8>> {
 }
 
 /// Encodes bytes as a string if they are UTF-8, or else as `{"base64": "…"}`.
-pub(super) fn bytes(bytes: &[u8]) -> Value {
+pub(in crate::net::http) fn bytes(bytes: &[u8]) -> Value {
     match std::str::from_utf8(bytes) {
         Ok(text) => text.into(),
         Err(_) => json!({ "base64": STANDARD.encode(bytes) }),

@@ -3,28 +3,58 @@
 //!
 //! A *view* is a GET request for data, and an *action* is a POST request that changes something. The `Caller` is the
 //! authenticated user of the request.
+//!
+//! A node is *silent* if it does not send all its pages, and so is missing from a result.
+//!
+//! * Views: `jobs`, `failures` with `failure_groups`, `policy`, `schedules` and `partitions`. `json` converts their
+//!   data.
+//! * Actions: `actions`, with `bulk` and `edits`.
+//! * Workflows: `members` and `steps` find their jobs, and `consequences` relates their failures. `batches`, `workflow`
+//!   and `causes` are the views.
+//! * Data sources: `cluster` and `reports` ask all nodes, and `traffic` and `history` follow the counters over time.
+//!   `searches` limits and cancels job searches.
+
+mod actions;
+mod batches;
+mod bulk;
+mod causes;
+pub(super) mod cluster;
+mod consequences;
+mod edits;
+mod failure_groups;
+pub(super) mod failures;
+pub(super) mod history;
+mod jobs;
+pub(super) mod json;
+mod members;
+mod partitions;
+pub(super) mod policy;
+mod reports;
+mod schedules;
+pub(super) mod searches;
+pub(super) mod steps;
+mod traffic;
+mod workflow;
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use percent_encoding::percent_decode;
-use serde_json::{Value, json};
+use serde_json::Value;
 
+use super::App;
 use super::call::Call;
 use super::caller::Caller;
-use super::cluster::Queues;
-use super::partitions::{self, Sum};
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use super::traffic::{Counters, Interval};
-use super::{
-    App, actions, batches, bulk, causes, edits, failures, jobs, json, policy, reports, schedules, workflow,
-};
 use crate::engine::internal::is_derived_queue_hidden_from;
 use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
+use cluster::Queues;
+use partitions::Sum;
+use traffic::{Counters, Interval};
 
 /// Default and maximum page sizes.
 const QUEUES_SHOWN: usize = 100;
@@ -32,14 +62,14 @@ const MAX_QUEUES_SHOWN: usize = 1000;
 
 macro_rules! script {
     ($name:literal) => {
-        (concat!("/", $name), "text/javascript; charset=utf-8", include_str!(concat!("page/", $name)))
+        (concat!("/", $name), "text/javascript; charset=utf-8", include_str!(concat!("../page/", $name)))
     };
 }
 
 /// Path, media type and content of the files that are compiled in.
 const FILES: &[(&str, &str, &str)] = &[
-    ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
-    ("/page.css", "text/css; charset=utf-8", include_str!("page/page.css")),
+    ("/", "text/html; charset=utf-8", include_str!("../page/index.html")),
+    ("/page.css", "text/css; charset=utf-8", include_str!("../page/page.css")),
     script!("page.js"),
     script!("charts.js"),
     script!("attempts.js"),
@@ -102,7 +132,7 @@ pub(super) async fn respond(
     }
     let value = match path {
         "/api/overview" => overview(caller, app).await?,
-        "/api/nodes" => json!({ "nodes": app.reports(Report::Node).await?.0 }),
+        "/api/nodes" => serde_json::json!({ "nodes": app.reports(Report::Node).await?.0 }),
         "/api/workers" => reports::workers(request.parameter("queue").as_deref(), caller, app).await?,
         "/api/queues" => queues(request, caller, app).await?,
         "/api/queue" => queue(&queue_name(request, caller)?, caller, app).await?,
@@ -139,7 +169,7 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     let may_view = |path| command_of_view(path).is_some_and(|command| caller.check_command(command).is_ok());
     overview["user"] = json::bytes(caller.user.name());
     overview["has_older_member"] = app.has_older_member().await.unwrap_or(false).into();
-    overview["may"] = json!({
+    overview["may"] = serde_json::json!({
         "all_queues": caller.user.has_all_queues(),
         "on_all_queues": caller.actions_on(b"*"),
         "failures": may_view("/api/failures"),
@@ -179,7 +209,7 @@ impl<'a> Line<'a> {
     fn to_json(&self, interval: &Interval) -> Value {
         let mut queue = json::queue_with_rates(self.figures, self.traffic, interval);
         if let Some(Sum { queues, paused, .. }) = self.sum {
-            queue["sum"] = json!({ "queues": queues, "paused": paused });
+            queue["sum"] = serde_json::json!({ "queues": queues, "paused": paused });
         }
         queue
     }
@@ -227,7 +257,7 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
     let shown = lines.iter().take(request.number("limit").unwrap_or(QUEUES_SHOWN).min(MAX_QUEUES_SHOWN));
     let shown = shown.map(|line| {
         let mut queue = line.to_json(interval);
-        queue["line"] = json!(history.sparkline(&line.figures.name, range(request)));
+        queue["line"] = serde_json::json!(history.sparkline(&line.figures.name, range(request)));
         queue
     });
     let totals =
@@ -286,7 +316,9 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     if let Some((topic, is_paused_itself)) = paused_topic {
         (queue["paused_topic"], queue["paused_itself"]) = (json::bytes(&topic), is_paused_itself.into());
     }
-    Ok(json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }))
+    Ok(
+        serde_json::json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }),
+    )
 }
 
 /// Returns the time range that the request asks charts to cover.

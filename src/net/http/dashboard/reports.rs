@@ -7,16 +7,17 @@ use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 
-use super::call::Call;
-use super::caller::Caller;
-use super::mailbox::Unavailable;
-use super::response::Response;
-use super::{App, json};
+use super::json;
 use crate::admin::internal::Condition;
 use crate::bus::internal::Message;
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::net::connections::{Client, Connections};
+use crate::net::http::App;
+use crate::net::http::call::Call;
+use crate::net::http::caller::Caller;
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::response::Response;
 use crate::net::storage::Storage;
 use crate::net::telemetry::Telemetry;
 use crate::types::pages::{Answer, Page, PageRequest, Report};

@@ -2,10 +2,11 @@
 
 use serde_json::{Value, json};
 
-use super::caller::Caller;
-use super::response::Response;
-use super::{App, edits, json as shown};
+use super::{edits, json as shown};
 use crate::engine::{JobDetails, ScheduleDetails};
+use crate::net::http::App;
+use crate::net::http::caller::Caller;
+use crate::net::http::response::Response;
 use crate::net::security::filter;
 use crate::types::extras::{ENDED, LAST_ERROR, RESULT};
 use crate::types::{EndReason, JobId};

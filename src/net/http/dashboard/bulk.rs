@@ -5,14 +5,15 @@
 
 use serde_json::{Value, json};
 
-use super::caller::{Caller, source_queue_of};
 use super::consequences::Consequences;
 use super::json::{self, is_dependent, is_snoozed, name, object};
-use super::mailbox::Unavailable;
-use super::request::Request;
-use super::response::Response;
 use super::steps::{self, Scope};
-use super::{App, actions, jobs};
+use super::{actions, jobs};
+use crate::net::http::App;
+use crate::net::http::caller::{Caller, source_queue_of};
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::request::Request;
+use crate::net::http::response::Response;
 use crate::resp::Reply;
 use crate::types::criteria::MAX_SEARCH_IDS;
 use crate::types::extras::PREPARED;

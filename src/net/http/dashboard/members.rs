@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::caller::{Caller, queue_of, source_queue_of};
 use super::jobs::{may_have_successor, replicas_of};
-use super::mailbox::Unavailable;
-use super::response::Response;
-use super::{App, json};
+use super::json;
+use crate::net::http::App;
+use crate::net::http::caller::{Caller, queue_of, source_queue_of};
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::response::Response;
 use crate::types::extras::{DEAD_LETTER, ENDED};
 use crate::types::failure::LastFailure;
 use crate::types::{Derivation, EndReason, FoundJob, JobId, after, callback};

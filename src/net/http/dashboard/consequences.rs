@@ -5,9 +5,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::caller::Caller;
 use super::members::Status;
 use super::steps::Steps;
+use crate::net::http::caller::Caller;
 
 /// An index of dead letters, as one user sees it. Steps are named by their positions in the index.
 pub(super) struct Consequences<'a> {

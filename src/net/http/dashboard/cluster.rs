@@ -10,15 +10,15 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
-use super::App;
-use super::call::Call;
-use super::caller::{Caller, queue_of};
 use super::json::state;
-use super::mailbox::Unavailable;
-use super::response::Response;
 use super::traffic::{ByNode, Counters};
 use crate::acl::User;
 use crate::engine::internal::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
+use crate::net::http::App;
+use crate::net::http::call::Call;
+use crate::net::http::caller::{Caller, queue_of};
+use crate::net::http::mailbox::Unavailable;
+use crate::net::http::response::Response;
 use crate::types::criteria::Criteria;
 use crate::types::extras::RUN_TIME;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
@@ -34,24 +34,24 @@ const MAX_SCOPES: usize = 32;
 
 /// Which nodes a result covers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sources {
+pub(in crate::net::http) struct Sources {
     /// Nodes that have sent all their pages.
-    pub(super) nodes: u64,
+    pub(in crate::net::http) nodes: u64,
     /// Members that have not sent all their pages: they are unreachable, slow, or run an older release.
-    pub(super) silent: u64,
+    pub(in crate::net::http) silent: u64,
 }
 
 /// All queues of the cluster.
 #[derive(Debug)]
-pub(super) struct Queues {
+pub(in crate::net::http) struct Queues {
     /// Sorted by name.
-    pub(super) rows: Vec<QueueFigures>,
+    pub(in crate::net::http) rows: Vec<QueueFigures>,
     /// The queues that `rows` leaves out, because they hold only dead letters. Empty in a restricted user's view.
-    pub(super) dead_letter_queues: Vec<QueueFigures>,
+    pub(in crate::net::http) dead_letter_queues: Vec<QueueFigures>,
     pub(super) totals: QueueFigures,
     /// Empty in the view of a user who may not read all queues.
     pub(super) counters: ByNode,
-    pub(super) sources: Sources,
+    pub(in crate::net::http) sources: Sources,
     pub(super) now: UnixMillis,
 }
 
@@ -87,7 +87,7 @@ fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFig
 }
 
 /// The result of the latest scan of one kind, and when it expires.
-pub(super) struct Cache<T>(Mutex<Option<(Rc<T>, Instant)>>);
+pub(in crate::net::http) struct Cache<T>(Mutex<Option<(Rc<T>, Instant)>>);
 
 impl<T> Default for Cache<T> {
     fn default() -> Cache<T> {
@@ -124,7 +124,7 @@ impl<T> Cache<T> {
 /// The replicas of one job, as reported by each node.
 pub(super) struct Replicas {
     pub(super) jobs: Vec<(NodeId, FoundJob<'static>)>,
-    pub(super) sources: Sources,
+    pub(in crate::net::http) sources: Sources,
     pub(super) now: UnixMillis,
 }
 
@@ -142,7 +142,7 @@ pub(super) struct Jobs {
     pub(super) matches: u64,
     /// The first matching jobs, up to the search's limit.
     pub(super) jobs: Vec<FoundJob<'static>>,
-    pub(super) sources: Sources,
+    pub(in crate::net::http) sources: Sources,
     pub(super) now: UnixMillis,
     /// The fingerprints of the matching completion records. Every holder of a job reports its record, so these are
     /// needed to count each record once.
@@ -194,7 +194,7 @@ impl Jobs {
 }
 
 impl App {
-    pub(super) async fn cluster_queues(&self) -> Result<Rc<Queues>, Unavailable> {
+    pub(in crate::net::http) async fn cluster_queues(&self) -> Result<Rc<Queues>, Unavailable> {
         self.queue_cache.get_or_scan(QUEUE_CACHE_FACTOR, self.scan_queues()).await
     }
 
