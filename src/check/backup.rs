@@ -180,7 +180,7 @@ fn read_and_copy_segments(
         Jobs::within(memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes / MEMORY_DIVISOR));
     let (mut copied, mut segments, now) = (BTreeSet::new(), Segments::default(), files::now());
     loop {
-        let report = files::read_records(path, jobs, terminal)?;
+        let report = files::read_without_segments(path, jobs, terminal)?;
         let mut report =
             report.ok_or_else(|| io::Error::other(format!("{} has disappeared", path_text(path))))?;
         // Includes expired jobs, in case the clock is earlier when the backup is restored.

@@ -107,7 +107,7 @@ fn convert(
 ) -> io::Result<Result<(u64, u64), String>> {
     let _lock = segments::keep_segments(&split(source).0);
     let mut finals = FinalStates::new();
-    let found = files::records(source, terminal, |record| {
+    let found = files::visit_records(source, terminal, |record| {
         finals.apply(&record);
         Ok(())
     })?;
@@ -115,7 +115,7 @@ fn convert(
         return Ok(Err(error));
     }
     let (mut number, mut jobs, mut lost, mut inliner) = (0, 0, 0, Inliner::new(source)?);
-    let again = files::records(source, terminal, |record| {
+    let again = files::visit_records(source, terminal, |record| {
         number += 1;
         let Some(record) = finals.final_record(number, record) else { return Ok(()) };
         let Some(record) = inliner.inline(record) else {
@@ -198,7 +198,8 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
 /// Writes files in the format of earlier releases, with every body in its record.
 pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
     let _lock = segments::keep_segments(&split(source).0);
-    let Some(report) = files::read(source, terminal)?.filter(|_| !files::is_single(source)) else {
+    let Some(report) = files::read_with_segments(source, terminal)?.filter(|_| !files::is_single(source))
+    else {
         return print_line(terminal, &format!("{} is no appendfilename with files", path_text(source)))
             .map(|()| INVALID);
     };
@@ -206,7 +207,7 @@ pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) 
     let mut inliner = Inliner::new(source)?;
     write_base(source, output, terminal, |terminal, write| {
         // Skips a record whose body cannot be read. Either a later record supersedes it, or `lost` counts it.
-        let read = files::records(source, terminal, |record| {
+        let read = files::visit_records(source, terminal, |record| {
             inliner.inline(record).map_or(Ok(()), |record| write(&record))
         })?;
         Ok(read.damages(source).map(|damages| (jobs.saturating_sub(lost), damages + lost)))

@@ -31,7 +31,7 @@ pub(super) fn now() -> UnixMillis {
 
 /// Prints the report, repairs the files if `--fix` asks for it, and returns the exit status.
 pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let Some(report) = read(&options.file, terminal)? else {
+    let Some(report) = read_with_segments(&options.file, terminal)? else {
         return print_line(terminal, &format!("Cannot open file: {}", path_text(&options.file)))
             .map(|()| INVALID);
     };
@@ -61,23 +61,23 @@ pub(super) fn is_single(path: &Path) -> bool {
 }
 
 /// Reads one file, or all files of an AOF with their segments. Returns `None` if there is neither.
-pub(super) fn read(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
+pub(super) fn read_with_segments(path: &Path, terminal: &mut Terminal<'_>) -> io::Result<Option<Report>> {
     let _lock = segments::keep_segments(&split(path).0);
-    let Some(mut report) = read_records(path, Jobs::new(), terminal)? else { return Ok(None) };
+    let Some(mut report) = read_without_segments(path, Jobs::new(), terminal)? else { return Ok(None) };
     if report.error.is_none() && !is_single(path) {
         report.segments.verify(path, &report.jobs, report.now, terminal)?;
     }
     Ok(Some(report))
 }
 
-/// Like `read`, but applies the records to `jobs`, and does not verify the segments.
-pub(super) fn read_records(
+/// Like `read_with_segments`, but applies the records to `jobs`, and does not verify the segments.
+pub(super) fn read_without_segments(
     path: &Path,
     jobs: Jobs,
     terminal: &mut Terminal<'_>,
 ) -> io::Result<Option<Report>> {
     if is_single(path) {
-        return read_file(path, jobs, terminal).map(Some);
+        return read_single_file(path, jobs, terminal).map(Some);
     }
     let (dir, name) = split(path);
     let Ok(layer) = OsFiles::new(&dir).map(OsFiles::read_only) else { return Ok(None) };
@@ -86,10 +86,10 @@ pub(super) fn read_records(
         Ok(loader) => loader,
         Err(error) => return Ok(Some(error_report(error.to_string()))),
     };
-    read_chain(loader, jobs, terminal).map(Some)
+    read_whole_aof(loader, jobs, terminal).map(Some)
 }
 
-/// How [`records`] has ended.
+/// How [`visit_records`] has ended.
 pub(super) enum Visit {
     /// All readable records were visited, and this many damaged ranges were skipped.
     Complete { damages: u64 },
@@ -111,7 +111,7 @@ impl Visit {
 }
 
 /// Passes all records of one file, or of a whole AOF, to `visit`.
-pub(super) fn records(
+pub(super) fn visit_records(
     path: &Path,
     terminal: &mut Terminal<'_>,
     mut visit: impl FnMut(Record<'_>) -> io::Result<()>,
@@ -215,7 +215,11 @@ fn empty_report() -> Report {
 }
 
 /// Reads an AOF as the server would load it, without changing anything.
-fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
+fn read_whole_aof(
+    mut loader: Loader<OsFiles>,
+    jobs: Jobs,
+    terminal: &mut Terminal<'_>,
+) -> io::Result<Report> {
     let mut report =
         Report { jobs, is_incomplete: loader.is_incomplete(), is_stale: loader.is_stale(), ..empty_report() };
     let mut layer = loader.layer().clone();
@@ -238,7 +242,7 @@ fn read_chain(mut loader: Loader<OsFiles>, jobs: Jobs, terminal: &mut Terminal<'
 }
 
 /// Reads a single file in any format. Records about jobs that are in another file do not count.
-pub(super) fn read_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
+pub(super) fn read_single_file(path: &Path, jobs: Jobs, terminal: &mut Terminal<'_>) -> io::Result<Report> {
     let name = split(path).1;
     let size = path.metadata()?.len();
     let mut report = Report { jobs, ..empty_report() };

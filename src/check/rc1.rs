@@ -55,7 +55,7 @@ pub(super) fn verify(options: &Options, terminal: &mut Terminal<'_>) -> io::Resu
 
 /// Checks the contents of the records, once the framing is known to be valid.
 fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let report = files::read_file(&options.file, Jobs::new(), terminal)?;
+    let report = files::read_single_file(&options.file, Jobs::new(), terminal)?;
     for damage in &report.found.damages {
         print_line(
             terminal,
@@ -73,7 +73,7 @@ fn contents(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
 
 /// Prints the report of `--json`, and returns the exit status.
 fn report(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let report = files::read_file(&options.file, Jobs::new(), terminal)?;
+    let report = files::read_single_file(&options.file, Jobs::new(), terminal)?;
     print_line(terminal, &report.json().to_string())?;
     Ok(if report.is_valid() { VALID } else { INVALID })
 }

@@ -30,7 +30,7 @@ impl Backup {
         let age = files::now().since(manifest.created).0 / 1000;
         print_line(terminal, &format!("{}: made {age} s ago", path_text(dir)))?;
         nodes.iter().try_for_each(|nodes| print_line(terminal, &summary(nodes)))?;
-        let expired_jobs = match files::read(&dir.join(&manifest.aof_name), terminal)? {
+        let expired_jobs = match files::read_with_segments(&dir.join(&manifest.aof_name), terminal)? {
             Some(report) if report.is_valid() => {
                 print_line(terminal, &report.summary().join("\n"))?;
                 report.jobs.expiring_between(manifest.created, report.now)
