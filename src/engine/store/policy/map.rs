@@ -533,6 +533,24 @@ mod tests {
     }
 
     #[test]
+    fn a_bound_queue_changes_only_three_times_while_many_topics_are_paused_and_resumed() {
+        let topics = Vec::from_iter((100..200).map(|number| format!("news.{number}")));
+        for bound in [&["news.*".to_owned()][..], &topics] {
+            let mut map = PolicyMap::new(&[]);
+            bound.iter().for_each(|name| set(&mut map, name, "bind/q", Some("")));
+            let mut changes = 0;
+            for (state, topic) in
+                [Some("out"), None].into_iter().flat_map(|state| topics.iter().map(move |it| (state, it)))
+            {
+                set(&mut map, topic, "pause", state);
+                changes += map.take_relinked_queues().len();
+                assert_eq!(map.policy_of(b"q").pause.output, state.is_some() || topic != "news.199");
+            }
+            assert_eq!(changes, 3);
+        }
+    }
+
+    #[test]
     fn a_job_is_tested_only_against_the_purges_that_came_after_it() {
         let mut map = PolicyMap::new(&[]);
         for time in 1..=500 {

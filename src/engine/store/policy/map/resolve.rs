@@ -119,7 +119,7 @@ pub(super) struct Match<'a> {
 }
 
 impl Match<'_> {
-    fn name(&self) -> Vec<u8> {
+    pub(super) fn name(&self) -> Vec<u8> {
         [self.text, if self.is_prefix { b"*" } else { b"" }].concat()
     }
 

@@ -30,15 +30,16 @@ pub(super) struct TopicPauses {
     paused: BTreeSet<Name>,
     /// The queues that are held back, each with its paused topic.
     pub(super) held: BTreeMap<Name, Name>,
-    /// The names whose pauses, and the queues whose bindings, have changed since the last review.
+    /// The names whose pauses have changed since the last review.
     changed_names: BTreeSet<Name>,
-    changed_queues: BTreeSet<Name>,
+    /// The bindings that have changed since then, each as the bound name and the queue.
+    changed_bindings: BTreeSet<(Name, Name)>,
 }
 
 impl TopicPauses {
     pub(super) fn note_change(&mut self, name: &[u8], field: &[u8]) {
         if let Some(queue) = bound_queue_of(field) {
-            self.changed_queues.insert(queue.into());
+            self.changed_bindings.insert((name.into(), queue.into()));
             self.changed_names.extend(self.paused.get(queue).cloned());
         } else if field == PAUSE || field == SPARES_BOUND_QUEUES || is_of_timed_pause(field) {
             self.changed_names.insert(name.into());
@@ -51,10 +52,22 @@ impl TopicPauses {
 }
 
 /// Returns those of `names` that the prefix `name` covers; none if it is a queue's name.
-fn below<'a>(names: &'a BTreeSet<Name>, name: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+fn below<'a>(names: &'a BTreeSet<Name>, name: &[u8]) -> impl DoubleEndedIterator<Item = &'a [u8]> + use<'a> {
     let (text, is_prefix) = split(name);
-    let from = names.range::<[u8], _>((Bound::Included(text), Bound::Unbounded));
-    from.map(|name| &**name).take_while(move |name| is_prefix && name.starts_with(text))
+    // The first name after those with the prefix `ab` is `ac`.
+    let end =
+        text.iter().rposition(|byte| *byte < u8::MAX).map(|last| [&text[..last], &[text[last] + 1]].concat());
+    let end = end.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+    is_prefix
+        .then(|| names.range::<[u8], _>((Bound::Included(text), end)))
+        .into_iter()
+        .flatten()
+        .map(|name| &**name)
+}
+
+fn covers(name: &[u8], other: &[u8]) -> bool {
+    let (text, is_prefix) = split(name);
+    if is_prefix { other.starts_with(text) } else { other == name }
 }
 
 fn stops_bound_queues(entry: &Entry) -> bool {
@@ -65,36 +78,68 @@ impl PolicyMap {
     /// Updates `held` for the changes since the last call. Returns the queues whose entries there were added, removed
     /// or changed.
     pub(super) fn review_topic_pauses(&mut self) -> Vec<Name> {
-        let mut queues = std::mem::take(&mut self.topic_pauses.changed_queues);
-        for name in std::mem::take(&mut self.topic_pauses.changed_names) {
-            queues.extend(self.queues_following(&name).map(Name::from));
-            let is_paused = self.entry(&name).is_some_and(stops_bound_queues);
-            set_member(&mut self.topic_pauses.paused, name, is_paused);
+        let names = std::mem::take(&mut self.topic_pauses.changed_names);
+        let bindings = std::mem::take(&mut self.topic_pauses.changed_bindings);
+        for name in &names {
+            let is_paused = self.entry(name).is_some_and(stops_bound_queues);
+            set_member(&mut self.topic_pauses.paused, name.clone(), is_paused);
         }
-        let mut changed = Vec::new();
-        for queue in queues {
-            let (topic, held) = (self.paused_topic_of(&queue), &mut self.topic_pauses.held);
-            if held.get(&queue) != topic.as_ref() {
-                held.remove(&queue);
-                held.extend(topic.map(|topic| (queue.clone(), topic)));
-                changed.push(queue);
+        let TopicPauses { paused, held, .. } = &self.topic_pauses;
+        if paused.is_empty() && held.is_empty() {
+            return Vec::new();
+        }
+        // A queue may have thousands of bindings, so all are searched only if the change concerns the topic that holds it back.
+        let mut topics: BTreeMap<Name, Option<Name>> = BTreeMap::new();
+        let mut review = |changed: &[u8], bound: &[u8], queue: &[u8]| match held.get(queue) {
+            _ if topics.contains_key(queue) => {}
+            Some(topic) if covers(changed, topic) => {
+                _ = topics.insert(queue.into(), self.paused_topic_of(queue))
+            }
+            Some(_) => {}
+            None => topics
+                .extend(self.paused_topic_through(bound, queue).map(|topic| (queue.into(), Some(topic)))),
+        };
+        for name in &names {
+            for (bound, queues) in self.bindings_following(name) {
+                queues.for_each(|queue| review(name, &bound, queue));
             }
         }
-        changed
+        bindings.iter().for_each(|(bound, queue)| review(bound, bound, queue));
+        topics.retain(|queue, topic| held.get(queue) != topic.as_ref());
+        for (queue, topic) in &topics {
+            self.topic_pauses.held.remove(queue);
+            self.topic_pauses.held.extend(topic.clone().map(|topic| (queue.clone(), topic)));
+        }
+        topics.into_keys().collect()
     }
 
     /// Returns the bound queues that a pause of `name` may hold back, possibly with duplicates.
     pub(crate) fn queues_following<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
-        let topics = below(&self.topics, name).filter_map(|topic| self.entry(topic));
-        self.matches(name, false).map(|found| found.entry).chain(topics).flat_map(|entry| {
+        self.bindings_following(name).flat_map(|(_, queues)| queues)
+    }
+
+    /// Returns the same queues, by the name that they are bound to.
+    fn bindings_following<'a>(
+        &'a self,
+        name: &'a [u8],
+    ) -> impl Iterator<Item = (Vec<u8>, impl Iterator<Item = &'a [u8]>)> {
+        let above = self.matches(name, false).map(|found| (found.name(), found.entry));
+        let topics = below(&self.topics, name).filter_map(|topic| Some((topic.to_vec(), self.entry(topic)?)));
+        above.chain(topics).map(|(bound, entry)| {
             let queues = entry.bindings().into_iter().flat_map(|bindings| bindings.queues());
-            queues.filter(|queue| !entry.is_bound_by_writer(queue))
+            (bound, queues.filter(|queue| !entry.is_bound_by_writer(queue)))
         })
     }
 
-    /// Returns the topic, or the prefix of topics, whose pause holds `queue` back.
+    /// Returns a topic that holds the queue back. It takes the last by name, so that a script which resumes many topics
+    /// in order does not change the answer with each of them.
     fn paused_topic_of(&self, queue: &[u8]) -> Option<Name> {
-        if self.topic_pauses.paused.is_empty() {
+        self.topics_of(queue).iter().rev().find_map(|bound| self.paused_topic_through(bound, queue))
+    }
+
+    /// Returns a topic that holds the queue back through its binding to `bound`, which may be a prefix.
+    fn paused_topic_through(&self, bound: &[u8], queue: &[u8]) -> Option<Name> {
+        if !self.is_bound(bound, queue) || self.is_bound_by_writer(bound, queue) {
             return None;
         }
         let holds_queue = |topic: &&[u8]| {
@@ -106,13 +151,9 @@ impl PolicyMap {
         };
         // A binding of a prefix may also match dead-letter queues and bound queues, which are paused for their own workers.
         let is_topic = |name: &&[u8]| derived_suffix(name).is_none() && !self.has_topics(name);
-        self.topics_of(queue).iter().filter(|bound| !self.is_bound_by_writer(bound, queue)).find_map(
-            |bound| {
-                let mut topics =
-                    [&**bound].into_iter().chain(below(&self.topic_pauses.paused, bound).filter(is_topic));
-                topics.find(holds_queue).map(Name::from)
-            },
-        )
+        let mut topics =
+            [bound].into_iter().chain(below(&self.topic_pauses.paused, bound).rev().filter(is_topic));
+        topics.find(holds_queue).map(Name::from)
     }
 
     /// Whether a queue is bound to any topic.
