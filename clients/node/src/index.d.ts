@@ -25,7 +25,7 @@ export interface TlsOptions extends Omit<ConnectionOptions, 'ca' | 'cert' | 'key
 export interface DisqueOptions {
   /** Encrypts all connections, as `disques://` does. */
   tls?: boolean | TlsOptions;
-  /** How many connections concurrent adds are pipelined over; 8 by default. It also limits `command` calls that are not blocked. */
+  /** How many connections concurrent adds are pipelined over, and likewise calls of `status`; 8 by default. It also limits `command` calls that are not blocked. */
   poolSize?: number;
   /** How many waiting `fetch`, `wait` and `call` get a connection each; 64 by default. Further ones poll once a second. */
   maxBlocking?: number;

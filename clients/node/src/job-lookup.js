@@ -129,7 +129,8 @@ async function ask(cluster, id, options, deadline) {
  */
 async function send(cluster, id, options, deadline) {
   try {
-    const sending = { repeatable: true, deadline: deadline?.allowing(SERVER_WAIT) };
+    /** @type {import('./cluster.js').SendOptions} */
+    const sending = { lane: 'lookup', repeatable: true, deadline: deadline?.allowing(SERVER_WAIT) };
     return fields(await cluster.send(['SHOW', id, 'GLOBAL', ...options], sending));
   } catch (error) {
     if (!(error instanceof Refused)) throw error;

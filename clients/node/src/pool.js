@@ -5,6 +5,7 @@
 //   control    one connection for commands that never wait: acknowledgements, renewals, heartbeats
 //   pipeline   up to `poolSize` shared connections for commands that wait for other nodes, such as ADDJOB
 //   poll       the same for fetches that wait only briefly or not at all
+//   lookup     the same for SHOW … GLOBAL, which may ask other nodes; a burst of these must not delay adds
 //   blocking   one waiting GETJOB or WAITJOB per connection; the caller bounds their number
 //   raw        the same for commands that the application spells out
 
@@ -16,7 +17,7 @@ const { isConnectionLimit } = require('./replies.js');
 const { abortable } = require('./timing.js');
 const { SILENCE } = require('./views.js');
 
-/** @typedef {'control' | 'pipeline' | 'poll' | 'blocking' | 'raw'} Lane */
+/** @typedef {'control' | 'pipeline' | 'poll' | 'lookup' | 'blocking' | 'raw'} Lane */
 
 const TICK = 100;
 /** A batch of polls is cheaper in one write than spread over connections. */
@@ -29,7 +30,7 @@ const IDLE = 30_000;
 const SHARE_FOR = 5000;
 
 /** @param {Lane} lane */
-const isShared = (lane) => lane === 'pipeline' || lane === 'poll';
+const isShared = (lane) => lane === 'pipeline' || lane === 'poll' || lane === 'lookup';
 
 /** Whether a node has refused a command because it is leaving, is loading, or cannot write to its disk. @param {unknown} error */
 const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING', 'MISCONF'].includes(error.code);

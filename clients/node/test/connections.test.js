@@ -53,6 +53,22 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
     assert.equal((await infoNumber(observer, 'total_connections_received')) - before, 4 + 4 + 1);
   });
 
+  test('a status that waits for another node holds up no acknowledgement', async (t) => {
+    const [asked, owner] = await cluster(t, 2);
+    const disque = client(t, asked.address);
+    const remote = await client(t, owner.address).add('remote', 'x', { replicate: 2 });
+    await disque.add('local', 'x', { replicate: 1 });
+    const [job] = await disque.fetch('local', { timeout: 20_000 });
+    const handle = disque.task('remote').handle(remote);
+    owner.process.kill('SIGSTOP');
+    const status = handle.status().then(() => 'status');
+    await new Promise(setImmediate);
+    // If both replies arrive together, the status wins.
+    const acknowledgement = job.ack().then(() => new Promise((resolve) => setImmediate(resolve, 'acknowledgement')));
+    assert.equal(await Promise.race([status, acknowledgement]), 'acknowledgement');
+    await status;
+  });
+
   test('more calls than connections all get their result, also behind calls that never end', async (t) => {
     const { address, disque: observer } = await single(t);
     const disque = client(t, address, { poolSize: 2, maxBlocking: 2 });
