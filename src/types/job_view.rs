@@ -65,6 +65,8 @@ pub struct WorkerFacts {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JobView<'a> {
     pub(crate) job: JobImage<'a>,
+    /// Whether the image has an empty body in place of one that is too long to be sent.
+    pub(crate) lacks_body: bool,
     pub(crate) status: JobStatus,
     /// The job's owner and its term according to that node, if it knows them.
     pub(crate) owner: Option<NodeId>,
@@ -76,7 +78,15 @@ pub struct JobView<'a> {
 
 impl JobView<'_> {
     pub(crate) fn to_static(&self) -> JobView<'static> {
-        let JobView { status, owner, term, next_requeue, .. } = *self;
-        JobView { job: self.job.to_static(), status, owner, term, next_requeue, worker: self.worker.clone() }
+        let JobView { lacks_body, status, owner, term, next_requeue, .. } = *self;
+        JobView {
+            job: self.job.to_static(),
+            lacks_body,
+            status,
+            owner,
+            term,
+            next_requeue,
+            worker: self.worker.clone(),
+        }
     }
 }

@@ -265,11 +265,12 @@ impl<'a> Input<'a> {
         while !self.rest.is_empty() {
             let (job, term) = (self.job()?, self.number(u32::MAX.into())? as u32);
             let next_requeue = self.number(u64::MAX)?.checked_sub(1).map(Millis);
-            let [status, has_owner, has_worker] = self.array()?;
+            let [status, lacks_body, has_owner, has_worker] = self.array()?;
             let owner = if has_owner != 0 { Some(NodeId::from_bytes(self.array()?)) } else { None };
             let worker = if has_worker != 0 { Some(self.worker()?) } else { None };
             views.push(JobView {
                 job,
+                lacks_body: lacks_body != 0,
                 status: JobStatus::from_number(status),
                 owner,
                 term,

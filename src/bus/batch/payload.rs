@@ -154,7 +154,12 @@ impl Payload<'_> {
         let next_requeue = view.next_requeue.map_or(0, |span| span.0 + 1);
         self.job(&view.job)
             .numbers(&[view.term.into(), next_requeue])
-            .bytes(&[view.status as u8, view.owner.is_some().into(), view.worker.is_some().into()])
+            .bytes(&[
+                view.status as u8,
+                view.lacks_body.into(),
+                view.owner.is_some().into(),
+                view.worker.is_some().into(),
+            ])
             .each(&view.owner, |to, owner| to.bytes(owner.bytes()))
             .each(&view.worker, |to, worker| {
                 to.numbers(&[worker.since.0]).name(worker.address.as_bytes()).name(&worker.name)

@@ -137,6 +137,21 @@ fn the_reply_has_the_fields_of_the_node_that_knows_best() {
 }
 
 #[test]
+fn a_long_body_is_not_sent_to_other_nodes_so_only_holders_show_it() {
+    for (length, is_sent) in [(1, true), (16 << 10, true), ((16 << 10) + 1, false)] {
+        let (mut net, body) = (cluster(3), "x".repeat(length));
+        let id = net.add_job(0, &format!("ADDJOB q {body} 0 REPLICATE 2"));
+        let holders = places_with(&mut net, &id, true);
+        assert_eq!(holders.len(), 2);
+        for place in 0..3 {
+            let shown = net.field_of(place, &format!("SHOW {id} GLOBAL"), "body");
+            let expected = if is_sent || holders.contains(&place) { &body } else { "nil" };
+            assert!(shown.as_deref() == Some(expected), "{length} bytes at {place}");
+        }
+    }
+}
+
+#[test]
 fn only_follow_goes_beyond_a_redrive_and_it_names_the_latest_job() {
     let mut net = cluster(5);
     let steps = [["fetch", "NACK $ DEAD", "MOVE q.dead"]; 7].concat();

@@ -11,7 +11,10 @@ use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, REDRIVEN, RETAINED, SPILLED};
 use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
 use crate::types::ownership::Stage;
-use crate::types::{EndReason, JobId, NodeId};
+use crate::types::{Body, EndReason, JobId, NodeId};
+
+/// The longest body that a node sends with its view. Many clients that poll for large jobs would otherwise fill the links.
+const MAX_SENT_BODY: usize = 16 << 10;
 
 /// What one node knows about a job or its outcome.
 #[derive(Clone, Debug)]
@@ -57,14 +60,24 @@ impl View {
 
     /// Converts a view of this node. If its body is on disk, the message waits until that has been read.
     pub(super) fn into_wire(self, store: &Store, out: &mut Effects) -> JobView<'static> {
-        let View { details, status, owner, term, worker, .. } = self;
-        let next_requeue = details.next_requeue;
-        JobView { job: image_of_details(store, details, out), status, owner, term, next_requeue, worker }
+        let View { mut details, status, owner, term, worker, .. } = self;
+        let (next_requeue, lacks_body) =
+            (details.next_requeue, job_with_long_body(store, &details.id).is_some());
+        if lacks_body {
+            details.body = Some(Body::copied(b""));
+        }
+        let job = image_of_details(store, details, out);
+        JobView { job, lacks_body, status, owner, term, next_requeue, worker }
     }
 
     pub(super) fn from_wire(store: &Store, node: NodeId, view: JobView<'_>) -> View {
-        let JobView { job, status, owner, term, next_requeue, worker } = view;
-        let details = details_of_image(store, &job);
+        let JobView { job, lacks_body, status, owner, term, next_requeue, worker } = view;
+        let mut details = details_of_image(store, &job);
+        if lacks_body {
+            // A spilled body stays `None` here, and is read for the reply.
+            details.body =
+                details.body.and(job_with_long_body(store, &job.id).and_then(|own| own.body().to_body()));
+        }
         let details = JobDetails {
             queue: (!job.queue.is_empty() || details.queue.is_some()).then(|| job.queue.into()),
             next_requeue,
@@ -74,6 +87,10 @@ impl View {
         };
         View { node, details, status, owner, term, worker }
     }
+}
+
+fn job_with_long_body<'a>(store: &'a Store, id: &JobId) -> Option<&'a Job> {
+    store.jobs.find(id).map(|index| &store.jobs[index]).filter(|job| job.body().len() > MAX_SENT_BODY)
 }
 
 /// Returns the IDs that are looked up together: the job's and its dead letter's, and with `follows` those of three redrives.
