@@ -28,6 +28,12 @@ fn drawn_workloads_get_what_one_node_gives_them() {
 }
 
 #[test]
+fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_rate() {
+    // Under `rate 634/m`, workers at two nodes request permits, and take jobs of other queues before those arrive.
+    check(Workload::draw(1079));
+}
+
+#[test]
 fn an_urgent_job_of_a_third_node_goes_to_the_next_worker_that_fetches() {
     for job_time in [20 * MS, 3000 * MS] {
         let urgent = Source::new("urgent", Supply::Trickle(3 * job_time), &[2]);

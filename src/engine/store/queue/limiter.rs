@@ -11,6 +11,9 @@ use crate::engine::api::policy::values::Rate;
 use crate::engine::timeouts::{ROUND_TRIP, longer};
 use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
 
+/// Under a rate with permits this close together, an unused one is not worth a message: the burst tolerance covers ten of them.
+const MAX_INTERVAL_WITHOUT_REFUNDS: Millis = Millis(AHEAD_MILLIS / 10);
+
 /// The rate and in-flight limits from a queue's policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Limits {
@@ -273,10 +276,10 @@ impl Limiter {
             Action::Request(permits) => permits,
             Action::Nothing | Action::Refund => 0,
         };
-        // Drop the permits that no worker can use. The coordinator refunds one if the rate is slow, or if the permit has only
-        // woken the queue.
+        // Drop the permits that no worker can use. The coordinator refunds one unless the rate is very fast, and always if the
+        // permit has only woken the queue.
         let is_refunded = self.handle(Event::Served) == Action::Refund && self.limits.rate.is_some()
-            || self.interval().0 > AHEAD_MILLIS;
+            || self.interval() > MAX_INTERVAL_WITHOUT_REFUNDS;
         let has_unused = self.permits > usable && self.coordinator == Some(coordinator) && is_refunded;
         self.permits = self.permits.min(usable);
         let request = self.next_ask(coordinator, usable, load, now);
