@@ -31,9 +31,9 @@ class _Strand(Generic[T]):
 
     @property
     def request(self) -> Request | None:
-        """The command that it waits for, if that may share a pipeline with any other."""
+        """The command that it waits for, if that may share a pipeline. WAITJOB would hold up the others."""
         request: Request | None = self.step[2] if self.step[0] == "submit" else None
-        return request if request and not (request.deadline or request.blocks) else None
+        return request if request and not request.deadline and request.words[0] != "WAITJOB" else None
 
 
 def together(core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
@@ -59,7 +59,9 @@ def together(core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
 
 def _perform_steps(core: Core, strands: list[_Strand[T]]) -> Call[list[_Strand[T]]]:
     """Return the strands that are now to be resumed."""
-    if sending := [strand for strand in strands if strand.request][:BATCH_REQUESTS]:
+    # SHOW may wait for a silent node, so it comes last.
+    ready = sorted((strand for strand in strands if strand.request), key=lambda strand: strand.step[2].blocks)
+    if sending := ready[:BATCH_REQUESTS]:
         yield from core.pool.exchange([strand.step[2] for strand in sending])
         return sending
     if not (strand := next((each for each in strands if each.step[0] != "sleep"), None)):
