@@ -344,13 +344,15 @@ class Supervisor:
             return
         heir = max(heirs, key=lambda child: child.table.heartbeat)
         room, orphans = ORPHAN_BYTES - len(json.dumps(list(heir.orphans.values()))), []
+        # Refilling after each confirmation would return the jobs in small batches, and so make small chunks.
+        if room < ORPHAN_BYTES / 2:
+            return
         while room > 0 and self._orphans:
             key = next(iter(self._orphans))
             heir.orphans[key] = orphan = self._orphans.pop(key)
             orphans.append(orphan)
             room -= len(json.dumps(orphan))
-        if orphans:
-            heir.channel.send("orphans", orphans=orphans)
+        heir.channel.send("orphans", orphans=orphans)
 
     def _keep_leases(self) -> None:
         records: list[Record] = [orphan.record for orphan in self._orphans.values()]
