@@ -15,6 +15,8 @@ const { warnOnce } = require('./options.js');
 const LONGEST_FETCH = 100;
 /** How long the chunks of a task do not wait, after its partitions have run out of places. */
 const HURRY = 2000;
+/** How many gatherings of a task are remembered, to count its active partitions. */
+const REMEMBERED = 2000;
 /** The time between two checks of a task's `in-flight`. */
 const POLICY_INTERVAL = 60_000;
 
@@ -29,7 +31,7 @@ const POLICY_INTERVAL = 60_000;
  * @property {boolean} [wasInCrash]
  * @property {boolean} [hasEnded]
  *
- * @typedef {{ members: Member[], queue: string, size: number, wake?: () => void }} Gathering The jobs that one slot holds.
+ * @typedef {{ members: Member[], queue: string, size: number, task?: string, wake?: () => void }} Gathering The jobs that one slot holds.
  * @typedef {(queue: string, count: number, wait: number) => Promise<Member[] | undefined>} FetchMore
  *   Resolves to nothing if the worker may fetch no more. Never rejects.
  */
@@ -41,7 +43,7 @@ class Gatherer {
   #lines = new Map();
   /** @type {Map<string, number>} By task. */
   #nextPolicyCheck = new Map();
-  /** @type {Map<string, string[]>} By task, the queues of its last two gatherings. */
+  /** @type {Map<string, string[]>} By task, the queues of its latest gatherings. */
   #latest = new Map();
   /** @type {Map<string, number>} By task. */
   #hurryUntil = new Map();
@@ -66,9 +68,19 @@ class Gatherer {
     });
   }
 
-  /** The task has no free place. If several partitions have jobs, a chunk that waits would hold up the others. @param {string} task */
-  hurry(task) {
-    if (new Set(this.#latest.get(task)).size > 1) this.#hurryUntil.set(task, performance.now() + HURRY);
+  /**
+   * Makes the chunks of a task start early, if its partitions compete.
+   *
+   * Fewer partitions than places can each wait in one. If they started early, their small calls would keep all places
+   * taken, and the chunks would never grow again.
+   *
+   * @param {string} task It has no free place.
+   * @param {number} places How many it holds.
+   */
+  hurry(task, places) {
+    const active = new Set(this.#latest.get(task)?.slice(-2 * Math.max(1, places)));
+    for (const [first] of this.#lines.values()) if (first.task === task) active.add(first.queue);
+    if (active.size >= Math.max(2, places)) this.#hurryUntil.set(task, performance.now() + HURRY);
   }
 
   /**
@@ -81,7 +93,10 @@ class Gatherer {
   async fill(gathering, task, chunking) {
     const { members, queue, size } = gathering;
     const key = `${size} ${queue}`;
-    this.#latest.set(task, [...(this.#latest.get(task) ?? []), queue].slice(-2));
+    const latest = this.#latest.get(task) ?? [];
+    if (latest.push(queue) > REMEMBERED) latest.shift();
+    this.#latest.set(task, latest);
+    gathering.task = task;
     if (members.length > 0 && this.#lines.get(key)?.[0] !== gathering)
       await new Promise((wake) => (gathering.wake = () => wake(undefined)));
     if (members.length === 0) return;

@@ -177,6 +177,11 @@ class Sources {
     return this.#room(null, free) > 0 && this.#room(task, free) > 0;
   }
 
+  /** @param {string} task */
+  placesHeld(task) {
+    return this.#all.reduce((sum, { shares }) => sum + (shares[task]?.running ?? 0), 0);
+  }
+
   /**
    * @param {Limit} limit
    * @param {number} free

@@ -404,7 +404,7 @@ class Worker extends EventEmitter {
         : this.#fetcher.next(this.#queues(source.queues), turn.count, ask, byTaskShare(source));
     const release = () => {
       sources.end(turn, counts, performance.now());
-      for (const task of chunked) if (!sources.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task);
+      for (const task of chunked) if (!sources.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task, sources.placesHeld(task));
     };
     return { fetch, release };
   }

@@ -126,6 +126,9 @@ class Fetches:
         is_free = len(self._holders) + self.reserved < self.slots
         return is_free and all(self._room(limit) > 0 for limit in self._limits_of(task))
 
+    def places_held(self, task: str) -> int:
+        return sum(delivery.job._task_queue == task for delivery in self._holders)
+
     def add_beside(self, chunk: Delivery, call: Delivery) -> None:
         """Give a free slot to a call that has waited in the slot of a chunk."""
         task = call.job._task_queue

@@ -13,6 +13,7 @@ import threading
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable
+from itertools import islice
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -27,6 +28,8 @@ LONGEST_FETCH = 0.1
 LINE_POLL = 0.004
 #: Seconds for which the chunks of a task do not wait, after its partitions have run out of places.
 HURRY = 2.0
+#: How many gatherings of a task are remembered, to count its active partitions.
+REMEMBERED = 2000
 #: Seconds between two checks of a task's `in-flight`.
 POLICY_INTERVAL = 60.0
 
@@ -56,8 +59,8 @@ class Gatherer:
         #: The jobs that have no outcome yet, by ID.
         self.held: dict[str, Member] = {}
         self._next_policy_check: dict[str, float] = {}
-        #: By task: the queues of its last two gatherings, and until when its chunks do not wait.
-        self._latest: dict[str, deque[str]] = defaultdict(lambda: deque(maxlen=2))
+        #: By task: the queues of its latest gatherings, and until when its chunks do not wait.
+        self._latest: dict[str, deque[str]] = defaultdict(lambda: deque(maxlen=REMEMBERED))
         self._hurry_until: dict[str, float] = {}
 
     def open(self, members: Iterable[Member]) -> list[Gathering]:
@@ -69,10 +72,16 @@ class Gatherer:
                 self._latest[each.first._task_queue].append(each.queue)
         return gatherings
 
-    def hurry(self, task: str) -> None:
-        """The task has no free place. If several partitions have jobs, a chunk that waits would hold up the others."""
+    def hurry(self, task: str, places: int) -> None:
+        """Make the chunks of a task start early, if its partitions compete. It holds `places`, and has no free one.
+
+        Fewer partitions than places can each wait in one. If they started early, their small calls would keep all
+        places taken, and the chunks would never grow again.
+        """
         with self.lock:
-            if len(set(self._latest[task])) > 1:
+            active = set(islice(reversed(self._latest[task]), 2 * places))
+            active.update(line[0].queue for line in self._lines.values() if line[0].first._task_queue == task)
+            if len(active) >= max(2, places):
                 self._hurry_until[task] = time.monotonic() + HURRY
 
     def fill(self, core: Core, gathering: Gathering) -> Call[None]:

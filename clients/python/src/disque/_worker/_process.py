@@ -324,7 +324,7 @@ class WorkerProcess:
             if fetch.turn:
                 for task in {each.job._task_queue for each in deliveries if isinstance(each, Chunk)}:
                     if not self._fetches.has_room(task):
-                        self._gatherer.hurry(task)
+                        self._gatherer.hurry(task, self._fetches.places_held(task))
             self._fetched += jobs
             self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
