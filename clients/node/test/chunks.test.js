@@ -50,8 +50,8 @@ async function setUp(t, options) {
       return Promise.all(handles.map(async (handle) => (await handle.status()).state));
     },
     /** Resolves when the worker has the waiting jobs, and has asked for more a few times. */
-    async gathered() {
-      await eventually(async () => (await disque.length('index')) === 0, 'the worker has the jobs');
+    async gathered(queue = 'index') {
+      await eventually(async () => (await disque.length(queue)) === 0, 'the worker has the jobs');
       const before = await fetches(disque);
       await eventually(async () => (await fetches(disque)) > before + 3, 'the chunk has waited');
     },
@@ -329,6 +329,24 @@ describe('a worker', { concurrency: 4 }, () => {
       for (const id of range(6)) assert.equal(await handles[id].result({ timeout: 20_000 }), id);
     });
   }
+
+  test('chunks keep waiting while there are more places than partitions', async (t) => {
+    const { worker, task, calls, sizes, gathered } = await setUp(t, { concurrency: 10 });
+    const mayEnd = latch();
+    const index = task({ chunkWait: NEVER, partitioned: true, concurrency: 4 }, async () => void (await mayEnd));
+    await index.enqueueMany(docs(30), { partition: 'a' });
+    serve(t, worker);
+    try {
+      await eventually(() => calls.length === 3, 'one partition has all places but one');
+      await index.enqueueMany(docs(1), { partition: 'b' });
+      await gathered('index/b');
+      await index.enqueueMany(docs(9), { partition: 'b' });
+      await eventually(() => calls.length >= 4, 'the other partition has a call');
+      assert.deepEqual(sizes(), [10, 10, 10, 10]);
+    } finally {
+      mayEnd.resolve();
+    }
+  });
 
   test('a lone partition fills its chunk in the only slot', async (t) => {
     const { disque, worker, task, sizes } = await setUp(t, { concurrency: 1 });

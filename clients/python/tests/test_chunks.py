@@ -5,15 +5,18 @@ import contextlib
 import contextvars
 import dataclasses
 import datetime
+import re
 import tempfile
 import threading
 import typing
 import unittest
+from unittest import mock
 
 import disque
 import disque.opentelemetry
 import pydantic
 from disque import asyncio as aio
+from disque._connection._pool import Pool
 from disque.sqlalchemy import Outbox
 from disque.testing import capture
 from opentelemetry.sdk.trace import TracerProvider
@@ -164,6 +167,16 @@ class ChunkTest(WorkerTest):
 
     def await_fetched(self, queue="index"):
         eventually(lambda: self.disque.length(queue) == 0, "the worker has the jobs")
+
+    def await_gathering(self, queue):
+        """Return when the worker has the waiting jobs, and has asked for more a few times."""
+
+        def fetches():
+            return statistic(self.disque, "commandstats", "cmdstat_getjob")
+
+        self.await_fetched(queue)
+        before = fetches()
+        eventually(lambda: fetches() > before + 3, "the chunk has waited")
 
     def await_ends(self, handles):
         self.assertEqual(
@@ -393,6 +406,23 @@ class Threads(ChunkTest):
             self.assertEqual(results(handles[:6]), list(range(6)))
             stop()
 
+    def test_chunks_keep_waiting_while_there_are_more_places_than_partitions(self):
+        def outcomes(docs):
+            may_end.wait(PATIENCE)
+            return ids(docs)
+
+        may_end = threading.Event()
+        index = self.task(outcomes, chunk_wait=NEVER, partitioned=True, concurrency=4)
+        handles = index.using(partition="a").enqueue_many(docs(30))
+        self.start()
+        self.addCleanup(may_end.set)
+        eventually(lambda: len(self.calls) == 3, "one partition has all places but one")
+        handles += index.using(partition="b").enqueue_many(docs(1))
+        self.await_gathering("index/b")
+        handles += index.using(partition="b").enqueue_many(docs(9))
+        eventually(lambda: len(self.calls) >= 4, "the other partition has a call")
+        self.assertEqual(self.sizes(), [10] * 4)
+
     def test_a_lone_partition_fills_its_chunk_in_the_only_slot(self):
         self.with_slots(1)
         self.disque.set_policy("index/*", rate="100/s")
@@ -400,6 +430,23 @@ class Threads(ChunkTest):
         self.start()
         results(handles)
         self.assertEqual(self.sizes(), [10, 10])
+
+    def test_the_retries_of_a_chunk_are_looked_up_in_one_round_trip(self):
+        def outcomes(docs):
+            if len(docs) == 100:
+                raise OSError
+
+        def exchange(pool, requests, *arguments, exchange=Pool.exchange, **options):
+            lookups.append(sum(request.words[0] == "SHOW" for request in requests))
+            return exchange(pool, requests, *arguments, **options)
+
+        lookups = []
+        self.enter(mock.patch.object(Pool, "exchange", exchange))
+        self.with_slots(1)
+        self.task(outcomes, chunk=100, chunk_wait=NEVER).enqueue_many(docs(100))
+        self.start()
+        eventually(lambda: len(self.calls) == 5, "the retries have run")
+        self.assertEqual([count for count in lookups if count], [100, 25, 25, 25, 25])
 
     def test_retries_that_run_alone_spread_over_the_free_places(self):
         def outcomes(docs):
@@ -651,6 +698,11 @@ def once(docs):
     if disque.current_job().attempt == 1:
         os._exit(1)
 
+@worker.task(chunk=1000, chunk_wait=600)
+def large(docs):
+    if len(docs) == 1000:
+        os._exit(1)
+
 @worker.task(chunk=2, chunk_wait=0)
 def chunked(docs):
     os._exit(1)
@@ -686,6 +738,17 @@ class Crashes(WorkerTest):
         process.terminate()
         lines = [line for line in process.stdout if "interrupted" in line]
         self.assertIn(len(lines), range(1, 6))
+
+    def test_more_jobs_than_fit_the_pipe_are_given_back_in_large_batches(self):
+        self.disque.add_many("large", ["{}"] * 1000, retry=NEVER)
+        batches = []
+        for line in self.supervise().stdout:
+            if found := re.search(r"(?:(\d+) jobs|job \S+) of large (?:were|was) interrupted", line):
+                batches.append(int(found[1] or 1))
+            if sum(batches) == 1000:
+                break
+        self.assertEqual(sum(batches), 1000)
+        self.assertLess(len(batches), 20, batches)
 
     def test_a_suspect_that_returns_during_its_hand_over_does_not_wait_for_its_lease(self):
         self.supervise()
