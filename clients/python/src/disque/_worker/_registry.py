@@ -43,6 +43,18 @@ R = TypeVar("R")
 A = TypeVar("A", bound=Around)
 
 
+class DeclarationOptions(TaskOptions, total=False):
+    """The options of `task`, with or without chunks. Its docstring explains them."""
+
+    queue: str | None
+    time_limit: Duration | None
+    concurrency: int | None
+    retry_on: ExceptionTypes | None
+    give_up_on: ExceptionTypes | None
+    on_final_failure: _final_failure.Hook | None
+    partitioned: bool
+
+
 class Functions(Generic[F]):
     """Which function does the jobs of which queue."""
 
@@ -122,33 +134,11 @@ class Functions(Generic[F]):
     def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
 
     @overload
-    def task(
-        self,
-        *,
-        queue: str | None = None,
-        time_limit: Duration | None = None,
-        concurrency: int | None = None,
-        retry_on: ExceptionTypes | None = None,
-        give_up_on: ExceptionTypes | None = None,
-        on_final_failure: _final_failure.Hook | None = None,
-        partitioned: bool = False,
-        **options: Unpack[TaskOptions],
-    ) -> TaskDecorator: ...
+    def task(self, **options: Unpack[DeclarationOptions]) -> TaskDecorator: ...
 
     @overload
     def task(
-        self,
-        *,
-        chunk: int,
-        chunk_wait: Duration | None = None,
-        queue: str | None = None,
-        time_limit: Duration | None = None,
-        concurrency: int | None = None,
-        retry_on: ExceptionTypes | None = None,
-        give_up_on: ExceptionTypes | None = None,
-        on_final_failure: _final_failure.Hook | None = None,
-        partitioned: bool = False,
-        **options: Unpack[TaskOptions],
+        self, *, chunk: int, chunk_wait: Duration | None = None, **options: Unpack[DeclarationOptions]
     ) -> ChunkedTaskDecorator: ...
 
     def task(  # type: ignore[misc]
