@@ -14,8 +14,8 @@ use crate::bus::Features;
 use crate::bus::internal::Message;
 use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
-use crate::engine::replication::Replicator;
 use crate::engine::replication::adding::replica_receiver::Confirm;
+use crate::engine::replication::{Replicator, repair};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{JobFlags, Phase, Reservation, Store};
 use crate::types::extras::BATCH_PART;
@@ -203,7 +203,8 @@ impl Replicator {
     }
 
     /// Handles the withdrawal of a batch: drops all of its jobs, unless one has been delivered, repaired or taken over.
-    pub(crate) fn batch_withdrawn(&mut self, store: &mut Store, first: JobId, others: &[JobId]) {
+    pub(crate) fn batch_withdrawn(&mut self, local: &mut Local, first: JobId, others: &[JobId]) {
+        let store = &mut local.store;
         if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
             store.release(parts.reservation);
         }
@@ -220,7 +221,20 @@ impl Replicator {
             })
         };
         // This is `None` if any job is missing or was touched, and then none is dropped.
-        let jobs: Option<Vec<JobIndex>> = std::iter::once(&first).chain(others).map(untouched).collect();
-        jobs.into_iter().flatten().for_each(|index| store.drop_record(index));
+        let ids = || std::iter::once(&first).chain(others);
+        match ids().map(untouched).collect::<Option<Vec<JobIndex>>>() {
+            Some(jobs) => jobs.into_iter().for_each(|index| store.drop_record(index)),
+            None => ids().for_each(|id| confirm_replicas_again(local, id)),
+        }
+    }
+}
+
+/// Stops counting the other replicas of a job that outlasts its withdrawal, because their holders may have dropped them.
+/// Repair then sends the job again.
+fn confirm_replicas_again(local: &mut Local, id: &JobId) {
+    if let Some(index) = local.store.jobs.find_live(id) {
+        let others = local.store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));
+        local.store.jobs.reset_confirmation(index, others);
+        repair::check_replicas(local, index);
     }
 }
