@@ -77,13 +77,17 @@ pub enum PauseDirection {
 }
 
 impl Client {
-    /// PAUSE … FOR: pauses a queue on all nodes for `span`. Does not shorten a pause that ends later.
+    /// PAUSE … FOR: pauses a queue on all nodes for `span`. Does not shorten a pause that ends later. A `span` of zero
+    /// does nothing.
     pub fn pause_for(
         &mut self,
         queue: impl AsRef<[u8]>,
         span: Duration,
         direction: PauseDirection,
     ) -> Result<(), Error> {
+        if span.is_zero() {
+            return Ok(());
+        }
         let direction: &[u8] = match direction {
             PauseDirection::In => b"in",
             PauseDirection::Out => b"out",

@@ -86,6 +86,7 @@ fn a_timed_pause_stops_its_direction_and_ends() -> Result<(), Error> {
     assert_eq!(bodies(&mut client, "q"), [""; 0]);
     client.pause_for("q", hour, PauseDirection::In)?;
     assert_eq!(client.add_job("q", "y").expect_err("paused").code(), Some("PAUSED"));
+    client.pause_for("r", Duration::ZERO, PauseDirection::All)?;
     client.add_job("r", "z")?;
     client.pause_for("r", Duration::from_millis(50), PauseDirection::All)?;
     assert_eq!(client.get_jobs(&["r"], GetOptions::new().timeout(PATIENCE))?[0].body, b"z");
