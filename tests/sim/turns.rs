@@ -1,6 +1,6 @@
 //! A healthy cluster gives busy workers what one node gives them. `DISQUE_TURNS_SEEDS=0..2000` runs other seeds.
 
-use testkit::budget::{seeds, tries};
+use testkit::budget::{seeds, sized};
 use testkit::simulator::turns::{Source, Supply, Workload, compare};
 
 const MS: u64 = 1000;
@@ -22,7 +22,7 @@ fn beside_bulk(workers: &[usize], job_time: u64, urgent: Source) -> Workload {
 
 #[test]
 fn drawn_workloads_get_what_one_node_gives_them() {
-    for seed in seeds("DISQUE_TURNS_SEEDS", tries(100).into()) {
+    for seed in seeds("DISQUE_TURNS_SEEDS", sized(5, 100)) {
         check(Workload::draw(seed));
     }
 }
@@ -69,7 +69,8 @@ fn a_preferred_backlog_gets_its_share_wherever_it_is_and_however_it_is_fetched()
 fn a_limit_is_reached_although_busy_workers_at_all_nodes_compete_over_slow_links() {
     // In five seconds. With `in-flight`, each job needs a round trip of 3.75 ms for its permit.
     for (policy, jobs) in [("rate 20/s", 100), ("rate 4/s", 20), ("in-flight 1", 600)] {
-        for (seed, nodes) in [(0, &[0][..]), (1, &[0]), (2, &[1]), (3, &[0, 1, 2])] {
+        let placements = [(0, &[0][..]), (3, &[0, 1, 2]), (1, &[0]), (2, &[1])];
+        for (seed, nodes) in placements.into_iter().take(sized(2, placements.len())) {
             let mut workload = beside_bulk(&[0, 1, 2], 4 * MS, Source::new("api", Supply::Backlog, nodes));
             (workload.seed, workload.latency, workload.jitter_percent) = (seed, 2500, 10);
             workload.policies = vec![format!("w.api {policy}")];

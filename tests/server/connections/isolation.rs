@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use disque::resp::Value;
 
+use crate::budget::tries;
 use crate::support::{Connection, Server, request};
 use crate::tools::{
     addr_of, alone, bodies, client_line, freeze, info_number, let_pass, peak_rss_kib, rss_kib, text,
@@ -91,10 +92,9 @@ fn a_large_unauthenticated_request_closes_the_connection() {
 /// A worker that closed its connection right behind its GETJOB once kept the job for the retry time, in 156 of 1,000 tries.
 #[test]
 fn a_job_that_never_reached_its_worker_is_queued_again_at_once() {
-    const TRIES: usize = 1000;
     let server = Server::start(&[]);
     let (mut client, mut operator) = (server.connect(), server.connect());
-    for n in 0..TRIES {
+    for n in 0..tries(1000) {
         let options = if n % 2 == 0 { "" } else { "WITHCOUNTERS " };
         let add = format!("ADDJOB q {n} 0");
         let added = (n % 4 < 2).then(|| client.run(&add));

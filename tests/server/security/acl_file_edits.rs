@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use disque::resp::Value;
 
+use crate::budget::is_full;
 use crate::clusters::{join, wait_until_joined};
 use crate::security::acl::all_text;
 use crate::support::{Scratch, Server};
@@ -117,6 +118,10 @@ enum Restart {
 fn a_revocation_outlasts(restart: Restart) {
     for (row, revoke) in REVOCATIONS.into_iter().enumerate() {
         for (column, grant) in GRANTS.into_iter().enumerate() {
+            // A quick run tries each revocation after one of the grants.
+            if !is_full() && column != row % GRANTS.len() {
+                continue;
+            }
             let mut nodes = pair();
             nodes[0].write_users(LEAKED);
             nodes[1].write_users(if restart == Restart::LateFile { "" } else { LEAKED });
