@@ -181,6 +181,13 @@ impl Security {
         !matches!(self.saving.stage, Stage::Idle) || self.saving.next_deadline().is_some()
     }
 
+    /// Whether an ACL SAVE or ACL LOAD can make the file differ from the engine's record of it. Their last stages cannot.
+    pub(super) fn may_change_aclfile(&self) -> bool {
+        let Saving { stage, next_clients, loaders, .. } = &self.saving;
+        let is_recorded = matches!(stage, Stage::Idle | Stage::Storing(_) | Stage::Cleaning(_));
+        !(is_recorded && next_clients.is_empty() && loaders.is_empty())
+    }
+
     /// Does the next bounded part of ACL SAVE or ACL LOAD, if one is under way. `is_stored` says whether the node table
     /// has all changes, and is `None` while it is being saved.
     pub(in crate::net) fn continue_saving(

@@ -62,8 +62,7 @@ impl Security {
         config: &Configuration,
         done: impl FnOnce() + Send + 'static,
     ) {
-        // During ACL SAVE or ACL LOAD, the file may differ without an edit.
-        let Some(path) = aclfile(config).ok().filter(|_| !self.uses_aclfile()) else { return done() };
+        let Some(path) = aclfile(config).ok().filter(|_| !self.may_change_aclfile()) else { return done() };
         let known = engine.stored().users_in_file().clone();
         let compare = move || {
             match read_users(&path) {
