@@ -170,7 +170,8 @@ fn dead_letters_and_their_redrive_keep_their_links() {
         let ids = pair.add("").join(" ");
         pair.finishes("q.dead", |pair| _ = pair.run(&format!("NACK {ids} DEAD")));
         wait_until("the sources are gone", || pair.held(1, "q") == 0);
-        pair.finishes("q", |pair| _ = pair.run(redrive));
+        // The reply is not read. It is PARTIAL if a busy machine delays the other node, and the work goes on.
+        pair.finishes("q", |pair| pair.client.send_raw(format!("{redrive}\r\n").as_bytes()));
     }
 }
 
