@@ -24,6 +24,10 @@ use crate::types::{Extras, JobImage, NodeId, UnixMillis};
 /// decoding early, and has little to buffer.
 const BATCH_BYTES: usize = 64 * 1024;
 
+/// The number of messages at which a batch is closed. The peer handles a whole frame in one event-loop iteration, and a
+/// message of a few bytes can cost it several microseconds.
+const BATCH_MESSAGES: u32 = 256;
+
 /// The buffer capacity that an idle writer keeps.
 const IDLE_CAPACITY: usize = 256 * 1024;
 
@@ -76,6 +80,7 @@ struct Batch {
     /// The offset of the batch's header in the buffer.
     start: usize,
     has_checksum: bool,
+    messages: u32,
 }
 
 impl FrameWriter {
@@ -324,19 +329,21 @@ impl FrameWriter {
                 transit::stamp(&mut self.buffer[start..], now);
             }
             self.frames += 1;
-            self.batch = Some(Batch { start, has_checksum: self.uses_checksums(header) });
+            self.batch = Some(Batch { start, has_checksum: self.uses_checksums(header), messages: 0 });
         }
     }
 
+    /// Counts the message that was just appended to the batch, and closes the batch if it is full.
     fn close_long_batch(&mut self) {
-        let len = self.batch.map_or(0, |batch| self.buffer.len() - batch.start);
-        if len >= BATCH_BYTES {
+        let Some(batch) = &mut self.batch else { return };
+        batch.messages += 1;
+        if batch.messages >= BATCH_MESSAGES || self.buffer.len() - batch.start >= BATCH_BYTES {
             self.close_batch();
         }
     }
 
     fn close_batch(&mut self) {
-        if let Some(Batch { start, has_checksum }) = self.batch.take() {
+        if let Some(Batch { start, has_checksum, .. }) = self.batch.take() {
             set_len(start, &mut self.buffer);
             if has_checksum {
                 checksum::write(&mut self.buffer[start..]);
