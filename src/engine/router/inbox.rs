@@ -65,7 +65,11 @@ impl Engine {
             }
             Message::NeedJobs { .. } => self.delivery_message(sender, message, out),
             Message::HaveJobs { queue } => delivery.on_have_jobs(local, sender, &queue, out),
-            Message::YourJobs { .. } | Message::Pause { .. } | Message::Holders { .. } => {
+            Message::YourJobs { .. } => {
+                local.store.agenda.effort.add_routing(1);
+                replicator.message(local, sender, message, out)
+            }
+            Message::Pause { .. } | Message::Holders { .. } => {
                 replicator.message(local, sender, message, out)
             }
             long_entries::any!() => self.long_entry(sender, message, out),
@@ -366,6 +370,12 @@ impl Engine {
     /// Handles the messages that route jobs to workers.
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, features, .. } = self;
+        let queues = match &message {
+            Message::Names { names, .. } => names.len(),
+            Message::Reports { reports } => reports.len(),
+            _ => 1,
+        };
+        local.store.agenda.effort.add_routing(queues);
         match message {
             Message::NeedJobs { .. }
             | Message::Match { .. }

@@ -12,6 +12,8 @@ impl Effort {
     pub(crate) const BUDGET: usize = 2048;
     /// The cost of storing a policy change.
     const SAVE: usize = 28;
+    /// The cost of a message that routes jobs or permits to workers.
+    const ROUTING: usize = 8;
 
     /// Counts the creation of `jobs` jobs, or the lookup of their queues.
     pub(crate) fn add_jobs(&mut self, jobs: usize) {
@@ -21,6 +23,11 @@ impl Effort {
     /// Counts the storing of a policy change.
     pub(crate) fn add_save(&mut self) {
         self.add_jobs(Effort::SAVE);
+    }
+
+    /// Counts the routing of jobs or permits for this many queues.
+    pub(crate) fn add_routing(&mut self, queues: usize) {
+        self.add_jobs(queues * Effort::ROUTING);
     }
 
     /// Returns the work done since the total was `earlier`.
