@@ -131,22 +131,24 @@ fn a_heartbeat_overtakes_nothing() {
 }
 
 #[test]
-fn a_batch_is_closed_at_64_kib_and_takes_a_longer_message_whole() {
+fn a_batch_is_closed_at_256_messages_or_64_kib_and_takes_a_longer_message_whole() {
     let mut writer = writer();
     let long = vec![7; 100_000];
-    let mut said = vec![notice(1); 5000];
-    said.push(Message::ReplJob { job: image(&long), no_reply: false });
+    let mut said = vec![notice(1); 300];
+    for len in [100_000, 64_000, 2000] {
+        said.push(Message::ReplJob { job: image(&long[..len]), no_reply: false });
+    }
     said.push(notice(2));
     for message in &said {
         writer.push(&header_of_ours(), message, NOW);
     }
     let stream = writer.bytes().to_vec();
     let lens: Vec<usize> = frames(&stream).iter().map(Vec::len).collect();
-    // 144 + 2616 × 25 is the first length that is not less.
-    assert_eq!(lens[0], 65_544);
-    assert_eq!(lens.len(), 3);
+    assert_eq!(lens.len(), 4);
+    assert_eq!(lens[0], 144 + 256 * 25);
     assert!(lens[1] > 100_000, "the rest of the notices and the long job");
-    assert_eq!(lens[2], 144 + 25);
+    assert!((66_000..67_000).contains(&lens[2]), "the other two jobs");
+    assert_eq!(lens[3], 144 + 25);
     assert_eq!(messages(&stream, NOW), said);
 }
 

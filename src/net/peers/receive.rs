@@ -30,8 +30,8 @@ use crate::types::{JobId, Millis, UnixMillis, tls_advice};
 /// traffic of all clients of another node.
 const BUDGET_BYTES: usize = 256 * 1024;
 const BUDGET_MESSAGES: usize = 2048;
-/// The maximum number of messages taken from one frame. Senders end a batch at 64 KiB, and the shortest message has
-/// two bytes.
+/// The maximum number of messages taken from one frame. Earlier releases end a batch only at 64 KiB, and the shortest
+/// message has two bytes.
 const MAX_BATCH_MESSAGES: usize = 32 * 1024;
 /// A link that uses up its budget in every iteration for this long is logged.
 const BUSY_WARNING_AFTER: Millis = Millis(5_000);
