@@ -194,7 +194,7 @@ def tests_to_run(old, module):
 def unpack(release, old):
     """Lay out the release's tests and the documents that they read."""
     pages = [tests.parent / "*.md" for tests in (PYTHON_TESTS, NODE_TESTS)]
-    paths = [PYTHON_TESTS, NODE_TESTS, *pages, MANUAL, CERTIFICATES]
+    paths = [PYTHON_TESTS, NODE_TESTS, *pages, MANUAL, CERTIFICATES, "*LICENSE"]
     command = ["git", "archive", COMMITS[release], *paths]
     archive = subprocess.run(command, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
     subprocess.run(["tar", "--extract", "--directory", old], input=archive, check=True)
