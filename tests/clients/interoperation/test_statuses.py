@@ -58,7 +58,7 @@ TABLE = {
     "backoff": Row("", ["fetch", "NACK $ DELAY 600 REASON refused"], ["retrying", 1, "refused"]),
     "requeued": Row("", REFUSE, ["waiting", 1, "refused"], python="retrying"),
     "second-attempt": Row("", [*REFUSE, "fetch"], ["running", 2, "refused"]),
-    "seventh-attempt": Row("", [*REFUSE * 6, "fetch"], ["running", 7, "refused"]),
+    "seventh-attempt": Row("", [*["fetch", "NACK $ DELAY 0 REASON refused"] * 6, "fetch"], ["running", 7, "refused"]),
     "snoozed": Row("", ["fetch", "NACK $ DELAY 600 NOCOUNT"], ["delayed", 0, None], python="waiting"),
     "lease-expired": Row("RETRY 1", ["fetch"], ["waiting", 1, None]),
     "dead": Row("", FAIL, ["failed", 1, "broken"], BROKEN),
