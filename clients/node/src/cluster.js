@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { ConnectionFailed } = require('./connection.js');
+const { ConnectionFailed, isHandshakeRefusal } = require('./connection.js');
 const { DeadlinePassed } = require('./deadline.js');
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 const { addresses } = require('./nodes.js');
@@ -234,10 +234,12 @@ class Cluster {
    */
   #isWorthRepeating(pool, error, attempt, { repeatable, sendings }) {
     if (isNoReplicas(error)) return attempt < ATTEMPTS && !wasAdmitted(error) && sendings?.hasMoved;
-    if (!isUnavailable(error) && !(error instanceof ConnectionFailed)) return false;
+    const refusesLogin = isHandshakeRefusal(error) && isAuthenticationError(error);
+    if (!refusesLogin && !isUnavailable(error) && !(error instanceof ConnectionFailed)) return false;
     this.#router.suspect(pool);
-    // HELLO does not show that a node cannot write.
-    if (error instanceof Refused ? error.code === 'MISCONF' : error instanceof ConnectionFailed && error.timedOut)
+    // HELLO on an open connection shows neither that a node cannot write, nor that it refuses new logins.
+    const cannotWrite = error instanceof Refused && error.code === 'MISCONF';
+    if (refusesLogin || cannotWrite || (error instanceof ConnectionFailed && error.timedOut))
       this.#router.recordFailure(pool.address);
     const wasSent = error instanceof ConnectionFailed && error.sent;
     return (

@@ -42,6 +42,12 @@ class ConnectionFailed extends Error {
   }
 }
 
+/** @type {WeakSet<object>} The refusals that have answered a handshake, and not the command that waited for it. */
+const handshakeRefusals = new WeakSet();
+
+/** @param {unknown} error */
+const isHandshakeRefusal = (error) => error instanceof Refused && handshakeRefusals.has(error);
+
 /** @param {any} error */
 const describe = (error) => error?.message || error?.code || String(error);
 
@@ -124,7 +130,9 @@ class Connection {
       return reply;
     } catch (error) {
       this.close(describe(error));
-      throw error instanceof Refused ? error : this.failure;
+      if (!(error instanceof Refused)) throw this.failure;
+      handshakeRefusals.add(error);
+      throw error;
     }
   }
 
@@ -231,4 +239,4 @@ class Connection {
   }
 }
 
-module.exports = { ConnectionFailed, Connection };
+module.exports = { ConnectionFailed, Connection, isHandshakeRefusal };

@@ -5,7 +5,7 @@ import { getEventListeners, once } from 'node:events';
 import { createServer } from 'node:net';
 import { describe, test } from 'node:test';
 
-import { Unreachable } from '../src/index.js';
+import { Refused, Unreachable } from '../src/index.js';
 import { cluster, eventually } from './servers.js';
 import { client, infoNumber, single, work } from './setup.js';
 
@@ -27,6 +27,23 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
     for (const url of [address, `disque://:secret@${address}`, `disques://${address}`]) {
       await assert.rejects(client(t, url, { connectTimeout: 100, rounds: 1 }).add('q', 'x'), Unreachable);
     }
+  });
+
+  test('a call goes to another node if its own refuses the login of a further connection', async (t) => {
+    const nodes = [await single(t), await single(t)];
+    const admins = nodes.map(({ address }) => client(t, address));
+    const setPassword = (admin, password) => admin.command('ACL', 'SETUSER', 'web', 'on', 'resetpass', `>${password}`, '~*', '+@all');
+    await Promise.all(admins.map((admin) => setPassword(admin, 'old')));
+    const urls = nodes.map(({ address }) => `disque://web:old@${address}`);
+    const [early, late] = [client(t, urls), client(t, urls)];
+    await Promise.all([early, late].map((disque) => disque.command('PING')));
+
+    await setPassword(admins[0], 'new');
+    await early.add('q', 'x');
+    assert.equal(await admins[1].command('QLEN', 'q'), 1);
+
+    await setPassword(admins[1], 'new');
+    await assert.rejects(late.add('q', 'x'), (error) => error instanceof Refused && error.code === 'WRONGPASS');
   });
 
   test('a long wait moves away from a frozen node', async (t) => {
