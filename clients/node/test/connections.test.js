@@ -32,7 +32,8 @@ describe('connections', { concurrency: true, timeout: 60_000 }, () => {
   test('a call goes to another node if its own refuses the login of a further connection', async (t) => {
     const nodes = [await single(t), await single(t)];
     const admins = nodes.map(({ address }) => client(t, address));
-    const setPassword = (admin, password) => admin.command('ACL', 'SETUSER', 'web', 'on', 'resetpass', `>${password}`, '~*', '+@all');
+    const setPassword = (admin, password) =>
+      admin.command('ACL', 'SETUSER', 'web', 'on', 'resetpass', `>${password}`, '~*', '+@all');
     await Promise.all(admins.map((admin) => setPassword(admin, 'old')));
     const urls = nodes.map(({ address }) => `disque://web:old@${address}`);
     const [early, late] = [client(t, urls), client(t, urls)];
