@@ -3,7 +3,7 @@
 use disque::bus::Features;
 
 /// Each release of tests/releases/list.txt, with the bits that it has added. Retired bits are left out.
-const ADDED_BITS: [(&str, &[u32]); 11] = [
+const ADDED_BITS: [(&str, &[u32]); 12] = [
     ("0.1.0", &[0, 1, 2, 3]),
     ("3518359", &[4, 5, 6, 7]),
     ("0.2.0", &[10, 16]),
@@ -15,6 +15,7 @@ const ADDED_BITS: [(&str, &[u32]); 11] = [
     ("0.9.0", &[15, 17, 18]),
     ("0.10.0", &[]),
     ("0.11.0", &[]),
+    ("0.12.0", &[]),
 ];
 
 /// Returns the capabilities and states that a release knows.

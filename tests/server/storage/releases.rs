@@ -165,7 +165,28 @@ fn data_of_0_10_0_opens_whole() {
 
 #[test]
 fn data_of_0_11_0_opens_whole_with_its_marked_exemptions() {
-    open_with_dependencies("0.11.0", 48, |operator, part| {
+    open_with_exemptions("0.11.0");
+}
+
+#[test]
+fn data_of_0_12_0_opens_whole() {
+    open_with_exemptions("0.12.0");
+}
+
+#[test]
+fn a_password_that_0_12_0_has_revoked_does_not_return_with_an_outdated_aclfile() {
+    let dir = copy_of("0.12.0");
+    let path = dir.path().join("users.acl");
+    let users = std::fs::read_to_string(&path).expect("it was recorded");
+    std::fs::write(path, users.replace("rotated on >secret", "rotated on >revoked")).expect("it is ours");
+    let server =
+        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl")));
+    shows(&mut server.connect(), "AUTH rotated revoked", "WRONGPASS");
+    shows(&mut server.connect(), "AUTH rotated newer", "OK");
+}
+
+fn open_with_exemptions(version: &str) {
+    open_with_dependencies(version, 48, |operator, part| {
         shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
         operator.run(&format!("PAUSE {part}.ended.* out bcast"));
         for (queue, state) in [("renewed.exempt", "none"), ("renewed.other", "all"), ("ended.exempt", "out")]
@@ -198,7 +219,7 @@ fn open_with_member_lists(version: &str) {
 
 #[test]
 fn a_node_of_0_8_0_or_later_keeps_waiting_for_its_replicas_and_its_lost_peers() {
-    ["0.8.0", "0.9.0", "0.10.0", "0.11.0"].into_iter().for_each(open_waiting_node);
+    ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0"].into_iter().for_each(open_waiting_node);
 }
 
 fn open_waiting_node(version: &str) {
@@ -303,6 +324,11 @@ fn a_cluster_of_0_10_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_11_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.11.0");
+}
+
+#[test]
+fn a_cluster_of_0_12_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.12.0");
 }
 
 fn open_cluster(version: &str) {
