@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::seed_names::SeedNameVerifier;
 use super::session::Trust;
+use crate::types::pem;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 
 /// How much is read from the socket at once.
@@ -131,16 +131,15 @@ impl Trust {
         // The verifier makes all standard checks, and also accepts a configured host name for an IP address.
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let Some((certificate, key)) = &self.identity else { return Ok(builder.with_no_client_auth()) };
-        let key_read =
-            PrivateKeyDer::from_pem_slice(&pem_text(key)?).map_err(|error| unusable(key, error))?;
-        builder.with_client_auth_cert(certificates(certificate)?, key_read).map_err(io::Error::other)
+        let (chain, key) = (read_pem(certificate, pem::certificates)?, read_pem(key, pem::private_key)?);
+        builder.with_client_auth_cert(chain, key).map_err(io::Error::other)
     }
 
     /// Loads the trusted certificate authorities, from the configured file or else from the system.
     fn roots(&self) -> io::Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
         let found = match &self.authorities {
-            Some(path) => certificates(path)?,
+            Some(path) => read_pem(path, pem::certificates)?,
             None => rustls_native_certs::load_native_certs().certs,
         };
         roots.add_parsable_certificates(found);
@@ -153,16 +152,7 @@ impl Trust {
     }
 }
 
-fn certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let read = CertificateDer::pem_slice_iter(&pem_text(path)?).collect::<Result<Vec<_>, _>>();
-    read.map_err(|error| unusable(path, error))
-}
-
-fn pem_text(path: &Path) -> io::Result<Vec<u8>> {
-    let text = std::fs::read(path).and_then(|bytes| Ok(crate::types::text::normalize_pem(&bytes)?));
-    text.map_err(|error| unusable(path, error))
-}
-
-fn unusable(path: &Path, error: impl std::fmt::Display) -> io::Error {
-    io::Error::other(format!("{}: {error}", path.display()))
+fn read_pem<T>(path: &Path, parse: fn(&[u8]) -> Result<T, String>) -> io::Result<T> {
+    let parsed = std::fs::read(path).map_err(|error| error.to_string()).and_then(|bytes| parse(&bytes));
+    parsed.map_err(|why| io::Error::other(format!("{}: {why}", pem::shown_path(path))))
 }

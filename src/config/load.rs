@@ -26,8 +26,9 @@ const MAX_INCLUDED_FILES: usize = 1000;
 /// Most characters of a line that an error shows.
 const MAX_LINE_SHOWN: usize = 200;
 
-/// Substrings that suggest a line holds a secret, as in Redis directives, ACL rules, URLs and renamed commands.
-const SECRET_HINTS: [&str; 8] = ["pass", "secret", "auth", "token", "user", "rename", ">", "@"];
+/// Substrings that suggest a line holds a secret, as in Redis directives, ACL rules, URLs, keys and renamed commands.
+const SECRET_HINTS: [&str; 9] =
+    ["pass", "secret", "auth", "token", "user", "rename", "private key", ">", "@"];
 
 /// Below this `maxmemory` there is a warning.
 const LITTLE_MEMORY: u64 = 1 << 20;

@@ -43,10 +43,12 @@ mod node;
 pub(crate) mod ownership;
 #[cfg(feature = "server")]
 pub(crate) mod pages;
+#[cfg(feature = "server")]
+#[cfg(feature = "tls")]
+pub(crate) mod pem;
 pub(crate) mod policy;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod quoting;
-#[cfg(feature = "server")]
 mod retained_job;
 pub(crate) mod search;
 mod spelling;

@@ -110,14 +110,6 @@ pub(crate) fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(lines(&decode(bytes)?).flat_map(|line| [line, b"\n"]).flatten().copied().collect())
 }
 
-/// Decodes a PEM file. Its lines may be indented, and may have been joined by concatenating files without a final line ending.
-pub(crate) fn normalize_pem(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
-    let text = decode(bytes)?;
-    // Ten dashes are an END line that runs into the next BEGIN line.
-    let text = String::from_utf8_lossy(&with_plain_spaces(&text)).replace("----------", "-----\n-----");
-    Ok(lines(text.as_bytes()).flat_map(|line| [line.trim_ascii(), b"\n"]).flatten().copied().collect())
-}
-
 /// Splits decoded text into lines, which end with LF, CRLF or CR.
 pub(crate) fn lines(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let chunks = text.split_inclusive(|byte| *byte == b'\n');
