@@ -227,7 +227,9 @@ impl Options {
     fn tcp_address(&self) -> Result<Address, &'static str> {
         let host = self.host.as_deref().unwrap_or("127.0.0.1");
         let (host, port) = match split_port(host) {
-            _ if host.contains("://") => return Err("-h takes a host; give a URL with -u"),
+            _ if host.contains("://") || host.contains(['@', '=']) => {
+                return Err("-h takes a host; give a URL with -u");
+            }
             None => (host, self.port.unwrap_or(DEFAULT_PORT)),
             Some(_) if self.port.is_some() => {
                 return Err("give the port either with -h HOST:PORT or with -p");
@@ -244,7 +246,11 @@ impl Options {
     fn trust(&self) -> Option<Trust> {
         let identity = self.cert.clone().zip(self.key.clone());
         let wanted = self.tls || self.cacert.is_some() || identity.is_some();
-        let wanted = wanted || self.url.as_ref().is_some_and(|url| url.is_encrypted);
+        // The arguments of `--cluster` may be URLs too.
+        let nodes = self.command.iter().filter(|_| self.cluster.is_some());
+        let mut urls =
+            nodes.filter_map(|word| word.to_str()?.parse::<ServerUrl>().ok()).chain(self.url.clone());
+        let wanted = wanted || urls.any(|url| url.is_encrypted);
         wanted.then(|| Trust { authorities: self.cacert.clone(), identity, ..Trust::default() })
     }
 

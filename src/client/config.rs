@@ -9,7 +9,7 @@ use super::error::Error;
 use super::session::{Credentials, Protocol, Target, Trust};
 use super::sharing::Sharing;
 use super::topology::Topology;
-use super::url::{ServerUrl, without_secrets};
+use super::url::ServerUrl;
 
 /// The addresses, password and timeouts of a client.
 ///
@@ -48,15 +48,10 @@ impl Config {
     pub fn new(addresses: &str) -> Result<Config, Error> {
         let mut seeds = Vec::new();
         let (mut credentials, mut is_encrypted) = (None, false);
-        let parts: Vec<&str> = addresses.split(',').map(str::trim).collect();
-        for (at, part) in parts.iter().enumerate() {
+        for (number, part) in (1..).zip(addresses.split(',').map(str::trim)) {
             let url = if part.contains("://") { part.to_string() } else { format!("disque://{part}") };
             let url: ServerUrl = url.parse().map_err(|fault: super::url::UrlError| Error::BadAddress {
-                // Do not quote an entry that precedes an @: it may be part of a password that contains a comma.
-                address: match parts[at + 1..].iter().any(|later| later.contains('@')) {
-                    true => format!("(entry {} of the list)", at + 1),
-                    false => without_secrets(part).to_owned(),
-                },
+                address: format!("(entry {number} of the list)"),
                 reason: fault.to_string(),
             })?;
             credentials = credentials.or(url.credentials);
@@ -156,10 +151,10 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_address_is_named_without_its_password() {
+    fn a_bad_address_is_named_by_its_position() {
         let error = Config::new("a:1,disque://u:secret@h:0").expect_err("port 0");
         assert!(
-            error.to_string().starts_with("\"h:0\" is no address of a server: the port must be"),
+            error.to_string().starts_with("invalid address (entry 2 of the list): the port must be"),
             "{error}"
         );
         assert!(Config::new("").is_err());

@@ -12,7 +12,7 @@ use super::session::{is_connection_limit, is_tls_alert};
 pub enum Error {
     /// An address could not be parsed. No connection was attempted.
     BadAddress {
-        /// The address as given, without its password.
+        /// Which entry of the list it is. Its text is left out, since any part of it may be a password.
         address: String,
         /// What is wrong with it.
         reason: String,
@@ -110,7 +110,7 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::BadAddress { address, reason } => {
-                write!(f, "\"{address}\" is no address of a server: {reason}; write host:port or ")?;
+                write!(f, "invalid address {address}: {reason}; write host:port or ")?;
                 f.write_str("disque://[user:password@]host[:port]")
             }
             Error::Unreachable { tried } => {

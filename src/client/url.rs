@@ -22,6 +22,8 @@ pub(crate) enum UrlError {
     Port,
     /// The URL has a path, but there are no numbered databases.
     Path,
+    /// The URL has a query, or options after a comma. Ignoring `ssl=true` would send the password in the clear.
+    Options,
     /// The part before the @ has no colon, so it could be either a user or a password.
     NoColon,
     Escape,
@@ -35,6 +37,9 @@ impl fmt::Display for UrlError {
             UrlError::Port => "the port must be a number from 1 to 65535",
             UrlError::Path => {
                 "the URL must end after the host and port (percent-encode / ? # and , in a password)"
+            }
+            UrlError::Options => {
+                "the URL takes no options such as ?ssl=true; for TLS, begin it with disques:// (percent-encode ? in a password)"
             }
             UrlError::NoColon => "what stands before the @ must be user:password or :password",
             UrlError::Escape => "the user or password has a % without two hexadecimal digits after it",
@@ -55,6 +60,9 @@ impl std::str::FromStr for ServerUrl {
             return Err(UrlError::Scheme);
         }
         let (authority, path) = rest.find(['/', '?', '#']).map_or((rest, ""), |end| rest.split_at(end));
+        if path.contains('?') {
+            return Err(UrlError::Options);
+        }
         if !matches!(path, "" | "/") {
             return Err(UrlError::Path);
         }
@@ -63,15 +71,12 @@ impl std::str::FromStr for ServerUrl {
             Some((user_info, host_port)) => (Some(parse_credentials(user_info)?), host_port),
             None => (None, authority),
         };
+        if host_port.contains('=') {
+            return Err(UrlError::Options);
+        }
         let (host, port) = parse_host_port(host_port)?;
         Ok(ServerUrl { address: Address::Tcp { host, port }, credentials, is_encrypted })
     }
-}
-
-/// Returns the part of an address that an error may show, without credentials and query.
-pub(crate) fn without_secrets(address: &str) -> &str {
-    let host_at = address.rfind('@').map_or(0, |at| at + 1);
-    address.get(host_at..address.find('?').unwrap_or(address.len())).unwrap_or_default()
 }
 
 /// Parses `--url`. The parsers that come with clap would repeat an invalid value, and so its password, in their
@@ -205,6 +210,8 @@ mod tests {
         assert_eq!(fault("disque://h:0"), UrlError::Port);
         assert_eq!(fault("disque://h:65536"), UrlError::Port);
         assert_eq!(fault("redis://h/0"), UrlError::Path);
+        assert_eq!(fault("redis://:p@h/0?ssl=true"), UrlError::Options);
+        assert_eq!(fault("redis://h,ssl=true"), UrlError::Options);
         assert_eq!(fault("disque://secret@h"), UrlError::NoColon);
         assert_eq!(fault("disque://u:%2@h"), UrlError::Escape);
         assert_eq!(fault("disque://u:%+1@h"), UrlError::Escape);

@@ -25,7 +25,7 @@ use clap::ValueEnum;
 use super::Exit;
 use crate::client::connection::Address;
 use crate::client::session::{Target, Trust};
-use crate::client::url::{ServerUrl, without_secrets};
+use crate::client::url::ServerUrl;
 use crate::types::JobId;
 pub(super) use node::{Node, all as all_nodes, short};
 
@@ -209,8 +209,7 @@ impl Cluster {
 /// Parses a node's address, given as `host:port` or as a URL without credentials.
 fn parse(text: &str) -> Result<Address, Fault> {
     let url = if text.contains("://") { text.to_string() } else { format!("disque://{text}") };
-    let url: ServerUrl =
-        url.parse().map_err(|fault| Fault::Usage(format!("... {}: {fault}", without_secrets(text))))?;
+    let url: ServerUrl = url.parse().map_err(|fault| Fault::Usage(format!("... ADDRESS: {fault}")))?;
     match url.credentials {
         Some(_) => {
             Err(Fault::Usage("... the password goes to DISQUE_PASSWORD, it counts for all nodes".into()))

@@ -359,7 +359,9 @@ fn info_shows_each_node_in_a_row() {
 
 #[test]
 fn the_password_is_required_and_used_for_all_nodes() {
-    let servers: [Server; 2] = std::array::from_fn(|_| Server::start(&["--requirepass", "secret"]));
+    let servers: [Server; 2] = std::array::from_fn(|_| {
+        Server::start(&["--requirepass", "secret", "--cluster-secret", "0123456789abcdef"])
+    });
     let [one, two] = [0, 1].map(|n| address(&servers[n]));
     let (code, output) = cluster(&["create", &one, &two]);
     assert_eq!(code, Some(1));
@@ -385,7 +387,7 @@ fn wrong_arguments_exit_2_with_usage() {
     for (words, expected) in [
         (&["create", "a:1"][..], "usage: disque --cluster create ADDRESS ADDRESS...\n"),
         (&["add", "a:1"], "usage: disque --cluster add NEW EXISTING\n"),
-        (&["check", "a:0"], "a:0: the port must be a number from 1 to 65535\n"),
+        (&["check", "a:0"], "ADDRESS: the port must be a number from 1 to 65535\n"),
         (&["check", "a:1", "b:1"], "usage: disque --cluster check [ADDRESS]\n"),
         (&["check", "--csv"], "For more information, try '--help'.\n"),
     ] {
