@@ -70,14 +70,13 @@ impl FileLayer for OsFiles {
 
     fn create(&mut self, name: &str) -> io::Result<Arc<File>> {
         let access = self.access.or_else(|| Access::of_log(&self.dir, &Names::of_file(name)?));
-        // Keep the file private until `grant` sets its permissions. Without any to copy, the umask decides.
-        let mode = if access.is_some() { 0o600 } else { 0o666 };
+        // The file holds job bodies, so it is private unless `grant` copies the permissions of earlier files.
         let file = OpenOptions::new()
             .read(true)
             .write(true)
             .create(true)
             .truncate(true)
-            .mode(mode)
+            .mode(0o600)
             .open(self.path(name))?;
         access.into_iter().for_each(|access| access.grant(&file));
         Ok(Arc::new(file))

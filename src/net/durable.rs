@@ -45,10 +45,9 @@ fn replace_by(
     owner: Owner,
 ) -> io::Result<File> {
     let old = fs::metadata(path).ok();
-    // The file may hold a password, so it is private until it gets the permissions of the old file.
-    let mode = if old.is_some() { 0o600 } else { 0o666 };
+    // The file may hold a password, so it is private unless it gets the permissions of the old file.
     let mut file =
-        File::options().read(true).write(true).create(true).truncate(true).mode(mode).open(temp_path)?;
+        File::options().read(true).write(true).create(true).truncate(true).mode(0o600).open(temp_path)?;
     if let Some(old) = old {
         let new = file.metadata()?;
         if (old.uid(), old.gid()) != (new.uid(), new.gid()) {

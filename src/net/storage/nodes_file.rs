@@ -9,7 +9,7 @@
 use std::fmt;
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use crate::bus::internal::CHANGES_FOLLOW;
@@ -99,8 +99,15 @@ impl NodesFile {
     /// Opens and locks the file, and reads the table; `None` if the file is new or empty.
     pub(in crate::net) fn open(path: &Path) -> Result<(NodesFile, Option<NodesConf>), NodesFileError> {
         let io = |error| NodesFileError::Io(path.to_owned(), error);
-        let mut locked =
-            OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(io)?;
+        // The file holds the bodies of schedules, so a new one is private.
+        let mut locked = OpenOptions::new()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(path)
+            .map_err(io)?;
         lock(&locked, path)?;
         // Another process may have replaced the file between our opening and locking it. The lock that counts is then
         // the one on the new file.

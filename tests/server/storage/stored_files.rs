@@ -12,10 +12,26 @@ use crate::storage::full_disk::SmallDisk;
 use crate::storage::spill::{add, major_version, rewrite, segments, start, take};
 use crate::storage::spill_faults::{place_of, tool};
 use crate::support::{Scratch, decode};
-use crate::tools::{Errno, info_number, launch, strerror, text, wait_until, words};
+use crate::tools::{Errno, info_number, launch, launch_after, strerror, text, wait_until, words};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it exists").permissions().mode() & 0o777
+}
+
+#[test]
+fn only_the_owner_reads_the_files_that_hold_bodies() {
+    let server = launch_after("umask 022", "--appendonly yes --maxmemory 2mb");
+    let mut client = server.connect();
+    assert_eq!(client.run("CRON SET nightly EVERY 1d QUEUE q BODY hidden"), Value::ok());
+    add(&mut client, "q", 0..2500, "");
+    rewrite(&mut client);
+    let dir = server.dir.path();
+    assert!(!segments(dir).is_empty());
+    for name in files(dir).into_iter().chain(["nodes.conf".to_owned()]) {
+        // The rewrite's old files may go at any moment.
+        let found = fs::metadata(dir.join(&name)).map(|file| file.permissions().mode() & 0o777);
+        assert_eq!(found.unwrap_or(0o600), 0o600, "{name}");
+    }
 }
 
 #[test]
