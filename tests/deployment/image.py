@@ -96,7 +96,7 @@ def the_image_prints_its_version():
 def the_image_takes_options_or_a_file_and_keeps_its_jobs():
     volume = ["--volume", "data:/var/lib/disque"]
     start("options", *volume, "--read-only", "disque", "--appendonly", "yes")
-    assert disque("127.0.0.1", "CONFIG", "GET", "protected-mode").split() == ["protected-mode", "no"]
+    assert disque("127.0.0.1", "CONFIG", "GET", "protected-mode").split() == ["protected-mode", "yes"]
     job = disque("127.0.0.1", "ADDJOB", "mail", "hello", 0)
     stop("options")
     file = SCRATCH / "disque.conf"

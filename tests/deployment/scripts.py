@@ -249,16 +249,16 @@ class Package(Installed):
 
 
 class EntryPoint(Installed):
-    LINES = (f'Dir "{DISK}"', "  protected-mode\tyes", "unixsocket /dev/shm/own.sock")
+    LINES = (f'Dir "{DISK}"', "  protected-mode\tno", "unixsocket /dev/shm/own.sock")
 
     def check(self, *expected):
         self.assertEqual([setting(name) for name in ("dir", "protected-mode", "unixsocket")], list(map(str, expected)))
 
     def test_defaults_apply_where_the_configuration_is_silent(self):
-        CONFIG.write_text('unixsocket ""\n#protected-mode yes\n')
+        CONFIG.write_text('unixsocket ""\n#protected-mode no\n')
         for arguments in ([], [CONFIG]):
             with self.subTest(arguments), container(*arguments):
-                self.check(DATA, "no", "/dev/shm/disque.sock")
+                self.check(DATA, "yes", "/dev/shm/disque.sock")
 
     def test_naming_the_program_skips_the_defaults(self):
         with container("disque-server"):
@@ -270,9 +270,9 @@ class EntryPoint(Installed):
         for main in (text.encode(), text.encode("utf-16"), self.included(*self.LINES).encode(), relative.encode()):
             CONFIG.write_bytes(main)
             with self.subTest(main), container(CONFIG):
-                self.check(DISK, "yes", "/dev/shm/own.sock")
+                self.check(DISK, "no", "/dev/shm/own.sock")
         with self.subTest("standard input"), container("-", stdin=text.encode()):
-            self.check(DISK, "yes", "/dev/shm/own.sock")
+            self.check(DISK, "no", "/dev/shm/own.sock")
 
     def test_a_node_whose_included_dir_was_overridden_keeps_its_data(self):
         CONFIG.write_text("\n".join(["appendonly yes", self.included(*self.LINES)]))

@@ -1,4 +1,8 @@
-# Three nodes on one machine, each with a volume of its own: docker compose up -d
+# Three nodes on one machine, each with a volume of its own. Write their secrets once into .env beside this file:
+#
+#   (umask 077 && printf '%s=%s\n' DISQUE_REQUIREPASS $(openssl rand -hex 32) DISQUE_CLUSTER_SECRET $(openssl rand -hex 32) >.env)
+#   docker compose up -d
+#
 # Clients on the machine reach them at ports 7711, 7712 and 7713. Clients that follow HELLO must be in the same network,
 # since the nodes tell each other's addresses there.
 # For Sentinel mode on the machine, let them announce the published ports: DISQUE_ANNOUNCE=localhost docker compose up -d
@@ -10,9 +14,8 @@ x-node: &node
   # The first service builds the image for all three, because Compose cannot build one name twice at once.
   pull_policy: never
   environment:
-    # Passed on if they are set. Set both before you publish a port on another address than 127.0.0.1.
-    - DISQUE_REQUIREPASS
-    - DISQUE_CLUSTER_SECRET
+    - DISQUE_REQUIREPASS=${DISQUE_REQUIREPASS:?set the password of the clients, as the top of compose.yaml shows}
+    - DISQUE_CLUSTER_SECRET=${DISQUE_CLUSTER_SECRET:?set the secret of the nodes, as the top of compose.yaml shows}
     # The login of the health check, if the user default is off.
     - DISQUE_USER=${DISQUE_HEALTH_USER:-}
     - DISQUE_PASSWORD=${DISQUE_HEALTH_PASSWORD:-}
