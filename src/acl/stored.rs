@@ -15,6 +15,13 @@ impl User {
         format!("{} {commands}", self.rules_without_commands())
     }
 
+    /// Returns the user that a row describes. Without a row there is none, except for the initial default user.
+    pub(super) fn of_row(name: &[u8], rules: Option<&[u8]>) -> Option<User> {
+        rules
+            .map(|rules| User::of_stored_rules(name, rules))
+            .or_else(|| (name == b"default").then(User::default_user))
+    }
+
     /// Parses [`User::stored_rules`], possibly of a later version. Unknown commands are ignored. Any other
     /// unknown rule might be a restriction, so it yields a user without any permission.
     pub(super) fn of_stored_rules(name: &[u8], rules: &[u8]) -> User {

@@ -176,7 +176,7 @@ fn nodes_without_subcommands_get_no_more_than_the_user_has() {
 }
 
 #[test]
-fn a_file_names_a_trailing_comment_and_warns_of_a_variable() {
+fn a_file_names_a_trailing_comment_and_a_variable() {
     let load = |line: &str| Users::default().load_with_warnings(line.as_bytes());
     for line in ["user ann on >x +@all # the admin", "user ann on >x #admin"] {
         assert!(
@@ -185,5 +185,5 @@ fn a_file_names_a_trailing_comment_and_warns_of_a_variable() {
         );
     }
     assert!(load(&format!("user ann #{}", "0".repeat(63))).unwrap_err().contains("64 lower-case"));
-    assert!(load("user ann on >${PASSWORD}").unwrap()[0].contains("taken literally"));
+    assert!(load("user ann on >${PASSWORD}").unwrap_err().contains("names a variable"));
 }

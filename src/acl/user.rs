@@ -106,6 +106,17 @@ impl User {
         }
     }
 
+    /// Creates the `default` user of an ACL file that has no line for it. It has no password, so only `requirepass` admits it.
+    /// That setting belongs to one node, whereas a user that is `off` would be so throughout the cluster.
+    pub(super) fn default_without_line() -> User {
+        User { needs_no_password: false, ..User::default_user() }
+    }
+
+    /// Returns whether this user may fetch the jobs of every queue without a password.
+    pub(crate) fn is_open_to_all_jobs(&self) -> bool {
+        self.needs_no_password && self.may_run_named("getjob").is_ok() && self.may_read(b"*")
+    }
+
     /// Returns the user's name.
     pub fn name(&self) -> &[u8] {
         &self.name
@@ -171,7 +182,7 @@ impl User {
     }
 
     /// Returns whether the user has all queues and CONFIG SET, even if it is disabled.
-    pub(super) fn is_operator(&self) -> bool {
+    pub(crate) fn is_operator(&self) -> bool {
         self.has_all_queues() && Form::named(b"config|set").is_some_and(|form| self.commands.contains(form))
     }
 

@@ -168,8 +168,7 @@ impl Users {
                             "user {shown} is defined twice; line {number} replaces line {earlier}"
                         ));
                     }
-                    // Warns of names such as `Default` or `"default"`, which leave the real default user
-                    // unrestricted.
+                    // Warns of names such as `Default` or `"default"`, whose rules miss the real default user.
                     if name != DEFAULT
                         && shown.trim_matches(|c: char| !c.is_alphabetic()).eq_ignore_ascii_case("default")
                     {
@@ -181,9 +180,7 @@ impl Users {
                         ));
                     }
                     if words.clone().any(|rule| rule.strip_prefix(b">").is_some_and(text::has_variable)) {
-                        warnings.push(format!(
-                            "line {number}: the password is taken literally, because variables are not expanded"
-                        ));
+                        return Err(format!("line {number}: {UNEXPANDED_VARIABLE}"));
                     }
                     // Each line defines its user completely.
                     loaded.users.insert(name.to_vec(), Arc::new(User::new(name)));
@@ -198,6 +195,8 @@ impl Users {
         }
         if defined_at.is_empty() {
             warnings.push("it defines no user, so it does not restrict the default user".to_owned());
+        } else if !defined_at.contains_key(DEFAULT) {
+            loaded.users.insert(DEFAULT.to_vec(), Arc::new(User::default_without_line()));
         }
         self.users = loaded.users;
         Ok(warnings)
@@ -246,10 +245,7 @@ impl Users {
     /// Sets one user from its stored rules. Without rules the user is removed, or reset if it is the default
     /// user.
     pub(crate) fn adopt_user(&mut self, name: &[u8], rules: Option<&[u8]>) {
-        match rules
-            .map(|rules| User::of_stored_rules(name, rules))
-            .or_else(|| (name == DEFAULT).then(User::default_user))
-        {
+        match User::of_row(name, rules) {
             Some(user) => self.users.insert(name.to_vec(), Arc::new(user)),
             None => self.users.remove(name),
         };
@@ -311,6 +307,8 @@ pub(crate) fn without_final_newline(secret: &[u8]) -> &[u8] {
     secret.strip_suffix(b"\n").map_or(secret, |line| line.strip_suffix(b"\r").unwrap_or(line))
 }
 
+const UNEXPANDED_VARIABLE: &str = "the password names a variable, which the server does not expand. Write the password \
+    itself, or # and its SHA-256 hash";
 const TRAILING_COMMENT: &str =
     "put the # comment on a line of its own; after a rule, # begins the hash of a password";
 

@@ -74,7 +74,7 @@ const ORDER: &[Setting] = &[
 
 /// The placeholder for the password in replies to glob patterns.
 const PASSWORD_HIDDEN: &[u8] = b"(set; ask for requirepass by name)";
-/// The placeholder for the cluster secret, which no client needs to read.
+/// The placeholder for a secret that the client may not read.
 const SECRET_HIDDEN: &[u8] = b"(set)";
 
 impl Configuration {
@@ -105,6 +105,20 @@ impl Configuration {
             if !found.iter().any(|(other, _)| *other == name) {
                 found.push((name, value));
             }
+        }
+        found
+    }
+
+    /// Like `get_all`, for a user who is no operator, and so must not learn the password.
+    pub(crate) fn get_without_password<'a>(
+        &self,
+        patterns: impl Iterator<Item = &'a [u8]>,
+    ) -> Vec<(&'static str, Vec<u8>)> {
+        let mut found = self.get_all(patterns);
+        for (_, value) in
+            found.iter_mut().filter(|(name, value)| *name == Setting::RequirePass.name() && !value.is_empty())
+        {
+            *value = SECRET_HIDDEN.to_vec();
         }
         found
     }

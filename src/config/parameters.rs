@@ -73,14 +73,15 @@ parameters! {
     }
 
     "Access" {
-        /// Refuse remote clients while neither a password nor bind is set. Without a cluster-secret, also refuse
-        /// remote nodes that are no members, unless CLUSTER MEET or cluster-seeds has named them here.
+        /// Refuse remote clients and dashboard visitors while neither a password nor bind is set.
+        /// Without a cluster-secret, also refuse remote nodes that are no members, unless CLUSTER MEET or cluster-seeds
+        /// has named them here.
         /// Disable it only if something else restricts access, such as a container network.
         ProtectedMode = "protected-mode", protected_mode: bool = true, AtRunTime;
 
         /// The password for AUTH, up to 512 bytes; empty means none.
         /// Use a long random one. Without TLS it is sent in plaintext. A change affects only connections that have
-        /// not authenticated.
+        /// not authenticated. In a cluster, it needs a cluster-secret; see cluster-auth.
         RequirePass = "requirepass", requirepass: Password = Password::NONE, AtRunTime;
 
         /// A file that holds the password, read at startup and on SIGHUP.
@@ -88,7 +89,8 @@ parameters! {
         RequirePassFile = "requirepass-file", requirepass_file: Option<PathBuf> = None, AtStart;
 
         /// A file of users. It must exist. While it is empty and nothing restricts access, protected-mode ignores bind.
-        /// ACL SAVE writes it, ACL LOAD reads it, and startup applies edited lines.
+        /// ACL SAVE writes it, ACL LOAD reads it, and startup applies edited lines. If it has users but no line for
+        /// default, only requirepass admits that user.
         AclFile = "aclfile", aclfile: Option<PathBuf> = None, AtStart;
     }
 
@@ -273,8 +275,8 @@ parameters! {
         ClusterName = "cluster-name", cluster_name: ClusterName = ClusterName::default(), AtRunTime;
 
         /// A shared secret that authenticates and encrypts the cluster bus: openssl rand -hex 32.
-        /// Without it, anyone who reaches the bus port can read and delete all jobs, despite requirepass. "OLD,NEW"
-        /// accepts both and uses the first, for rotation; see docs/operations/security.md.
+        /// A cluster whose clients must log in needs one. "OLD,NEW" accepts both and uses the first, for rotation; see
+        /// docs/operations/security.md.
         ClusterSecret = "cluster-secret", cluster_secret: ClusterSecret = ClusterSecret::default(), AtRunTime;
 
         /// A file that holds the cluster secret, read at startup, on SIGHUP and when set.
@@ -282,7 +284,9 @@ parameters! {
         ClusterSecretFile = "cluster-secret-file", cluster_secret_file: Option<PathBuf> = None, AtRunTime;
 
         /// Whether other nodes must know the cluster secret: off, optional or required.
-        /// Use optional while adding a secret, or with Disque 1.0-rc1 nodes. It has no effect without a secret.
+        /// With required, a node whose clients must log in joins no cluster without a secret or tls-cluster yes.
+        /// The other values let anyone who reaches the bus port read all jobs. Use optional while adding a secret, and
+        /// either with Disque 1.0-rc1 nodes.
         ClusterAuth = "cluster-auth", cluster_auth: ClusterAuth = ClusterAuth::Required, AtRunTime;
 
         /// The address to announce to nodes and clients; empty means the source address of this node's links.

@@ -165,8 +165,8 @@ mod lines {
     #[test]
     fn variables_and_timeouts_without_a_unit_warn() {
         for (line, start) in [
-            ("requirepass ${HIDDEN}", "requirepass is taken literally"),
-            ("requirepass $HIDDEN", "requirepass is taken literally"),
+            ("logfile ${HIDDEN}", "logfile is taken literally"),
+            ("logfile $HIDDEN", "logfile is taken literally"),
             ("logfile /var/log/$(POD_NAME).log", "logfile is taken literally"),
             ("cluster-node-timeout 15", "cluster-node-timeout is only 15 milliseconds"),
             ("cluster-restart-hold 60", "cluster-restart-hold is only 60 milliseconds"),
@@ -177,7 +177,7 @@ mod lines {
                 "{warnings:?}"
             );
         }
-        let likely = "requirepass pa$$w{o}rd\ncluster-node-timeout 500\ncluster-restart-hold 0";
+        let likely = "logfile pa$$w{o}rd\ncluster-node-timeout 500\ncluster-restart-hold 0";
         assert_eq!(load_text(likely).unwrap().value_warnings, [""; 0]);
     }
 

@@ -7,23 +7,21 @@ use crate::types::text::has_variable;
 /// A timeout below this was probably meant as seconds.
 const SHORTEST_LIKELY_TIMEOUT: Millis = Millis(500);
 
-/// Returns a warning if one of the words that were given for `setting` refers to a variable. It omits the value,
-/// which may be a secret.
+/// Returns a warning if one of the words that were given for `setting` refers to a variable. The server refuses such a
+/// secret instead, unless the environment or a file overrides it.
 pub(super) fn unexpanded_variable(setting: Setting, words: &[&[u8]]) -> Option<String> {
-    words.iter().any(|word| has_variable(word)).then(|| {
-        let remedy = match setting {
-            Setting::RequirePass => "; to take it from the environment, set DISQUE_REQUIREPASS instead",
-            Setting::ClusterSecret => "; to take it from the environment, set DISQUE_CLUSTER_SECRET instead",
-            _ => "",
-        };
-        format!(
-            "{} is taken literally, because variables in settings are not expanded{remedy}",
-            setting.name()
-        )
+    let is_secret = matches!(setting, Setting::RequirePass | Setting::ClusterSecret);
+    (!is_secret && words.iter().any(|word| has_variable(word))).then(|| {
+        format!("{} is taken literally, because variables in settings are not expanded", setting.name())
     })
 }
 
 impl Configuration {
+    /// Whether the value of `setting` refers to a variable.
+    pub(crate) fn names_variable(&self, setting: Setting) -> bool {
+        has_variable(&self.show(setting))
+    }
+
     /// Returns a warning if `setting` is a timeout that seems to lack its unit.
     pub(crate) fn lacks_unit(&self, setting: Setting) -> Option<String> {
         let Millis(ms) = match setting {

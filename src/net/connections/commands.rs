@@ -212,9 +212,7 @@ impl Connections {
         client.details.user = None;
         client.details.name.clear();
         client.details.transaction = None;
-        if std::mem::take(&mut client.is_monitor) {
-            self.monitors.retain(|monitor| *monitor != slot);
-        }
+        self.end_monitoring(slot);
         self.end_subscriptions(slot);
         self.reply(slot, Value::status("RESET"));
     }

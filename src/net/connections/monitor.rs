@@ -16,6 +16,12 @@ impl Connections {
         }
     }
 
+    pub(in crate::net) fn end_monitoring(&mut self, slot: u32) {
+        if std::mem::take(&mut self.client_mut(slot).is_monitor) {
+            self.monitors.retain(|monitor| *monitor != slot);
+        }
+    }
+
     #[inline]
     pub(in crate::net) fn has_monitors(&self) -> bool {
         !self.monitors.is_empty()

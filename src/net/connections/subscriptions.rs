@@ -110,7 +110,7 @@ impl Connections {
     }
 
     /// Removes all subscriptions of a connection, if it has any.
-    pub(super) fn end_subscriptions(&mut self, slot: u32) {
+    pub(in crate::net) fn end_subscriptions(&mut self, slot: u32) {
         if self.subscribers.remove(&slot) {
             self.client_mut(slot).details.subscriptions = None;
             if self.subscribers.is_empty() {

@@ -19,6 +19,18 @@ pub(super) fn ask_for_password() -> Response {
     refusal.with("www-authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
 }
 
+/// Refuses other machines, for protected mode.
+pub(super) fn check_local(peer: SocketAddr) -> Result<(), Response> {
+    if peer.ip().to_canonical().is_loopback() {
+        return Ok(());
+    }
+    Err(Response::text(
+        403,
+        "protected mode shows the dashboard only to this machine; set a password (requirepass), or protected-mode no if \
+         nobody else can reach the ports\n",
+    ))
+}
+
 /// Prevents DNS rebinding: without a password, `Host` must be an IP address or `localhost`. Otherwise a website could
 /// point its own domain at this machine, and the browser would treat the dashboard as part of that site.
 pub(super) fn check_host(request: &Request, password: Option<&[u8]>) -> Result<(), Response> {

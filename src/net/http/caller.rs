@@ -23,6 +23,8 @@ pub(super) struct Authenticator {
     pub(super) requirepass: Option<Vec<u8>>,
     /// Other machines are refused until there is a user or a password.
     pub(super) is_local_only: bool,
+    /// Protected mode refuses the clients of other machines, so the dashboard must not show them jobs either.
+    pub(super) is_protected: bool,
 }
 
 /// The authenticated sender of a request.

@@ -194,17 +194,19 @@ impl Mailbox {
         *self.shared.settings.write() = Settings::of(config);
     }
 
-    /// Publishes the password, and the users with these names.
+    /// Publishes the password, the users with these names, and whether protected mode is in force.
     pub(in crate::net) fn update_logins(
         &self,
         changed: &[Box<[u8]>],
         security: &Security,
         config: &Configuration,
+        is_protected: bool,
     ) {
         let mut authenticator = self.shared.authenticator.write();
         changed.iter().for_each(|name| authenticator.users.copy_user(name, security.users()));
         authenticator.requirepass = config.requirepass.bytes().map(<[u8]>::to_vec);
         authenticator.is_local_only = security.is_local_only(config);
+        authenticator.is_protected = is_protected;
     }
 
     /// Lets the HTTP thread accept connections, once the users are loaded.

@@ -31,6 +31,9 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     if !settings.dashboard {
         return Err(not_found(request, "; http-page yes turns on the dashboard at /"));
     }
+    if app.shared.authenticator.read().is_protected {
+        access::check_local(peer)?;
+    }
     access::check_host(request, caller.password.as_deref())?;
     let response = dashboard::respond(request, &caller, app).await?;
     response.ok_or_else(|| not_found(request, ", and the dashboard at /"))

@@ -1,7 +1,8 @@
-//! Protected mode on the bus. A member can fetch all jobs, so a server that refuses remote clients also refuses remote
-//! nodes that it does not expect.
+//! Refuses nodes that cannot prove who they are. A member can fetch all jobs, so a server that refuses remote clients also
+//! refuses remote nodes that it does not expect, and one whose clients must log in refuses every such node.
 
 use super::Peers;
+use super::link::Link;
 use super::send::LinkContext;
 use crate::admin::Cut;
 use crate::bus::internal::Message;
@@ -26,9 +27,9 @@ impl Peers {
         if is_local || self.has_secret() || !engine.is_uninvited(from, header, message) {
             return false;
         }
-        let Some(link) = self.links.get_mut(slot).filter(|link| !link.is_certified()) else { return false };
-        link.output.push_note(&engine.header(), LinkNote::Uninvited);
-        self.traffic.count_cut(Cut::Distrusted);
+        if self.links.get(slot).is_none_or(Link::is_certified) {
+            return false;
+        }
         if let Some(unsaid) = self.log.due(LogTopic::Uninvited, cx.now) {
             tracing::warn!(
                 %from, port = header.port, unsaid,
@@ -36,8 +37,32 @@ impl Peers {
                  here too, or give all nodes a cluster-secret"
             );
         }
-        self.write(slot, cx.registry);
-        self.drop_link(slot, cx.registry, "uninvited, in protected mode");
+        self.close_refused(slot, engine, cx);
         true
+    }
+
+    /// Closes a link because this node accepts no other node, for the reason `why`.
+    #[cold]
+    pub(in crate::net) fn refuse_unchecked(
+        &mut self,
+        slot: u32,
+        why: &str,
+        engine: &Engine,
+        cx: LinkContext<'_>,
+    ) {
+        if let (Some(link), Some(unsaid)) = (self.links.get(slot), self.log.due(LogTopic::Uninvited, cx.now))
+        {
+            tracing::warn!(address = %link.address(), unsaid, "refused another node: {why}");
+        }
+        self.close_refused(slot, engine, cx);
+    }
+
+    /// Tells the other node that it is refused, and closes the link.
+    fn close_refused(&mut self, slot: u32, engine: &Engine, cx: LinkContext<'_>) {
+        let Some(link) = self.links.get_mut(slot) else { return };
+        link.output.push_note(&engine.header(), LinkNote::Uninvited);
+        self.traffic.count_cut(Cut::Distrusted);
+        self.write(slot, cx.registry);
+        self.drop_link(slot, cx.registry, "uninvited");
     }
 }

@@ -287,8 +287,8 @@ impl Peers {
                 if let Some(unsaid) = self.log.due(LogTopic::RefusedAsUninvited, cx.now) {
                     tracing::warn!(
                         by = %link.address(), unsaid,
-                        "another node refuses this one, since it is in protected mode; run CLUSTER MEET with this node's \
-                         address there too, or give all nodes a cluster-secret"
+                        "another node refuses this one, since it is in protected mode or requires a login; give all nodes a \
+                         cluster-secret. In protected mode, CLUSTER MEET with this node's address there is enough"
                     );
                 }
             }

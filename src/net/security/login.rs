@@ -5,13 +5,14 @@
 //! client's connection.
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use super::Security;
-use crate::acl::Verified;
+use crate::acl::{User, Verified};
 use crate::command::internal::{CommandError, integer};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
-use crate::net::connections::{BAD_NAME, Cause, Client, Connections};
+use crate::net::connections::{BAD_NAME, Cause, Connections};
 use crate::net::log_limit::LogTopic;
 use crate::resp::Protocol;
 use crate::types::limits::is_client_name;
@@ -63,7 +64,7 @@ impl Security {
             // This includes `Anybody` with a user name, because client libraries send a name and a password
             // whenever the application has them.
             Some(verified) => {
-                log_in(connections.client_mut(slot), verified, is_provisional);
+                self.log_in(slot, verified, connections, is_provisional);
                 connections.reply_ok(slot);
             }
             // Without users or a password there is nothing to guess, so the error is not delayed.
@@ -74,7 +75,7 @@ impl Security {
                     return self.refuse_password(slot, WRONG_PASS, connections, is_provisional);
                 }
                 // A failed login as the default user also ends the connection's earlier login.
-                connections.client_mut(slot).set_user(None);
+                self.change_user(slot, None, connections);
                 self.refuse_password(slot, "ERR invalid password", connections, is_provisional);
             }
         }
@@ -105,7 +106,7 @@ impl Security {
             }
             Ok(handshake) => {
                 if let Some(verified) = handshake.user {
-                    log_in(connections.client_mut(slot), verified, is_provisional);
+                    self.log_in(slot, verified, connections, is_provisional);
                 }
                 connections.greet(slot, protocol, handshake.name, engine.me());
             }
@@ -156,6 +157,31 @@ impl Security {
         }
     }
 
+    fn log_in(&self, slot: u32, verified: Verified, connections: &mut Connections, is_provisional: bool) {
+        connections.client_mut(slot).set_login_provisional(is_provisional);
+        let user = match verified {
+            // No password was checked, so a password that is set later must still be given.
+            Verified::Anybody => None,
+            Verified::User(user) => Some(user),
+        };
+        self.change_user(slot, user, connections);
+    }
+
+    /// Changes a connection's user, and ends the streams that the new one could not have started.
+    fn change_user(&self, slot: u32, user: Option<Arc<User>>, connections: &mut Connections) {
+        let client = connections.client_mut(slot);
+        client.set_user(user);
+        let may_run = |command| self.user_of(client).is_some_and(|user| user.may_run_named(command).is_ok());
+        // Subscriptions need the permission for HELLO.
+        let (may_monitor, may_subscribe) = (may_run("monitor") && self.is_operator(client), may_run("hello"));
+        if !may_monitor {
+            connections.end_monitoring(slot);
+        }
+        if !may_subscribe {
+            connections.end_subscriptions(slot);
+        }
+    }
+
     fn log_failed_login(&mut self, slot: u32, command: &[u8], user: &[u8], connections: &mut Connections) {
         let now = connections.now();
         self.log_denial(connections.client_mut(slot), "auth", command.to_vec(), user.to_vec(), now);
@@ -192,15 +218,6 @@ impl Security {
             connections.reply_failure(client, &text, Cause::default());
         }
     }
-}
-
-fn log_in(client: &mut Client, verified: Verified, is_provisional: bool) {
-    client.set_login_provisional(is_provisional);
-    client.set_user(match verified {
-        // No password was checked, so a password that is set later must still be given.
-        Verified::Anybody => None,
-        Verified::User(user) => Some(user),
-    });
 }
 
 /// Whether any tenant of this user has reached its connection limit, not counting the connection in `slot`.

@@ -1,6 +1,7 @@
 //! Authentication and authorization: users, permissions, logins, the audit log and certificates.
 //!
 //! * `login.rs`: AUTH and HELLO;
+//! * `bus.rs`: whether other nodes may join, given that clients must log in;
 //! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
 //! * `users.rs` and `acl.rs`: where users come from, and the ACL command, with SAVE and LOAD in `saving.rs`;
 //! * `redaction.rs`: the secrets in a CONFIG SET that is refused;
@@ -8,6 +9,7 @@
 
 mod acl;
 mod audit;
+mod bus;
 pub(super) mod certificates;
 pub(super) mod filter;
 mod login;
@@ -34,8 +36,10 @@ use crate::types::UnixMillis;
 use certificates::Certificates;
 use lookups::Lookups;
 use saving::Saving;
+use users::Revocations;
 
 pub(super) use acl::AclChange;
+pub(super) use bus::BUS_UNPROTECTED;
 pub(in crate::net) use certificates::Expiry;
 pub(super) use certificates::HttpTls;
 pub(super) use lookups::HeldCommand;
@@ -54,6 +58,9 @@ pub(in crate::net) struct Security {
     checks_permissions: bool,
     /// Whether a connection that has not logged in is the default user.
     is_open: bool,
+    refuses_all_nodes: bool,
+    /// What the start's edits of `aclfile` take away, until this node has caught up with the others.
+    revocations: Option<Revocations>,
     /// Whether `aclfile` defined no user when it was last read.
     has_empty_file: bool,
     saving: Saving,
@@ -76,6 +83,8 @@ impl Security {
             users_version: 0,
             checks_permissions: true,
             is_open: false,
+            refuses_all_nodes: false,
+            revocations: None,
             has_empty_file: false,
             saving: Saving::default(),
             refusals: VecDeque::new(),
@@ -86,13 +95,14 @@ impl Security {
         }
     }
 
-    /// Recomputes whether logins are required and remote clients are allowed. Call this when the users or
-    /// `requirepass` change.
+    /// Recomputes whether logins are required and remote clients and other nodes are allowed. Call this when the
+    /// users or the configuration change.
     pub(in crate::net) fn configure(&mut self, config: &Configuration, connections: &mut Connections) {
         let password = config.requirepass.bytes();
         // `are_told` is true once any user was added or changed.
         self.checks_permissions = self.users.are_told() || password.is_some();
         self.is_open = self.users.is_open(password);
+        self.refuses_all_nodes = self.would_refuse_all_nodes(config);
         connections.set_demands_login(self.checks_permissions && !self.is_open);
         connections.set_local_only(self.is_local_only(config));
     }

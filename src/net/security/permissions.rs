@@ -77,6 +77,10 @@ impl Security {
         client.user().or_else(|| self.is_open.then(|| self.users.default_user()))
     }
 
+    pub(in crate::net) fn is_operator(&self, client: &Client) -> bool {
+        self.user_of(client).is_some_and(|user| user.is_operator())
+    }
+
     /// Checks a command by its name and arguments, before it is parsed into a request.
     #[inline(never)]
     pub(in crate::net) fn check_command(

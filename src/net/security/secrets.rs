@@ -5,6 +5,7 @@
 //! writes neither of the first two.
 
 use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
@@ -39,11 +40,32 @@ pub(in crate::net) fn take(config: &mut Configuration) -> Result<(), String> {
         {
             return Err(format!("{variable} must hold {expected}"));
         }
+        if file_of(config, parameter).is_none() {
+            check_expanded(config, parameter, variable)?;
+        }
     }
     if config.requirepass.bytes().is_some_and(|password| std::str::from_utf8(password).is_err()) {
         tracing::warn!("requirepass is not UTF-8; clients may encode it differently");
     }
     read_password(config)
+}
+
+/// Returns the file that overrides a secret parameter.
+fn file_of(config: &Configuration, parameter: Setting) -> Option<&PathBuf> {
+    if parameter == Setting::RequirePass { &config.requirepass_file } else { &config.cluster_secret_file }
+        .as_ref()
+}
+
+/// Refuses a secret such as `${PASSWORD}`, which anybody could guess.
+fn check_expanded(config: &Configuration, parameter: Setting, variable: &str) -> Result<(), String> {
+    if !config.names_variable(parameter) {
+        return Ok(());
+    }
+    let name = parameter.name();
+    Err(format!(
+        "{name} names a variable, which the server does not expand. Put the secret itself into {variable}, or into \
+         {name}-file, which takes any text"
+    ))
 }
 
 /// Whether the server was started with this parameter as an option.
@@ -94,30 +116,22 @@ fn password_in(file: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(lines.join(&b'\n').trim_ascii_end().to_vec())
 }
 
-/// Refuses to change a secret by CONFIG SET while a file holds it, since the next SIGHUP or start would undo the change.
+/// Checks the secrets that CONFIG SET has changed. One that a file holds cannot change, since the next SIGHUP or start would
+/// undo that.
 pub(in crate::net) fn check_change(config: &Configuration, changed: SettingSet) -> Result<(), String> {
-    // The file settings are in the order of `SECRETS`.
-    let files = [
-        (Setting::RequirePassFile, &config.requirepass_file),
-        (Setting::ClusterSecretFile, &config.cluster_secret_file),
-    ];
-    for ((parameter, variable, _), (file_parameter, file)) in SECRETS.into_iter().zip(files) {
+    for (parameter, variable, _) in SECRETS.into_iter().filter(|(parameter, ..)| changed.contains(*parameter))
+    {
         let name = parameter.name();
-        match file {
-            _ if !changed.contains(parameter) => {}
-            Some(path) => {
-                let (file, path) = (file_parameter.name(), config.path_of(path));
-                return Err(format!(
-                    "{name} is read from {file} {}; change that file and send SIGHUP",
-                    path.display()
-                ));
-            }
-            None if std::env::var_os(variable).is_some() => {
-                tracing::warn!(
-                    "{variable} replaces the new {name} at the next start; change that variable too"
-                );
-            }
-            None => {}
+        if let Some(path) = file_of(config, parameter) {
+            let path = config.path_of(path);
+            return Err(format!(
+                "{name} is read from {name}-file {}; change that file and send SIGHUP",
+                path.display()
+            ));
+        }
+        check_expanded(config, parameter, variable)?;
+        if std::env::var_os(variable).is_some() {
+            tracing::warn!("{variable} replaces the new {name} at the next start; change that variable too");
         }
     }
     Ok(())

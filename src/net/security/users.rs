@@ -4,13 +4,14 @@
 //! to the engine first, and [`Security`] then adopts the engine's users, just as it does after a change on another
 //! node.
 
+use std::ops::RangeInclusive;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::Security;
 use super::saving::interrupted_save;
-use crate::acl::{Users, merge_edit, migrate_file_users};
+use crate::acl::{Revocation, Users, merge_edit, merge_missing_default, migrate_file_users};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::engine::{ClientId, UserRules, UsersChange};
@@ -21,11 +22,20 @@ use crate::types::{Millis, UnixMillis};
 /// How much too early the time of a file may be. The kernel advances it only with each timer tick.
 const FILE_TIME_RESOLUTION: Millis = Millis(10);
 
+/// What the edits of `aclfile` that a start has found take away.
+#[derive(Debug)]
+pub(super) struct Revocations {
+    list: Vec<Revocation>,
+    /// The time between the edits and the start.
+    since_edit: RangeInclusive<UnixMillis>,
+}
+
 impl Security {
     /// Returns the edits made to `aclfile` since this node last read or saved it. Used at startup.
     ///
     /// Only edits are applied, because ACL commands may have changed the users since the file was written. Applying
-    /// the whole file would undo those commands. So would an edit that such a command has followed.
+    /// the whole file would undo those commands. So would an edit that such a command has followed, which
+    /// therefore only takes rights away.
     pub(in crate::net) fn edits_of_aclfile(
         &mut self,
         engine: &Engine,
@@ -44,14 +54,39 @@ impl Security {
         // A category, such as `+@read`, names a set of commands, and some sets have changed between releases. An
         // unchanged line can therefore look edited. This call drops such edits, or reduces them to removing the
         // commands that the category has lost.
-        let migrated =
-            migrate_file_users(&text, engine.stored().users_in_file(), &self.users, &mut edits.set);
+        let last_read = engine.stored().users_in_file();
+        let migrated = migrate_file_users(&text, last_read, &self.users, &mut edits.set);
+        let locked_default = merge_missing_default(last_read, &self.users, &mut edits.set);
+        if !locked_default.is_empty() && config.requirepass.bytes().is_none() {
+            tracing::info!(
+                "aclfile has no line for the user default, so clients must log in; to admit all, add: \
+                 user default on nopass ~* +@all"
+            );
+        }
         self.check_empty_file(&text, &edits, config)?;
-        drop_overruled(&mut edits, engine, &path, now);
-        edits.set.extend(migrated);
+        // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
+        let since_edit = last_change(&path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
+        let list = drop_overruled(&mut edits, engine, &since_edit);
+        self.revocations = engine.stored().knows_users().then_some(Revocations { list, since_edit });
+        edits.set.extend(migrated.into_iter().chain(locked_default));
         // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
         // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
+    }
+
+    /// Returns what the start's edits take from the users as they are now, once. Call this when the node has caught up: an edit
+    /// loses against a change that the node has missed, which must not return a revoked right.
+    pub(in crate::net) fn take_revocations(&mut self, engine: &Engine) -> Option<UsersChange> {
+        let Revocations { list, since_edit } = self.revocations.take()?;
+        let before = engine.stored().users();
+        let mut after = before.clone();
+        for revocation in list {
+            let name = revocation.name();
+            let rules =
+                revocation.apply(after.remove(name).as_deref(), has_changed(name, &since_edit, engine));
+            after.extend(rules.map(|rules| (name.into(), rules)));
+        }
+        (after != before).then(|| difference(&before, &after))
     }
 
     /// Warns if `aclfile` was edited since this node last read or saved it, and then calls `done`. A thread reads the file,
@@ -160,23 +195,35 @@ impl Security {
     }
 }
 
-/// Removes from the edits of the file at `path` what later changes of their users have overruled, and warns of each such user.
-fn drop_overruled(edits: &mut UsersChange, engine: &Engine, path: &Path, now: UnixMillis) {
-    // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
-    let since_edit = last_change(path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
+fn has_changed(user: &[u8], within: &RangeInclusive<UnixMillis>, engine: &Engine) -> bool {
+    engine.stored().user_changed_at(user).is_some_and(|at| within.contains(&at))
+}
+
+/// Removes from the edits the grants that later changes of their users have overruled, and warns of each such user. Returns
+/// what the edits take away, which is never overruled.
+fn drop_overruled(
+    edits: &mut UsersChange,
+    engine: &Engine,
+    since_edit: &RangeInclusive<UnixMillis>,
+) -> Vec<Revocation> {
+    let mut revocations = Vec::new();
     let (stored, users) = (engine.stored(), engine.stored().users());
     let set = std::mem::take(&mut edits.set).into_iter().map(|(name, rules)| (name, Some(rules)));
     let removed = std::mem::take(&mut edits.removed).into_iter().map(|name| (name, None));
     for (name, edited) in set.chain(removed) {
         let [read, current] =
             [stored.users_in_file(), &users].map(|users| users.get(&name).map(|rules| &**rules));
-        let rules = if stored.has_lost_rules(&name, edited.as_deref()) {
+        let is_changed_later = has_changed(&name, since_edit, engine);
+        let merged = if stored.has_lost_rules(&name, edited.as_deref()) {
             current.map(Box::from)
-        } else if stored.user_changed_at(&name).is_some_and(|at| since_edit.contains(&at)) {
+        } else if is_changed_later {
             merge_edit(read, edited.as_deref(), current)
         } else {
             edited.clone()
         };
+        let revocation = Revocation::new(&name, read, edited.as_deref());
+        let rules = revocation.apply(merged.as_deref(), is_changed_later);
+        revocations.push(revocation);
         if rules != edited {
             tracing::warn!(
                 user = %String::from_utf8_lossy(&name),
@@ -192,6 +239,7 @@ fn drop_overruled(edits: &mut UsersChange, engine: &Engine, path: &Path, now: Un
             None => edits.removed.extend([name]),
         }
     }
+    revocations
 }
 
 /// Returns when a file, or the symbolic link to it, last changed. Unlike the modification time, a copy cannot preserve that.

@@ -155,7 +155,7 @@ impl Server {
 
     /// Makes the change of an ACL command, and answers the client.
     fn change_users(&mut self, slot: u32, AclChange { change, reply, user }: AclChange) {
-        match self.submit_users(change, Control::Users) {
+        match self.submit_command(change) {
             Ok(()) => {
                 // The users are stored in the node table, so the reply waits until that is saved.
                 self.connections.reply_when_saved(slot, self.storage.nodes_hold(), |connections| {
@@ -173,7 +173,7 @@ impl Server {
     fn finish_loading_users(&mut self, client: ClientId, change: Result<UsersChange, String>) {
         let slot = slot_of(client);
         if !self.connections.still_waits(slot, client) {
-            _ = change.and_then(|change| self.submit_users(change, Control::Users));
+            _ = change.and_then(|change| self.submit_command(change));
             return;
         }
         // Unblock first, because a blocked client that loses a permission is disconnected.
@@ -183,6 +183,19 @@ impl Server {
             Err(text) => self.connections.refuse(slot, format!("ERR {text}").as_bytes()),
         }
         self.connections.resume_if_answered(slot);
+    }
+
+    fn submit_command(&mut self, change: UsersChange) -> Result<(), String> {
+        self.security.check_reach(&change, &self.config, &self.engine)?;
+        self.submit_users(change, Control::Users)
+    }
+
+    /// Takes away again what the start's edits of `aclfile` have revoked, if a change that this node had missed has returned it.
+    pub(super) fn repeat_revocations(&mut self) {
+        if let Some(change) = self.security.take_revocations(&self.engine) {
+            self.step(Input::Control(Control::UserEdits(Box::new(change))));
+            self.adopt_users();
+        }
     }
 
     /// Applies a change of users to the engine, then reads the users back from it, as for a change made on another
@@ -281,6 +294,7 @@ impl Server {
             }
             remove_interrupted_save(&self.config);
         }
+        self.security.check_bus(&self.config, &self.engine)?;
         self.security.warn_of_earlier_categories();
         self.configure_failure_handling();
         self.follow_barrier();
@@ -458,7 +472,10 @@ impl Server {
 
     /// Passes the current password and the `changed` users to the HTTP thread.
     pub(super) fn update_http_logins(&self, changed: &[Box<[u8]>]) {
-        self.http.iter().for_each(|http| http.update_logins(changed, &self.security, &self.config));
+        let is_protected = self.connections.is_protected(&self.config);
+        self.http
+            .iter()
+            .for_each(|http| http.update_logins(changed, &self.security, &self.config, is_protected));
     }
 }
 

@@ -7,10 +7,25 @@ use crate::command::internal::CommandSpec;
 use crate::command::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
 use crate::engine::internal::{Control, Input};
 use crate::net::peers::WaitingMeet;
+use crate::net::security::BUS_UNPROTECTED;
 use crate::resp::Value;
 use crate::types::{Args, Span};
 
 impl Server {
+    /// Answers a CLUSTER MEET with an error while this node refuses all nodes. Returns whether it did.
+    #[cold]
+    pub(super) fn refuse_meet(&mut self, slot: u32, args: &Args<'_>) -> bool {
+        // Other users get NOPERM later.
+        let is_refused = self.security.refuses_all_nodes()
+            && args.at(1).eq_ignore_ascii_case(b"meet")
+            && self.security.is_operator(self.connections.client_mut(slot));
+        if is_refused {
+            self.connections
+                .refuse(slot, format!("ERR This node joins no cluster: {BUS_UNPROTECTED}").as_bytes());
+        }
+        is_refused
+    }
+
     /// Answers HELP or READY, or blocks the client of MEET while the name is resolved.
     #[cold]
     pub(super) fn run_cluster_in_shell(

@@ -29,8 +29,13 @@ impl Server {
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"get", 3..) => {
-                let pairs = self.config.get_all(args.iter().skip(2)).into_iter();
-                let pairs = pairs.map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
+                let patterns = args.iter().skip(2);
+                let pairs = match self.security.is_operator(self.connections.client_mut(slot)) {
+                    true => self.config.get_all(patterns),
+                    false => self.config.get_without_password(patterns),
+                };
+                let pairs =
+                    pairs.into_iter().map(|(name, value)| (Value::bulk(name), Value::Bulk(value))).collect();
                 self.connections.reply(slot, Value::Map(pairs));
             }
             (b"set", 4..) if args.len().is_multiple_of(2) => {
@@ -61,21 +66,23 @@ impl Server {
 
     /// Runs CONFIG SET. The values are first validated on a copy of the configuration, so an invalid one changes
     /// nothing. They are then applied in order: if the operating system refuses one, the earlier ones stay in effect.
-    /// Those of [`TLS`] and [`SEAL`] change only if the whole command succeeds.
+    /// The password and those of [`TLS`] and [`SEAL`] change only if the whole command succeeds.
     fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
         let mut parameters = SettingSet::default();
-        let (mut encryption_pairs, mut other_pairs) = (Vec::new(), Vec::new());
+        let (mut security_pairs, mut other_pairs) = (Vec::new(), Vec::new());
         for pair @ [name, value] in pairs {
             let parameter = changed.set(name, value)?;
             parameters.insert(parameter);
-            if TLS.contains(&parameter) || SEAL.contains(&parameter) {
-                encryption_pairs.push(pair);
+            if TLS.contains(&parameter) || SEAL.contains(&parameter) || parameter == Setting::RequirePass {
+                security_pairs.push(pair);
             } else {
                 other_pairs.push(pair);
             }
         }
-        secrets::check_change(&changed, parameters).map_err(|reason| SetError::SecretFile { reason })?;
+        secrets::check_change(&changed, parameters)
+            .and_then(|()| self.security.check_bus(&changed, &self.engine))
+            .map_err(|reason| SetError::SecretFile { reason })?;
         if includes_any(parameters, &TLS) {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
@@ -84,7 +91,7 @@ impl Server {
             result =
                 self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason });
         }
-        let mut pairs = other_pairs.into_iter().chain(encryption_pairs);
+        let mut pairs = other_pairs.into_iter().chain(security_pairs);
         result
             .and_then(|()| pairs.try_for_each(|[name, value]| self.config_set_one(name, value)))
             .inspect_err(|_| self.restore_encryption(parameters))
@@ -131,8 +138,7 @@ impl Server {
         if let Some(warning) = self.config.lacks_unit(parameter) {
             tracing::warn!("{warning}");
         }
-        // `are_told` is true once any ACL user was added or changed.
-        if parameter == Setting::RequirePass && self.security.users().are_told() {
+        if parameter == Setting::RequirePass {
             self.password_changed();
         }
         self.storage.change_sync_policy(&self.config);

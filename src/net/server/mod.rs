@@ -444,6 +444,9 @@ impl Server {
 
     /// Pauses or resumes clients and HTTP requests if the start barrier has closed or opened.
     fn follow_barrier(&mut self) {
+        if !self.engine.is_starting() && !self.storage.is_loading() {
+            self.repeat_revocations();
+        }
         let is_starting = self.is_starting();
         if self.connections.set_barrier(is_starting) {
             self.http.iter().for_each(|http| http.hold_requests(is_starting));

@@ -230,6 +230,9 @@ impl Server {
     fn run_spec(&mut self, slot: u32, spec: &'static CommandSpec, args: Args<'_>, waiting: Waiting) {
         if spec.is_cluster() {
             self.connections.client_mut(slot).note_cluster_command();
+            if self.refuse_meet(slot, &args) {
+                return;
+            }
             if let Some(form) = ClusterInShell::of(spec, &args) {
                 return self.run_cluster_in_shell(slot, spec, &args, form);
             }

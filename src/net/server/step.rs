@@ -15,7 +15,7 @@ use crate::engine::{ClientId, HandedJob, Persistence, Via};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
 use crate::net::peers::LinkContext;
-use crate::net::security::filter;
+use crate::net::security::{BUS_UNPROTECTED, filter};
 use crate::net::storage::AofError;
 use crate::net::storage::{OutputHold, Stall};
 use crate::types::JobId;
@@ -399,6 +399,10 @@ impl Server {
         else {
             return 0;
         };
+        if self.security.refuses_all_nodes() {
+            self.peers.refuse_unchecked(slot, BUS_UNPROTECTED, &self.engine, cx);
+            return 0;
+        }
         // Notices are short messages about one job. They are collected and passed on in batches, but always
         // before the next other message, which keeps the order.
         let (mut count, mut notices) = (0, self.peers.take_notice_buffer());

@@ -72,7 +72,7 @@ fn wait_and_check_warn_of_nodes_that_went_down_together_until_they_are_removed()
 #[test]
 fn remove_refuses_a_running_node_that_it_cannot_drain() {
     let unreachable = format!("cluster-announce-port {}", crate::support::free_port());
-    for setting in ["requirepass other", &unreachable] {
+    for setting in ["requirepass other cluster-auth off", &unreachable] {
         let servers: [Server; 2] = start();
         created(&servers);
         let mut client = servers[1].connect();

@@ -20,7 +20,18 @@ fn cluster() -> [(Server, u16); 2] {
         // Without a plain port, only the Unix socket makes the server log that it is ready.
         let dir = Scratch::new();
         let socket = dir.path().join("socket").display().to_string();
-        (Server::start_in(dir, &[&listen[..], &files[..], &["--unixsocket", &socket]].concat()), port)
+        (
+            Server::start_in(
+                dir,
+                &[
+                    &listen[..],
+                    &files[..],
+                    &["--unixsocket", &socket, "--cluster-secret", "0123456789abcdef"],
+                ]
+                .concat(),
+            ),
+            port,
+        )
     })
 }
 

@@ -8,6 +8,9 @@ use crate::security::hardened::Hardened;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{info_number, launch, run_to_end, text, wait_blocked, words};
 
+/// The line of an ACL file that admits clients without a login.
+pub const OPEN_DEFAULT: &str = "user default on nopass ~* +@all\n";
+
 /// A server with a user that may do everything with the queues `mine.*`, and a job that is not theirs.
 fn start() -> (Server, Connection, Connection, String) {
     let server = Server::start(&[]);

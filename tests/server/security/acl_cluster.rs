@@ -6,7 +6,7 @@ use std::process::Command;
 use disque::resp::Value;
 
 use crate::clusters::meet;
-use crate::security::acl::{all_text, is_denied, log_in};
+use crate::security::acl::{OPEN_DEFAULT, all_text, is_denied, log_in};
 use crate::support::{Connection, Scratch, Server, free_port, request};
 use crate::tools::{PROGRAM, freeze, info_number, launch, text, wait_blocked, wait_until, words};
 
@@ -45,7 +45,8 @@ fn wait_until_heard(from: &Server, to: &Server, mark: &str) {
 
 fn write_users(dir: &Scratch, names: &[&str]) {
     let lines: Vec<String> = names.iter().map(|name| format!("user {name} on >secret ~q +@all")).collect();
-    std::fs::write(dir.path().join("users.acl"), lines.join("\n")).expect("it can be written");
+    std::fs::write(dir.path().join("users.acl"), OPEN_DEFAULT.to_owned() + &lines.join("\n"))
+        .expect("it can be written");
 }
 
 #[test]

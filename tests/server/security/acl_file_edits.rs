@@ -7,7 +7,7 @@ use disque::resp::Value;
 
 use crate::budget::is_full;
 use crate::clusters::{join, wait_until_joined};
-use crate::security::acl::all_text;
+use crate::security::acl::{OPEN_DEFAULT, all_text};
 use crate::support::{Scratch, Server};
 use crate::tools::{launch, launch_at, let_pass, signal, wait_until, words};
 
@@ -31,7 +31,7 @@ fn arguments(port: &str) -> Vec<String> {
 impl Node {
     fn new() -> Node {
         let dir = Scratch::new();
-        fs::write(dir.path().join("users.acl"), OTHER).unwrap();
+        fs::write(dir.path().join("users.acl"), format!("{OPEN_DEFAULT}{OTHER}")).unwrap();
         let server = launch(dir.path(), arguments);
         Node { dir, port: server.port, server: Some(server) }
     }
@@ -47,7 +47,7 @@ impl Node {
     }
 
     fn write_users(&self, lines: &str) {
-        fs::write(self.dir.path().join("users.acl"), format!("{OTHER}{lines}")).unwrap();
+        fs::write(self.dir.path().join("users.acl"), format!("{OPEN_DEFAULT}{OTHER}{lines}")).unwrap();
     }
 
     fn read(&self, file: &str) -> String {
@@ -194,6 +194,80 @@ fn a_command_that_grants_a_queue_does_not_cancel_a_revocation_in_the_file() {
     }
 }
 
+/// Commands that take a right and return it, and the line that takes it for good.
+const REPEATED_REVOCATIONS: [([&str; 2], &str); 5] = [
+    (["SETUSER mailer off", "SETUSER mailer on"], "user mailer off >leaked ~q +@all"),
+    (["SETUSER mailer <leaked", "SETUSER mailer >leaked"], "user mailer on ~q +@all"),
+    (["SETUSER mailer resetkeys %W~q", "SETUSER mailer resetkeys ~q"], "user mailer on >leaked %W~q +@all"),
+    (["SETUSER mailer -getjob", "SETUSER mailer +@all"], "user mailer on >leaked ~q +@all -getjob"),
+    (["DELUSER mailer", "SETUSER mailer on >leaked ~q +@all"], ""),
+];
+
+fn fetches_as_mailer(node: &Node) -> bool {
+    let mut connection = node.server().connect();
+    connection.run("AUTH mailer leaked") == Value::ok()
+        && connection.run("GETJOB NOHANG FROM q") == Value::NullArray
+}
+
+#[test]
+fn an_edit_takes_away_a_right_that_commands_have_taken_and_returned() {
+    for (commands, line) in REPEATED_REVOCATIONS {
+        for has_later_command in [false, true] {
+            let mut nodes = pair();
+            for at in 0..2 {
+                nodes[at].write_users(LEAKED);
+                nodes[at].restart();
+                agreed(&nodes);
+            }
+            for command in commands {
+                nodes[0].run(&format!("ACL {command}"));
+                agreed(&nodes);
+            }
+            assert!(fetches_as_mailer(&nodes[0]));
+            nodes.iter().for_each(|node| node.write_users(line));
+            if has_later_command {
+                let_pass(FILE_TIME_RESOLUTION);
+                nodes[0].run("ACL SETUSER mailer ~more");
+            }
+            for at in 0..2 {
+                agreed(&nodes);
+                nodes[at].restart();
+            }
+            agreed(&nodes);
+            assert!(!fetches_as_mailer(&nodes[0]), "{commands:?}, later command: {has_later_command}");
+        }
+    }
+}
+
+#[test]
+fn an_edit_takes_away_a_right_that_only_commands_gave() {
+    for (commands, line) in REPEATED_REVOCATIONS.into_iter().filter(|(_, line)| !line.is_empty()) {
+        let mut node = Node::new();
+        node.run("ACL SETUSER mailer on >leaked ~q +@all");
+        commands.iter().for_each(|command| _ = node.run(&format!("ACL {command}")));
+        node.write_users(line);
+        node.restart();
+        assert!(!fetches_as_mailer(&node), "{line}");
+    }
+}
+
+#[test]
+fn an_edit_takes_away_a_right_although_its_node_has_missed_a_change() {
+    for (_, line) in REPEATED_REVOCATIONS {
+        let mut nodes = pair();
+        nodes[1].write_users(LEAKED);
+        nodes[1].restart();
+        agreed(&nodes);
+        nodes[1].server = None;
+        nodes[1].write_users(line);
+        let_pass(FILE_TIME_RESOLUTION);
+        nodes[0].run("ACL SETUSER mailer ~more");
+        nodes[1].restart();
+        wait_until(line, || !fetches_as_mailer(&nodes[0]));
+        assert_eq!(agreed(&nodes).contains("more"), !line.is_empty(), "{line}");
+    }
+}
+
 #[test]
 fn a_user_that_was_created_again_outlasts_its_removal_from_the_files() {
     let mut nodes = pair();
@@ -205,6 +279,7 @@ fn a_user_that_was_created_again_outlasts_its_removal_from_the_files() {
             nodes[1].restart();
         }
     }
+    let_pass(FILE_TIME_RESOLUTION);
     nodes[0].run("ACL SETUSER mailer on >fresh");
     let fresh = agreed(&nodes);
     nodes[1].restart();

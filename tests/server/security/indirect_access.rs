@@ -2,7 +2,7 @@
 
 use disque::resp::Value;
 
-use crate::security::acl::{all_text, is_denied, log_in};
+use crate::security::acl::{OPEN_DEFAULT, all_text, is_denied, log_in};
 use crate::storage::policies::all_succeed;
 use crate::support::{Connection, Scratch, Server, free_port};
 use crate::tools::{
@@ -213,7 +213,8 @@ fn an_emptied_acl_file_does_not_open_the_server() {
 #[test]
 fn acl_save_takes_many_iterations_and_its_file_undoes_no_later_change() {
     let dir = Scratch::new();
-    std::fs::write(dir.path().join("users.acl"), "user gone on\n").expect("it can be written");
+    std::fs::write(dir.path().join("users.acl"), format!("{OPEN_DEFAULT}user gone on\n"))
+        .expect("it can be written");
     let args = |port: &str| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl"));
     let server = launch(dir.path(), args);
     let mut operator = server.connect();
@@ -233,7 +234,7 @@ fn acl_save_takes_many_iterations_and_its_file_undoes_no_later_change() {
 fn an_interrupted_acl_save_undoes_no_change_and_hides_no_edit() {
     let dir = Scratch::new();
     let file = dir.path().join("users.acl");
-    std::fs::write(&file, "user back on\n").expect("it can be written");
+    std::fs::write(&file, format!("{OPEN_DEFAULT}user back on\n")).expect("it can be written");
     let args = |port: &str| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl"));
     let server = launch(dir.path(), args);
     let (mut operator, mut saver) = (server.connect(), server.connect());
@@ -310,7 +311,7 @@ fn no_log_shows_the_secret_in_a_mistyped_command() {
 fn other_clients_are_served_while_acl_load_waits_for_its_file() {
     let dir = Scratch::new();
     let file = dir.path().join("users.acl");
-    std::fs::write(&file, "user first on\n").expect("it can be written");
+    std::fs::write(&file, format!("{OPEN_DEFAULT}user first on\n")).expect("it can be written");
     let server =
         launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl")));
     // Reading a FIFO blocks until its writer closes it, as reading from a hung disk does.
@@ -321,7 +322,8 @@ fn other_clients_are_served_while_acl_load_waits_for_its_file() {
     // Opening returns once the server has opened the other end.
     let mut writer = std::fs::File::create(&file).expect("it can be opened");
     assert_eq!(other.run("QLEN q"), Value::Int(0));
-    std::io::Write::write_all(&mut writer, b"user second on\n").expect("it can be written");
+    std::io::Write::write_all(&mut writer, format!("{OPEN_DEFAULT}user second on\n").as_bytes())
+        .expect("it can be written");
     drop(writer);
     assert_eq!(loader.reply(), Value::ok());
     assert!(all_text(&other.run("ACL USERS")).contains("second"));

@@ -12,6 +12,7 @@ pub mod hardened;
 pub mod indirect_access;
 pub mod password_leaks;
 pub mod protected_bus;
+mod required_logins;
 pub mod secrets;
 pub mod tenant_permissions;
 mod tenant_repeats;

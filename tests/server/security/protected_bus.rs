@@ -94,16 +94,20 @@ fn a_remote_node_joins_a_default_server_only_after_that_was_told_to_meet_it() {
 }
 
 #[test]
-fn nodes_join_as_before_on_one_machine_and_with_a_seed_a_secret_a_password_or_bind() {
+fn nodes_join_as_before_on_one_machine_and_with_a_seed_a_secret_an_open_bus_or_bind() {
     if !enter_network() {
         return;
     }
     let secret = "--cluster-secret 0123456789abcdef0123456789abcdef";
     // Nothing listens at this seed, so only the remote node's own link can make it a member.
     let seed = format!("--cluster-seeds {THERE}:{}", free_port());
-    for (own, shared) in
-        [(&*seed, ""), ("", secret), ("--requirepass x", ""), ("--bind *", ""), ("--protected-mode no", "")]
-    {
+    for (own, shared) in [
+        (&*seed, ""),
+        ("", secret),
+        ("--requirepass x --cluster-auth off", ""),
+        ("--bind *", ""),
+        ("--protected-mode no", ""),
+    ] {
         let (mut first, mut remote) = (Node::start(&format!("{own} {shared}")), Node::remote(shared));
         first.operator.run("AUTH x");
         remote.meet(HERE, &first);

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use disque::resp::Value;
 
-use crate::security::acl::{all_text, is_denied, log_in};
+use crate::security::acl::{OPEN_DEFAULT, all_text, is_denied, log_in};
 use crate::storage::aof::kill;
 use crate::storage::spill;
 use crate::storage::spill_faults::tool;
@@ -29,7 +29,15 @@ fn copy_of(version: &str) -> Scratch {
 
 /// Checks a copy of the directory as it was recorded, and again after this version has rewritten it.
 fn open(version: &str, options: &str, jobs: u64, check: impl Fn(&Server, &mut Connection, &str)) -> Scratch {
-    let dir = copy_of(version);
+    open_in(copy_of(version), options, jobs, check)
+}
+
+fn open_in(
+    dir: Scratch,
+    options: &str,
+    jobs: u64,
+    check: impl Fn(&Server, &mut Connection, &str),
+) -> Scratch {
     let table = std::fs::read_to_string(dir.path().join("nodes.conf")).expect("there is a node table");
     for _ in 0..2 {
         let mut server =
@@ -183,6 +191,8 @@ fn a_password_that_0_12_0_has_revoked_does_not_return_with_an_outdated_aclfile()
         launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl")));
     shows(&mut server.connect(), "AUTH rotated revoked", "WRONGPASS");
     shows(&mut server.connect(), "AUTH rotated newer", "OK");
+    // That file has no line for the default user.
+    shows(&mut server.connect(), "PING", "NOAUTH");
 }
 
 fn open_with_exemptions(version: &str) {
@@ -395,7 +405,11 @@ fn a_segment_of_0_2_0_with_only_its_header_is_reported() {
 #[test]
 fn readers_of_an_acl_file_lose_administration_and_later_changes_stay() {
     let options = "--appendonly yes --aclfile users.acl --logfile server.log";
-    let dir = open("3518359", options, 16, |server, operator, _| {
+    let dir = copy_of("3518359");
+    let path = dir.path().join("users.acl");
+    let users = std::fs::read_to_string(&path).expect("it was recorded");
+    std::fs::write(path, users + OPEN_DEFAULT).expect("it is ours");
+    let dir = open_in(dir, options, 16, |server, operator, _| {
         shows(operator, "ACL USERS", "default reader rotated viewer worker");
         shows(&mut server.connect(), "AUTH rotated secret", "WRONGPASS");
         for user in ["reader", "rotated"] {

@@ -1,0 +1,76 @@
+//! Keeps the cluster bus from bypassing the clients' login.
+//!
+//! A member can fetch every job. So once clients must log in, `cluster-auth required` admits only nodes that prove who they
+//! are, by the cluster secret or by a certificate. A node that can check neither *refuses all nodes*. Only a node on its own
+//! may be in that state: a member refuses to start in it, and refuses the commands that lead to it.
+
+use super::Security;
+use crate::acl::Users;
+use crate::config::{ClusterAuth, Configuration, TlsAuthClients, TlsCluster};
+use crate::engine::UsersChange;
+use crate::engine::internal::Engine;
+
+/// Why a node refuses all nodes, with the remedies.
+pub(in crate::net) const BUS_UNPROTECTED: &str = "clients must log in, but any node could join and read all jobs. Give all \
+    nodes the same cluster-secret, or set cluster-auth off if only your nodes can reach the bus port";
+
+const USERS_NOT_SHARED: &str = "this would restrict the default user on this node only, since nodes share their users only \
+    with a cluster-secret and cluster-auth required. Set both on all nodes, or set cluster-auth off and change each node";
+
+impl Security {
+    /// Whether this node accepts no other node, because [`BUS_UNPROTECTED`].
+    #[inline]
+    pub(in crate::net) fn refuses_all_nodes(&self) -> bool {
+        self.refuses_all_nodes
+    }
+
+    pub(super) fn would_refuse_all_nodes(&self, config: &Configuration) -> bool {
+        let needs_certificate =
+            config.port == 0 && config.tls_port != 0 && config.tls_auth_clients == TlsAuthClients::Yes;
+        let needs_login = config.requirepass.bytes().is_some()
+            || needs_certificate
+            || !self.users.default_user().is_open_to_all_jobs();
+        let checks_nodes = has_secret(config) || config.tls_cluster == TlsCluster::Yes;
+        needs_login && config.cluster_auth == ClusterAuth::Required && !checks_nodes
+    }
+
+    /// Refuses a configuration under which a member could not talk to its cluster.
+    pub(in crate::net) fn check_bus(&self, config: &Configuration, engine: &Engine) -> Result<(), String> {
+        if is_in_cluster(config, engine) && self.would_refuse_all_nodes(config) {
+            return Err(format!("In a cluster, this is unsafe: {BUS_UNPROTECTED}"));
+        }
+        Ok(())
+    }
+
+    /// Refuses an ACL command that would require a login at this member, but not at the others.
+    pub(in crate::net) fn check_reach(
+        &self,
+        change: &UsersChange,
+        config: &Configuration,
+        engine: &Engine,
+    ) -> Result<(), String> {
+        let is_local = match config.cluster_auth {
+            ClusterAuth::Off => return Ok(()),
+            ClusterAuth::Optional => true,
+            ClusterAuth::Required => !has_secret(config),
+        };
+        let mut changed = Users::default();
+        changed.adopt_user(b"default", change.set.get(b"default".as_slice()).map(|rules| &**rules));
+        let locks =
+            self.users.default_user().is_open_to_all_jobs() && !changed.default_user().is_open_to_all_jobs();
+        if locks && is_local && is_in_cluster(config, engine) {
+            Err(USERS_NOT_SHARED.to_owned())
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn has_secret(config: &Configuration) -> bool {
+    // A secret file must not be empty.
+    config.cluster_secret_file.is_some() || config.cluster_secret.secrets().next().is_some()
+}
+
+fn is_in_cluster(config: &Configuration, engine: &Engine) -> bool {
+    !engine.is_alone() || !config.cluster_seeds.seeds().is_empty()
+}
