@@ -97,7 +97,7 @@ class BrokerTls(ServerTest):
         self.assertRaises(ValueError, self.connect, f"{url}?ssl_password=x", None)
 
     def test_displayed_urls_hide_the_password(self):
-        for rest in (":%s@node", "%s@node", "u:%s/x@node", "u:a@%s#@node", ":%s@node:1,other:2", "node?password=%s"):
+        for rest in (":%s@node", "%s@node", "u:%s/x@node", "u:a@%s#@node", ":%s@node:1,other:2"):
             with self.subTest(rest):
                 text = self.display(f"disque://{rest % SECRET}")
                 self.assertIn("node", text)

@@ -48,23 +48,32 @@ def addresses(nodes: str | Iterable[str | Address]) -> list[Address]:
     texts = [nodes] if isinstance(nodes, str) else list(nodes)
     found: list[Address] = []
     for text in texts:
-        if isinstance(text, Address):
-            found.append(text)
-            continue
-        # Errors quote nothing: any part of a malformed URL may be the password.
-        for url in _urls.parse(text):
-            if url.scheme not in ("disque", "disques", "redis", "rediss"):
-                raise ValueError("invalid address: write host:port or disque://:password@host:port")
-            for host in url.location.split(","):
-                try:
-                    parts = urlsplit(f"//{host.strip()}")
-                    port = parts.port or DEFAULT_PORT
-                except ValueError:
-                    raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
-                tls = url.scheme in ("disques", "rediss")
-                found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
+        found += [text] if isinstance(text, Address) else [node for url in _urls.parse(text) for node in nodes_of(url)]
     if not found:
         raise ValueError("no address was given")
+    return found
+
+
+def nodes_of(url: _urls.Url) -> list[Address]:
+    """The nodes of one URL. Errors quote nothing: any part of a malformed URL may be the password."""
+    if url.scheme not in ("disque", "disques", "redis", "rediss"):
+        raise ValueError("invalid address: write host:port or disque://:password@host:port")
+    if url.is_ambiguous:
+        raise ValueError(
+            "invalid address: an option or another URL stands before an @. For TLS, begin with disques://; "
+            "put commas between URLs, and percent-encode passwords and the values of options"
+        )
+    if url.query or "=" in url.location:
+        raise ValueError("invalid address: it takes no options such as ?ssl=true. For TLS, begin with disques://")
+    found = []
+    for host in url.location.split(","):
+        try:
+            parts = urlsplit(f"//{host.strip()}")
+            port = parts.port or DEFAULT_PORT
+        except ValueError:
+            raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
+        tls = url.scheme in ("disques", "rediss")
+        found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
     return found
 
 

@@ -74,6 +74,7 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         self._own_retry_policy = transport_options.get("retry_policy") or {}
         self.retry_policy = {**self.retry_policy, **self._own_retry_policy}
         self._polls_chords = bool(transport_options.get("chord_polling"))
+        _celery_settings.refuse_tls_in(transport_options, "redis_backend_use_ssl")
         seeds = _celery_settings.seeds(url or "localhost:7711", app.conf.get("redis_backend_use_ssl"))
         timeout = app.conf.get("redis_socket_timeout")
         # Celery's own default of two minutes would delay failover. A 120 that the user has set is another object.

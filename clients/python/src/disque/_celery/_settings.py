@@ -6,6 +6,7 @@ import functools
 import inspect
 import logging
 import os
+import re
 import ssl
 from collections.abc import Mapping, MutableMapping
 from dataclasses import replace
@@ -15,7 +16,7 @@ from urllib.parse import parse_qsl
 import redis
 
 from .._connection import _urls
-from .._nodes import DEFAULT_PORT, Address, addresses
+from .._nodes import DEFAULT_PORT, Address, nodes_of
 
 _TLS_OPTIONS = sorted(name for name in inspect.signature(redis.SSLConnection).parameters if name.startswith("ssl_"))
 #: Celery's reports print the backend's query, so it must not hold the password of a key.
@@ -28,16 +29,25 @@ def seeds(url: str, use_ssl: object) -> list[Address]:
     """The nodes in `url`. They use TLS if the scheme, the query or the `use_ssl` setting asks for it."""
     if use_ssl and not isinstance(use_ssl, (bool, Mapping)):
         raise ValueError("broker_use_ssl and redis_backend_use_ssl must be a boolean or a dict")
-    nodes = addresses(url)
-    given = {**(use_ssl if isinstance(use_ssl, Mapping) else {}), **_query_options(url)}
-    if not use_ssl and not given:
+    nodes = [node for part in _urls.parse(url) for node in nodes_of(replace(part, query=""))]
+    query = _query_options(url)
+    if not use_ssl and not query:
         return nodes
-    options = _tls_options(given)
+    given = {name: value for name, value in query.items() if value}
+    options = _tls_options({**(use_ssl if isinstance(use_ssl, Mapping) else {}), **given})
     return [replace(node, tls=True, tls_options=options) for node in nodes]
+
+
+def refuse_tls_in(transport_options: Mapping[str, object], setting: str) -> None:
+    """Raise if the transport options ask for TLS, which only the URL and `setting` turn on."""
+    for name, value in transport_options.items():
+        if re.search("ssl|tls", name, re.IGNORECASE) and value is not None and value is not False:
+            raise ValueError(f"{name!r} is no transport option. For TLS, use a disques:// URL or {setting}")
 
 
 def broker_seeds(connection: Any) -> list[Address]:
     """The nodes of a `kombu.Connection`, followed by those of its other disque URLs."""
+    refuse_tls_in(connection.transport_options, "broker_use_ssl")
     nodes = _current_seeds(connection)
     for url in filter(_is_disque_url, connection.alt):
         known = {(node.host, node.port) for node in nodes}
@@ -83,9 +93,8 @@ def _is_disque_url(url: str) -> bool:
 
 def _current_seeds(connection: Any) -> list[Address]:
     url = connection.hostname or "localhost"
-    use_ssl = connection.ssl
+    use_ssl = connection.ssl or connection.transport_cls == "disques"
     if "://" not in url:
-        use_ssl = use_ssl or connection.transport_cls == "disques"
         # On failover from another kind of broker, Kombu splits the URL into fields.
         if _is_ipv6_address(url):
             url = f"[{url}]"
@@ -151,10 +160,9 @@ def _is_ipv6_address(host: str) -> bool:
 
 
 def _query_options(text: str) -> dict[str, str]:
-    pairs = [pair for url in _urls.parse(text) for pair in parse_qsl(url.query)]
-    options = {name: value for name, value in pairs if name.startswith("ssl")}
+    options = dict(pair for url in _urls.parse(text) for pair in parse_qsl(url.query, keep_blank_values=True))
     if options.keys() - _QUERY_OPTIONS:
-        raise ValueError(f"the only TLS options allowed in a URL are {', '.join(_QUERY_OPTIONS)}")
+        raise ValueError(f"a URL takes only the options {', '.join(_QUERY_OPTIONS)}. For TLS, begin with disques://")
     return options
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from urllib.parse import quote, unquote
 
 _SEPARATOR = re.compile(r"[,;]\s*(?=(?:disques?|rediss?)://)")
+_NO_CREDENTIALS = re.compile(r"[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://", re.IGNORECASE)
 
 
 @dataclass(frozen=True, repr=False)
@@ -17,6 +18,8 @@ class Url:
     #: The hosts, separated by commas, and the path.
     location: str
     query: str
+    #: Whether the text before the last `@` has options or another URL in it, as in `host?ssl_ca_certs=/openssl@3`.
+    is_ambiguous: bool
 
     def render(self, password: str | None) -> str:
         """The URL without its query, with `password` inserted as it is. `None` omits the credentials."""
@@ -36,7 +39,8 @@ def parse(text: str) -> list[Url]:
         if not colon:
             username, password = "", username
         location, _, query = rest.partition("?")
-        urls.append(Url(scheme, unquote(username) or None, unquote(password) if at else None, location, query))
+        login = unquote(username) or None, unquote(password) if at else None
+        urls.append(Url(scheme, *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials))))
     return urls
 
 
