@@ -17,7 +17,7 @@ const { findHistory } = require('./history.js');
 const { CALL, CAPTURE, CLUSTER, NACK_REPORT, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
 const { parseData, withoutMarker } = require('./markers.js');
-const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, given, refuseUnknown, warnOfUnknown } = require('./options.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
@@ -141,7 +141,7 @@ class Disque {
   #after = new AfterSupport();
 
   constructor(nodes, options) {
-    this.#cluster = new Cluster(nodes ?? 'localhost:7711', checked(options, CLIENT_OPTIONS));
+    this.#cluster = new Cluster(nodes ?? 'localhost:7711', checkedForConnection(options, CLIENT_OPTIONS));
     this.#policies = new PolicyCache(this.#cluster);
   }
 

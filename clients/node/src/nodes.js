@@ -14,6 +14,15 @@ function addresses(nodes) {
     if (!['disque', 'disques', 'redis', 'rediss'].includes(scheme)) {
       throw new TypeError('invalid address: write host:port or disque://:password@host:port');
     }
+    // What looks like credentials may be the start of `host?ssl_ca_certs=/openssl@3`.
+    if (/[?&](ssl|tls|password)\w*=|(disques|rediss):\/\//i.test(credentials ?? '')) {
+      throw new TypeError(
+        'invalid address: an option or another URL stands before an @. For TLS, begin with disques://; put commas between URLs, and percent-encode passwords',
+      );
+    }
+    if (/\?.|=/.test(hosts)) {
+      throw new TypeError('invalid address: it takes no options such as ?ssl=true. For TLS, begin with disques://');
+    }
     const colon = credentials?.indexOf(':') ?? -1;
     const username = decodeURIComponent(credentials?.slice(0, Math.max(colon, 0)) ?? '') || undefined;
     const password = credentials === undefined ? undefined : decodeURIComponent(credentials.slice(colon + 1));

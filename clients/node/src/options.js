@@ -87,6 +87,24 @@ function checked(options, known) {
   return given(options);
 }
 
+/**
+ * Like `checked`, for options that configure connections. Ignoring another library's option for TLS, such as `ssl` or
+ * `socket.tls`, would send the password in the clear.
+ *
+ * @template {object} T
+ * @param {T | null | undefined} options
+ * @param {string[]} known
+ */
+function checkedForConnection(options, known) {
+  for (const [name, value] of Object.entries(options ?? {})) {
+    const asksForTls = /^(socket|connection)$/.test(name) ? value?.tls : value && /ssl|tls|^(ca|cert|pfx)$/i.test(name);
+    if (asksForTls && !known.includes(name)) {
+      throw new TypeError(`unknown option '${name}'; for TLS, use a disques:// address or the option 'tls'`);
+    }
+  }
+  return checked(options, known);
+}
+
 /** @type {(code: string, text: string, key?: string) => void} */
 function warnOnce(code, text, key = text) {
   if (warned.size < warned.add(key).size) process.emitWarning(`disque-client: ${text}`, { code });
@@ -99,6 +117,7 @@ module.exports = {
   given,
   withCall,
   checked,
+  checkedForConnection,
   refuseUnknown,
   warnOfUnknown,
   warnOnce,

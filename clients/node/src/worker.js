@@ -20,7 +20,7 @@ const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPER
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
-const { CLIENT_OPTIONS, checked, given, warnOnce } = require('./options.js');
+const { CLIENT_OPTIONS, checked, checkedForConnection, given, warnOnce } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
@@ -104,7 +104,7 @@ class Worker extends EventEmitter {
 
   constructor(nodes, all) {
     super();
-    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checked(all, WORKER_OPTIONS);
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checkedForConnection(all, WORKER_OPTIONS);
     const options = Object.fromEntries(CLIENT_OPTIONS.map((name) => [name, rest[name]]));
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;

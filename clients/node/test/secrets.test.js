@@ -20,6 +20,55 @@ for (const url of ['http://:PW@h', 'disque://user:PW', 'disque://:PW', ' disques
   });
 }
 
+const isRefusal = (error) => error instanceof TypeError && error.message.includes('disques://') && hidesSecret(error);
+
+for (const url of [
+  'redis://:PW@node?ssl=true',
+  'disque://:PW@node:7711/0?tls=true',
+  'disque://:PW@node?ssl',
+  'disque://:PW@node,other?ssl_cert_reqs=required',
+  'disque://:PW@node,disque://other?secure=1',
+  'disque://:PW@node?ssl_ca_certs=/etc/openssl@3/cert.pem',
+  'disque://node?password=a@PW',
+  'node:7711,password=PW,ssl=True',
+  'disque://node disques://:PW@other',
+  'disque://node,REDISS://:PW@other',
+]) {
+  test(`'${url}' is refused, and the error names disques://`, () => {
+    assert.throws(() => new Disque(url.replace('PW', SECRET)), isRefusal);
+    assert.throws(() => new Worker(['first', url.replace('PW', SECRET)]), isRefusal);
+  });
+}
+
+test('the TLS options of other libraries are refused', () => {
+  for (const options of [{ ssl: true }, { useTLS: true }, { ca: 'ca.crt' }, { socket: { tls: true } }]) {
+    assert.throws(() => new Disque(`disque://:${SECRET}@node`, options), isRefusal);
+    assert.throws(() => new Worker(`disque://:${SECRET}@node`, options), isRefusal);
+  }
+  for (const options of [{ ssl: false }, { ca: undefined }, { socket: { tls: false } }, { tls: true }, null]) {
+    assert.doesNotThrow(() => new Worker('node', options));
+  }
+});
+
+test('a malformed URL is not quoted', () => {
+  for (const rest of [':PW@node:x', ':PW@node:70000', ':a#PW@node:x', ':a/PW@node:x', ':%PW@node', 'me:1?PW']) {
+    assert.throws(() => new Disque(`disque://${rest.replace('PW', SECRET)}`), hidesSecret);
+  }
+});
+
+test('paths and unescaped passwords are accepted', () => {
+  for (const [url, expected] of Object.entries({
+    'redis://:pw@my_node.example:1/0': ['my_node.example', 1, 'pw', false],
+    'rediss://me:pw@[::1]:2/?': ['::1', 2, 'pw', true],
+    'disque://:a?b=c#d/e@f==@node': ['node', 7711, 'a?b=c#d/e@f==', false],
+    'disque://disque://a@node': ['node', 7711, '//a', false],
+    'disque://:%3Fssl%3D1@node': ['node', 7711, '?ssl=1', false],
+  })) {
+    const [{ host, port, password, tls }] = addresses(url);
+    assert.deepEqual([host, port, password, tls], expected);
+  }
+});
+
 test('each URL in a list keeps its scheme and password', () => {
   const parsed = addresses(`disque://a,disques://:${SECRET}@b`).map(({ host, tls, password }) => [host, tls, password]);
   assert.deepEqual(parsed, [
