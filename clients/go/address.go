@@ -21,6 +21,9 @@ type address struct {
 
 var urlStart = regexp.MustCompile(`(?:^|[,;])\s*(?:disque|redis)(s?)://`)
 
+// notCredentials finds options or another URL before an @, as in host?tls_ca=/openssl@3.
+var notCredentials = regexp.MustCompile(`(?i)[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://`)
+
 // parseAddress reads one URL or several. net/url cannot, because a URL may name several hosts and have an unescaped
 // password. Errors quote nothing, because any part of a malformed address may be a password.
 func parseAddress(text string) (parsed address, err error) {
@@ -32,6 +35,10 @@ func parseAddress(text string) (parsed address, err error) {
 			continue
 		}
 		if at := strings.LastIndex(hosts, "@"); at >= 0 {
+			if notCredentials.MatchString(hosts[:at]) {
+				return parsed, errors.New("disque: an option or another URL stands before an @ in the address; " +
+					"for TLS, begin with disques://, put commas between URLs, and percent-encode passwords")
+			}
 			user, password, hasUser := strings.Cut(hosts[:at], ":")
 			if !hasUser {
 				user, password = "", user
@@ -40,6 +47,9 @@ func parseAddress(text string) (parsed address, err error) {
 				return parsed, errors.New("disque: an address must begin with disque://, disques:// or a host")
 			}
 			parsed.user, parsed.password, hosts = unescape(user), unescape(password), hosts[at+1:]
+		}
+		if strings.ContainsAny(hosts, "?=") {
+			return parsed, errors.New("disque: an address takes no options such as ?ssl=true; for TLS, begin with disques://")
 		}
 		for host := range strings.SplitSeq(strings.TrimSuffix(hosts, "/"), ",") {
 			seed, ok := withPort(strings.TrimSpace(host))
@@ -58,7 +68,7 @@ func withPort(text string) (string, bool) {
 		host, port, err = net.SplitHostPort(text + ":" + defaultPort)
 	}
 	number, _ := strconv.ParseUint(port, 10, 32)
-	isValid := err == nil && host != "" && !strings.ContainsAny(host, "/? ") && number > 0 && number < 1<<16
+	isValid := err == nil && host != "" && !strings.ContainsAny(host, "/ ") && number > 0 && number < 1<<16
 	return net.JoinHostPort(host, port), isValid
 }
 

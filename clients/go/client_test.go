@@ -26,6 +26,7 @@ func TestAddresses(t *testing.T) {
 		"a:1, b,[::1],[::2]:2":             "{[a:1 b:7711 [::1]:7711 [::2]:2]   false}",
 		"disques://me:p%40ss@a,b/":         "{[a:7711 b:7711] me p@ss true}",
 		"redis://:50%,a@b@c":               "{[c:7711]  50%,a@b false}",
+		"disque://:a?b=c#d/e==@f":          "{[f:7711]  a?b=c#d/e== false}",
 		"disque://secret@a;disque://b:2":   "{[a:7711 b:2]  secret false}",
 		"disque://me:secret@a, disque://b": "{[a:7711 b:7711] me secret false}",
 	} {
@@ -33,6 +34,18 @@ func TestAddresses(t *testing.T) {
 	}
 	for _, text := range []string{"", "disque://", "a,,b", "a:0", "a:65536", "a:secret", "http://a", "http://me:secret@a", "a?password=secret"} {
 		if _, err := Open(text); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: got %v", text, err)
+		}
+	}
+}
+
+func TestARequestForTLSThatIsNotUnderstoodIsRefused(t *testing.T) {
+	for _, text := range []string{
+		"redis://:secret@a?ssl=true", "a:1/?tls", "a:1,password=secret,ssl=True", "disque://a?password=b@secret",
+		"disque://:secret@a?tls_ca=ca@b", "disque://a disques://:secret@b", "disque://a,REDISS://:secret@b",
+	} {
+		_, err := Open(text)
+		if message := fmt.Sprint(err); !strings.Contains(message, "disques://") || strings.Contains(message, "secret") {
 			t.Errorf("%q: got %v", text, err)
 		}
 	}
