@@ -6,6 +6,7 @@ namespace Disque;
 
 use InvalidArgumentException;
 use SensitiveParameter;
+use SensitiveParameterValue;
 
 /**
  * One node of a URL.
@@ -21,12 +22,14 @@ final class Address
     /** A host name, or an IP address without brackets. */
     public readonly string $host;
     private readonly int $port;
+    /** The wrapper keeps them out of dumps, and out of traces that have a node among their arguments. */
+    private readonly SensitiveParameterValue $credentials;
 
     /** @param list<string> $credentials the arguments of AUTH, or none */
     public function __construct(
         #[SensitiveParameter] string $text,
         public readonly bool $usesTls,
-        #[SensitiveParameter] public readonly array $credentials,
+        #[SensitiveParameter] array $credentials,
     ) {
         $isWellFormed = preg_match('/^([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?$/i', trim($text), $parts);
         $port = (int) ($parts[2] ?? self::DEFAULT_PORT);
@@ -36,6 +39,13 @@ final class Address
         $this->name = "$parts[1]:$port";
         $this->host = trim($parts[1], '[]');
         $this->port = $port;
+        $this->credentials = new SensitiveParameterValue($credentials);
+    }
+
+    /** @return list<string> the arguments of AUTH, or none */
+    public function credentials(): array
+    {
+        return $this->credentials->getValue();
     }
 
     /** @return list<string> the host's IP addresses with the port. Those of IPv6 need the extension `sockets`. */

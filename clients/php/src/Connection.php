@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Disque;
 
 use Closure;
+use SensitiveParameter;
 use SplQueue;
 
 /**
@@ -168,7 +169,7 @@ final class Connection
             $late = $this->lateness();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, new Deadline($timeout));
-                if ($this->probe($socket, $address->credentials, new Deadline($timeout))) {
+                if ($this->probe($socket, $address->credentials(), new Deadline($timeout))) {
                     $visit($socket);
                 }
             } catch (Refused | Unavailable $error) {
@@ -225,7 +226,7 @@ final class Connection
             $late = $this->lateness();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, $deadline->within($timeout));
-                if ($this->probe($socket, $address->credentials, $deadline->within($timeout))) {
+                if ($this->probe($socket, $address->credentials(), $deadline->within($timeout))) {
                     $this->acknowledgeRecentJobs($socket, $deadline->within(self::REPLY_TIMEOUT));
                     return $this->select($socket);
                 }
@@ -250,7 +251,7 @@ final class Connection
      *
      * @param list<string> $credentials
      */
-    private function probe(Socket $socket, array $credentials, Deadline $deadline): bool
+    private function probe(Socket $socket, #[SensitiveParameter] array $credentials, Deadline $deadline): bool
     {
         $login = $credentials ? [['AUTH', ...$credentials]] : [];
         $socket->send([...$login, ['HELLO'], ['SENTINEL', 'MASTER', 'disque']], $deadline);

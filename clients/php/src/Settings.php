@@ -70,7 +70,8 @@ final class Settings
         if ($unknown !== false) {
             $isSafe = array_key_exists($unknown, $configured) || !self::mayBePassword((string) $unknown, $url);
             $name = $isSafe ? " \"$unknown\"" : '';
-            throw new InvalidArgumentException("Unknown disque option$name. The options are " . implode(', ', $known));
+            $advice = 'The options are ' . implode(', ', $known) . '. For TLS, start the URL with disques://';
+            throw new InvalidArgumentException("Unknown disque option$name. $advice");
         }
     }
 
@@ -94,6 +95,13 @@ final class Settings
         [, $scheme, $credentials, $hosts, $path, $query] = $parts;
         if (!in_array($scheme, [null, 'disque', 'disques', 'redis', 'rediss'], true)) {
             throw new InvalidArgumentException('Invalid disque URL: it must start with disque:// or disques://');
+        }
+        // What looks like credentials may be the start of `host?tls_ca=/openssl@3`.
+        if (preg_match('#[?&](ssl|tls|password)\w*=|(disques|rediss)://#i', $credentials ?? '')) {
+            throw new InvalidArgumentException(
+                'Invalid disque URL: an option or another URL stands before an @. For TLS, start with disques://. '
+                . 'Put commas between URLs, and percent-encode passwords and the values of options',
+            );
         }
         // Without a user, as in `:password@` or `password@`, AUTH takes only the password.
         $credentials = $credentials === null ? [] : explode(':', $credentials, 2);

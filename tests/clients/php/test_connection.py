@@ -72,6 +72,38 @@ def test_a_wrong_url_or_option_is_explained_without_the_password(laravel, node):
         assert error.startswith("InvalidArgumentException") and text in error and "sekret" not in error
 
 
+def test_a_request_for_tls_that_is_not_understood_is_refused(laravel, node):
+    login = f"disque://:sekret@{node.address}"
+    for url, options in [
+        (f"{login}?ssl=true", {}),
+        (f"{login}?tls_ca=/etc/openssl@{node.address}", {}),
+        (f"disque://{node.address} disques://:sekret@{node.address}", {}),
+        (login, {"ssl": "1"}),
+        (login, {"tls": "1"}),
+        (login, {"tls_cafile": "ca.crt"}),
+        (login, {"scheme": "tls"}),
+    ]:
+        error = error_of(laravel, url, **options)
+        assert error.startswith("InvalidArgumentException") and "disques://" in error and "sekret" not in error
+    assert has_created(node, push(laravel, node.address, ssl="", scheme="tcp"))
+
+
+def test_no_trace_or_dump_has_the_password(laravel, node):
+    for url in [f"disque://:sekret@{node.address}", "disque://:sekret@node:x"]:
+        dump = laravel.php(f"""
+            ini_set('zend.exception_ignore_args', '0');
+            try {{
+                $queue = (new Disque\\Laravel\\DisqueConnector())->connect(['url' => '{url}', 'deadline' => 0.1]);
+                $queue->pushRaw('x');
+            }} catch (Throwable $error) {{
+                $isOurs = fn ($frame) => str_starts_with($frame['class'] ?? '', 'Disque');
+                $arguments = array_column(array_filter($error->getTrace(), $isOurs), 'args');
+                return print_r([$arguments, $queue ?? null], true);
+            }}
+        """)
+        assert "sekret" not in dump
+
+
 def test_the_urls_of_the_other_packages_work(laravel, node):
     closed = f"127.0.0.1:{free_port()}"
     for url in [

@@ -8,6 +8,7 @@ use Disque\Jobs;
 use Disque\Settings;
 use Illuminate\Queue\Connectors\ConnectorInterface;
 use InvalidArgumentException;
+use SensitiveParameter;
 
 /**
  * Creates the queue for a connection of config/queue.php.
@@ -17,13 +18,14 @@ use InvalidArgumentException;
 final class DisqueConnector implements ConnectorInterface
 {
     /** @param array<string, mixed> $config */
-    public function connect(array $config): DisqueQueue
+    public function connect(#[SensitiveParameter] array $config): DisqueQueue
     {
         if (!is_string($config['url'] ?? null) || $config['url'] === '') {
             throw new InvalidArgumentException('The disque connection needs a url, such as disque://localhost:7711');
         }
-        // Other keys belong to Laravel or to other packages.
-        $options = array_intersect_key($config, array_flip(['retry_after', ...Settings::OPTIONS]));
+        // Other keys belong to Laravel or to other packages. Those that ask for TLS are passed on to be refused.
+        $options = array_intersect_key($config, array_flip(['retry_after', ...Settings::OPTIONS]))
+            + array_filter($config, self::asksForTls(...), ARRAY_FILTER_USE_BOTH);
         $settings = new Settings($config['url'], $options, ['retry_after']);
         if ($settings->path !== '') {
             throw new InvalidArgumentException('Invalid disque URL: name the queue with the option queue, not a path');
@@ -32,5 +34,11 @@ final class DisqueConnector implements ConnectorInterface
         $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1), 0, WorkerState::isStopping(...));
         $queue = ($config['queue'] ?? null) ?: 'default';
         return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? false));
+    }
+
+    /** Whether an entry turns TLS on in a Redis connection of Laravel, or looks as if it did. */
+    private static function asksForTls(mixed $value, int|string $name): bool
+    {
+        return $name === 'scheme' ? $value === 'tls' : $value && preg_match('/ssl|tls/i', (string) $name);
     }
 }
