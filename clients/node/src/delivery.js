@@ -12,7 +12,7 @@ const {
   TryAgain,
   Unsupported,
 } = require('./errors.js');
-const { failureText } = require('./failure-text.js');
+const { failureText, logText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, NACK_REPORT, ROUTE, STATE } = require('./internal.js');
@@ -415,7 +415,7 @@ class Delivery {
       this.report(error);
     // It is no 'error' event, since the task has asked for the retry.
     if (error instanceof TryAgain && error.cause && !(error instanceof Snooze) && !isReported)
-      console.error(`disque-client: job ${this.id} of ${this.#job.queue} has failed:`, error);
+      console.error(`disque-client: job ${this.id} of ${this.#job.queue} has failed:`, logText(error));
     const isHopeless = this.#state.isHopeless && !(error instanceof TryAgain || error instanceof JobAborted);
     const dead = (!shared && (error instanceof GiveUp || isHopeless)) || this.#isLastAttempt;
     // After a lost lease, NACK would queue a job that another worker is running.

@@ -1,8 +1,9 @@
-// What a handler has thrown, as the text that is stored with its job.
+// What a handler has thrown, as the text that is stored with its job or logged. Only types, messages and stacks are
+// read: other properties may be secrets, such as the headers in the error of an HTTP client.
 
 'use strict';
 
-const { inspect, types } = require('node:util');
+const { types } = require('node:util');
 
 const { GiveUp, JobAborted } = require('./errors.js');
 const { fitTrace } = require('./traces.js');
@@ -16,6 +17,7 @@ const MIN_WRAPPER = 256;
 const MAX_WORDS_BEFORE_CAUSE = 12;
 /** How many causes, and how many members of an `AggregateError`, are described. */
 const MAX_NESTED = 4;
+const UNDESCRIBED = 'Error: a value that cannot be described';
 
 /**
  * One line, and the stack trace and causes of an error that is unexpected or has a cause.
@@ -24,7 +26,7 @@ const MAX_NESTED = 4;
  * @param {string} [reason] Takes the place of the error's type and message.
  */
 function failureText(error, reason) {
-  const lines = ['Error: a value that cannot be described'];
+  const lines = [UNDESCRIBED];
   try {
     lines[0] = headline(error);
     const isExpected = error instanceof GiveUp || error instanceof JobAborted;
@@ -50,7 +52,7 @@ function failureText(error, reason) {
 function headlineWithCause(error, reason) {
   const own = reason ? oneLine(reason) : headline(error);
   let cause = error;
-  for (let depth = 1; depth < MAX_NESTED && cause?.cause; depth++) cause = cause.cause;
+  for (let depth = 1; depth < MAX_NESTED && cause?.cause && hasMessage(cause.cause); depth++) cause = cause.cause;
   if (cause === error || namesCause(own, cause)) return own;
   const suffix = ` (caused by ${headline(cause)})`;
   return oneLine(own.slice(0, Math.max(MIN_WRAPPER, MAX_LINE - suffix.length)).trimEnd() + suffix);
@@ -76,19 +78,58 @@ function namesCause(own, cause) {
  * @returns {string}
  */
 function headline(error, depth = 0) {
-  const isError = error instanceof Error || types.isNativeError(error);
-  let message = typeof error === 'string' ? error : error?.message;
-  if (!isError && typeof error !== 'string')
-    message = inspect(error, { breakLength: Infinity, compact: true, depth: 3 });
+  let message = messageOf(error);
   const errors = depth < MAX_NESTED ? membersOf(error) : [];
   if (errors.length > 0) {
     const members = errors.slice(0, MAX_NESTED).map((member) => headline(member, depth + 1));
     if (errors.length > MAX_NESTED) members.push(`${errors.length - MAX_NESTED} more`);
     message = `${message} [${members.join('; ')}]`.trim();
   }
-  // Stored `ERROR` filters rely on this name, also for a subclass that has only inherited it.
-  const name = isError || typeof error?.name === 'string' ? error.name : 'Error';
-  return oneLine(`${name}: ${message}`);
+  return oneLine(`${nameOf(error)}: ${message}`);
+}
+
+/**
+ * Stored `ERROR` filters rely on this name, also for a subclass that has only inherited it.
+ *
+ * @param {any} error
+ * @returns {string}
+ */
+const nameOf = (error) => (typeof error?.name === 'string' ? error.name : 'Error');
+
+/** A primitive value is its own message. @param {any} error */
+const hasMessage = (error) =>
+  Object(error) !== error || error instanceof Error || types.isNativeError(error) || typeof error.message === 'string';
+
+/** @param {any} error */
+function messageOf(error) {
+  if (!hasMessage(error)) return `a thrown ${error.constructor?.name || 'Object'} without a message`;
+  return String(Object(error) === error ? error.message : error);
+}
+
+/**
+ * The text for a log: the whole message and stack, and those of causes and members. Give the console this instead of the
+ * error, of which it would print every property.
+ *
+ * @param {any} error
+ * @param {unknown[]} [around] The errors that have it as a cause or a member.
+ * @returns {string}
+ */
+function logText(error, around = []) {
+  const parts = [];
+  try {
+    const [message, stack] = [messageOf(error), typeof error?.stack === 'string' ? error.stack : ''];
+    // A stack begins with the message that the error had when it was made.
+    if (!stack || !stack.includes(message)) parts.push(`${nameOf(error)}: ${message}`);
+    if (stack) parts.push(stack);
+    if (around.length < MAX_NESTED && !around.includes(error)) {
+      const path = [...around, error];
+      for (const member of membersOf(error).slice(0, MAX_NESTED)) parts.push(`Including ${logText(member, path)}`);
+      if (error?.cause) parts.push(`Caused by ${logText(error.cause, path)}`);
+    }
+  } catch {
+    // A getter has thrown. What was read before it is kept.
+  }
+  return parts.join('\n') || UNDESCRIBED;
 }
 
 /** @param {string} text */
@@ -105,4 +146,4 @@ const membersOf = (error) =>
     ? error.errors
     : [];
 
-module.exports = { failureText, headline, headlineWithCause, membersOf };
+module.exports = { failureText, headline, headlineWithCause, logText, membersOf };

@@ -12,6 +12,7 @@ const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
+const { logText } = require('./failure-text.js');
 const { Fetcher } = require('./fetcher.js');
 const { Gatherer } = require('./gathering.js');
 const { refuseGenerator } = require('./handlers.js');
@@ -654,9 +655,9 @@ class Worker extends EventEmitter {
     try {
       if (this.listenerCount('error') > 0) return void this.emit('error', error, job);
     } catch (listenerError) {
-      console.error("disque-client: a listener for 'error' threw:", listenerError);
+      console.error("disque-client: a listener for 'error' threw:", logText(listenerError));
     }
-    console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
+    console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : logText(error));
   }
 }
 

@@ -59,6 +59,7 @@ test('the first line names the root cause, unless the message does', async (t) =
       'Error: no sync (caused by Error: refused)',
     ],
     [new Error('no sync', { cause: 'busy' }), 'Error: no sync (caused by Error: busy)'],
+    [new Error('no sync', { cause: new Error('502', { cause: {} }) }), 'Error: no sync (caused by Error: 502)'],
     [new Error('no sync: refused', { cause: refused }), 'Error: no sync: refused'],
     [new GiveUp('no address', { cause: refused }), 'Error: no address'],
     [new Error(query, { cause: refused }), `Error: ${query} (caused by Error: refused)`],

@@ -10,14 +10,18 @@ import { eventually } from './servers.js';
 import { latch, single } from './setup.js';
 import { serve } from './workers.js';
 
-test('a thrown object and an AggregateError keep their contents', async (t) => {
+test('any thrown value is described by its type and message', async (t) => {
   const worker = new Worker((await single(t)).address);
   const cases = [
-    [{ status: 502, body: { code: 'busy' } }, /^Error: .*status: 502, body: \{ code: 'busy' \}/],
-    [{ message: 'declined', code: 51 }, /^Error: .*message: 'declined', code: 51/],
+    [{ status: 502, body: { code: 'busy' } }, /^Error: a thrown Object without a message$/],
+    [{ message: 'declined', code: 51 }, /^Error: declined$/],
+    [{ name: 'CardError', message: 'declined' }, /^CardError: declined$/],
+    [new Response(), /^Error: a thrown Response without a message$/],
+    [404, /^Error: 404$/],
+    [null, /^Error: null$/],
     [
-      new AggregateError([new RangeError('first'), { code: 2 }]),
-      /^AggregateError: \[RangeError: first; Error: \{ code: 2 \}\]\n +at /,
+      new AggregateError([new RangeError('first'), { message: 'second' }]),
+      /^AggregateError: \[RangeError: first; Error: second\]\n +at /,
     ],
     [
       new TypeError('fetch failed', { cause: new AggregateError([new Error('ECONNREFUSED')]) }),
@@ -29,7 +33,7 @@ test('a thrown object and an AggregateError keep their contents', async (t) => {
   serve(t, worker);
   for (const [index, [, error]] of cases.entries())
     await assert.rejects((await task.enqueue(index)).result(), { error });
-  await assert.rejects((await task.enqueue(0, { lease: 0 })).result(), /status: 502/);
+  await assert.rejects((await task.enqueue(1, { lease: 0 })).result(), /declined/);
 });
 
 test('a task is prepared until it is committed', async (t) => {

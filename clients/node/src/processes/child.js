@@ -6,6 +6,7 @@ const { resolve } = require('node:path');
 const { pathToFileURL } = require('node:url');
 const { types } = require('node:util');
 
+const { logText } = require('../failure-text.js');
 const { killOwnGroup } = require('./descendants.js');
 const { releaseInspector } = require('./inspector.js');
 const { IS_LOADING, PROTOCOL, SERVE, onOrder, sendReport } = require('./protocol.js');
@@ -84,7 +85,23 @@ function endUnlessLoaded() {
   if (!isLoaded) process.exit(0);
 }
 
+/**
+ * Ends the process in place of Node.js, which would print every property of the error. A permanent listener
+ * for 'uncaughtException' would not do: error trackers end the process only if they have the only one.
+ *
+ * @param {unknown} error
+ */
+function endUnlessHandled(error) {
+  if (process.listenerCount('uncaughtException') > 0 || process.hasUncaughtExceptionCaptureCallback()) return;
+  // The application's own monitors run first.
+  process.once('uncaughtException', () => {
+    console.error('disque-worker: uncaught', logText(error));
+    process.exit(1);
+  });
+}
+
 async function main() {
+  process.on('uncaughtExceptionMonitor', endUnlessHandled);
   process.on('disconnect', () => {
     // No supervisor is left to end the group. This listener comes after those of the application.
     process.on('exit', killOwnGroup);
@@ -98,7 +115,7 @@ async function main() {
     isLoaded = true;
     hasSucceeded = await serve(settings);
   } catch (error) {
-    console.error('disque-worker:', error instanceof LoadError ? error.message : error);
+    console.error('disque-worker:', error instanceof LoadError ? error.message : logText(error));
   }
   // This waits for the earlier reports too.
   await sendReport(hasSucceeded ? { type: 'stopped' } : { type: 'fail' });

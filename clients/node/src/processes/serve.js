@@ -3,6 +3,7 @@
 'use strict';
 
 const { DisqueError } = require('../errors.js');
+const { logText } = require('../failure-text.js');
 const { CLUSTER, SUPERVISOR } = require('../internal.js');
 const { SupervisorLink } = require('./link.js');
 const { onOrder } = require('./protocol.js');
@@ -28,7 +29,7 @@ async function serve(worker, settings) {
     return true;
   } catch (error) {
     // An error of a start hook needs its stack trace, also if it comes from this package.
-    console.error('disque-worker:', error instanceof DisqueError && link.hasStarted ? error.message : error);
+    console.error('disque-worker:', error instanceof DisqueError && link.hasStarted ? error.message : logText(error));
     return false;
   } finally {
     link.flush();
