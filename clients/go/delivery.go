@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"runtime/debug"
 	"sync"
 	"time"
@@ -120,7 +121,22 @@ func panicOf(value any) error {
 	if value == nil {
 		return fmt.Errorf("runtime.Goexit was called\n%s", debug.Stack())
 	}
-	return fmt.Errorf("panic: %v\n%s", value, debug.Stack())
+	return fmt.Errorf("panic: %v\n%s", withoutFields(value), debug.Stack())
+}
+
+// withoutFields replaces a composite value that does not describe itself with the name of its type, as the runtime
+// does for a panic. Its fields may be secrets, such as the headers of a request.
+func withoutFields(value any) any {
+	switch value.(type) {
+	case error, fmt.Stringer:
+		return value
+	}
+	switch reflect.TypeOf(value).Kind() {
+	case reflect.Struct, reflect.Pointer, reflect.Map, reflect.Slice, reflect.Array:
+		return fmt.Sprintf("a value of type %T", value)
+	default:
+		return value
+	}
 }
 
 // watchForStuck logs and counts the job if it runs on after ctx has ended, until the returned function is called.

@@ -256,6 +256,23 @@ type brokenError struct{ text string }
 
 func (e *brokenError) Error() string { return e.text }
 
+func TestAPanicIsDescribedWithoutTheFieldsOfItsValue(t *testing.T) {
+	type request struct{ authorization string }
+	type code int
+	for want, value := range map[string]any{
+		"a value of type *disque.request":   &request{"secret"},
+		"a value of type disque.request":    request{"secret"},
+		"a value of type map[string]string": map[string]string{"authorization": "secret"},
+		"an error":                          &brokenError{"an error"},
+		"1s":                                time.Second,
+		"404":                               code(404),
+		"text":                              "text",
+	} {
+		line, _, _ := strings.Cut(panicOf(value).Error(), "\n")
+		check(t, "first line", line, "panic: "+want)
+	}
+}
+
 func TestAPanicFailsOnlyItsAttempt(t *testing.T) {
 	s := newStage(t)
 	worker := NewWorker(s.client, Concurrency(1))
