@@ -109,6 +109,22 @@ class Threads(ServerTest):
         self.release.set()
         self.assertEqual(self.disque.wait(id, timeout=PATIENCE)[0].reason, "acknowledged")
 
+    def test_the_error_of_an_override_is_logged_without_its_repr(self):
+        class HttpError(Exception):
+            def __str__(self):
+                return "status 502"
+
+        class Failing(self.package.Disque):
+            def working(self, id):
+                raise HttpError({"authorization": "secret"})
+
+        self.disque.add("q", "x")
+        logging.disable(logging.NOTSET)
+        with self.assertLogs("disque", "WARNING") as logs:
+            self.start(Failing, self.hold)
+            eventually(lambda: logs.output, "the failure is logged")
+        self.assertRegex(logs.output[0], "without it: HttpError: status 502$")
+
 
 class Asyncio(Threads):
     package = aio

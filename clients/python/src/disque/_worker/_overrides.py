@@ -14,7 +14,7 @@ from .._connection._protocol import Call, T
 from .._core import Core, completion, renewal
 from .._nodes import Address
 from .._results import JsonResult
-from .._tasks import _conversion
+from .._tasks import _conversion, _failure_text
 from .._work import log
 from ..errors import DisqueError
 from ..jobs import Job
@@ -92,7 +92,8 @@ class WorkerCore(Core):
         except DisqueError:
             raise
         except Exception as error:
-            log.warning("the client's `working` method failed, so job %s is renewed without it: %r", id, error)
+            text = "the client's `working` method failed, so job %s is renewed without it: %s"
+            log.warning(text, id, _failure_text.headline(error))
         finally:
             renewal.reset(previous)
         return (yield from direct())
