@@ -60,6 +60,7 @@ class Drills(unittest.TestCase):
         backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": options}
         self.enterContext(override_settings(TASKS={"default": backend}))
         self.environment = {**os.environ, "DISQUE_URL": nodes[1].url, "BILLING_DATABASE": self.directory / "db"}
+        self.environment.pop("DISQUE_PASSWORD", None)
         self.disque = default_task_backend.disque
         self.web = Client()
         self.manage("migrate")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
 _SEPARATOR = re.compile(r"[,;]\s*(?=(?:disques?|rediss?)://)")
@@ -49,9 +49,13 @@ def redact(text: str, mask: str | None = "**") -> str:
     return ",".join(url.render(None if url.password is None else mask) for url in parse(text))
 
 
-def normalize(text: str) -> str:
-    """Rewrite credentials as percent-encoded `user:password@`, the only form that other libraries redact."""
+def normalize(text: str, password: str | None = None) -> str:
+    """Rewrite credentials as percent-encoded `user:password@`, the only form that other libraries redact.
+
+    `password` replaces that of each URL.
+    """
+    urls = [replace(url, password=password or url.password) for url in parse(text)]
     return ";".join(
         url.render(url.password and quote(url.password, safe="")) + (f"?{url.query}" if url.query else "")
-        for url in parse(text)
+        for url in urls
     )

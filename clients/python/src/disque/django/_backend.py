@@ -36,7 +36,7 @@ from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
-from ._settings import Options
+from ._settings import Options, hide_secrets
 
 IN_TRANSACTION = (
     "a task was enqueued inside a transaction, so it may run before the commit, or despite a rollback. "
@@ -51,9 +51,9 @@ schedules: dict[str, dict[str, Periodic]] = {}
 
 
 @functools.cache
-def _client(url: str, tls: Tls | None) -> Disque:
+def _client(nodes: str | tuple[str, ...], tls: Tls | None) -> Disque:
     """Django makes a backend for each thread."""
-    return Disque(url, tls=tls)
+    return Disque(nodes, tls=tls)
 
 
 class ResultBatch(NamedTuple):
@@ -75,10 +75,11 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
     supports_priority = True
 
     def __init__(self, alias: str, params: Mapping[str, Any]) -> None:
+        hide_secrets(params)
         super().__init__(alias, params)
         try:
             self._settings = settings = Options.parse(alias, self.options)
-            self.disque = _client(settings.url, settings.tls)
+            self.disque = _client(settings.nodes(), settings.tls)
         except (TypeError, ValueError) as error:
             raise ImproperlyConfigured(f"the OPTIONS of the task backend {alias!r} are invalid: {error}") from None
         self._producer = Producer(lambda: self.disque)
@@ -129,7 +130,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             raise ValueError(f"the queue {min(unknown)!r} is not in the backend's QUEUES")
         if options.get("time_limit") is None and settings.time_limit is not None:
             options["time_limit"] = seconds(settings.time_limit)
-        worker = Worker(settings.url, tls=settings.tls, **{"deploy_window": settings.deploy_window, **options})
+        worker = Worker(settings.nodes(), tls=settings.tls, **{"deploy_window": settings.deploy_window, **options})
         prefixed = [settings.queue_prefix + name for name in names]
         worker.on(*prefixed)(self._runner.handle)
         worker._rules.update(dict.fromkeys(prefixed, self._runner))

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from django.tasks import Task
 
 from .._client._options import Duration, check_options, seconds
+from .._connection import _urls
 from .._defaults import Default
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
@@ -20,11 +21,34 @@ F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
 
 
+class Hidden(str):
+    """A text that Django's error reports do not show. They print the `repr` of settings and of local variables."""
+
+    def __repr__(self) -> str:
+        return repr("*" * 20)
+
+
+def hide_secrets(params: Mapping[str, Any]) -> None:
+    """Replace the URL and the password in a backend's entry of `TASKS` with equal texts that are `Hidden`.
+
+    Django itself hides only settings with names such as `password`, and no local variable that holds them.
+    """
+    if isinstance(given := params.get("OPTIONS"), dict):
+        given.update({name: _hidden(given[name]) for name in ("url", "password") if name in given})
+
+
+def _hidden(value: object) -> object:
+    if isinstance(value, (list, tuple)):
+        return type(value)(map(_hidden, value))
+    return Hidden(value) if isinstance(value, str) else value
+
+
 @dataclass(frozen=True)
 class Options:
     """The backend's `OPTIONS`. A `Default` gives way to the queue's policy."""
 
-    url: str = "localhost:7711"
+    url: str | tuple[str, ...] = "localhost:7711"
+    password: str | None = None
     tls: Tls | None = None
     queue_prefix: str = ""
     #: How often a task may raise, or pass its time limit, before it has failed.
@@ -61,6 +85,15 @@ class Options:
             warn_of_retry(f"backend {alias!r}", given["retry"], "attempts")
             given["lease"] = given.pop("retry")
         return cls(**given)
+
+    def nodes(self) -> str | tuple[str, ...]:
+        """The argument for a client: `url`, with `password` in it."""
+        if not self.password:
+            return self.url
+        texts = [self.url] if isinstance(self.url, str) else self.url
+        if any(url.password for text in texts for url in _urls.parse(text)):
+            raise ValueError("the url has a password too; to name only a user, write disque://USER:@HOST")
+        return tuple(Hidden(_urls.normalize(text, self.password)) for text in texts)
 
     def attempt_limit(self, policy: Mapping[str, str]) -> float:
         if isinstance(self.attempts, Default) and "max-deliveries" in policy:
