@@ -12,6 +12,7 @@ const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
+const { logText } = require('./failure-text.js');
 const { Fetcher } = require('./fetcher.js');
 const { Gatherer } = require('./gathering.js');
 const { refuseGenerator } = require('./handlers.js');
@@ -20,7 +21,7 @@ const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPER
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
-const { CLIENT_OPTIONS, checked, given, warnOnce } = require('./options.js');
+const { CLIENT_OPTIONS, checked, checkedForConnection, given, warnOnce } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
@@ -104,7 +105,7 @@ class Worker extends EventEmitter {
 
   constructor(nodes, all) {
     super();
-    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checked(all, WORKER_OPTIONS);
+    const { concurrency = 10, grace = 30_000, timeLimit, renewInterval = 5000, deployWindow = 3_600_000, ...rest } = checkedForConnection(all, WORKER_OPTIONS);
     const options = Object.fromEntries(CLIENT_OPTIONS.map((name) => [name, rest[name]]));
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
@@ -654,9 +655,9 @@ class Worker extends EventEmitter {
     try {
       if (this.listenerCount('error') > 0) return void this.emit('error', error, job);
     } catch (listenerError) {
-      console.error("disque-client: a listener for 'error' threw:", listenerError);
+      console.error("disque-client: a listener for 'error' threw:", logText(listenerError));
     }
-    console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : error);
+    console.error('disque-client:', job ? `job ${job.id} of ${job.queue}:` : '', error instanceof DisqueError ? error.message : logText(error));
   }
 }
 

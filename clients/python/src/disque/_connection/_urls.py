@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
 _SEPARATOR = re.compile(r"[,;]\s*(?=(?:disques?|rediss?)://)")
+_NO_CREDENTIALS = re.compile(r"[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://", re.IGNORECASE)
 
 
 @dataclass(frozen=True, repr=False)
@@ -17,6 +18,8 @@ class Url:
     #: The hosts, separated by commas, and the path.
     location: str
     query: str
+    #: Whether the text before the last `@` has options or another URL in it, as in `host?ssl_ca_certs=/openssl@3`.
+    is_ambiguous: bool
 
     def render(self, password: str | None) -> str:
         """The URL without its query, with `password` inserted as it is. `None` omits the credentials."""
@@ -36,7 +39,8 @@ def parse(text: str) -> list[Url]:
         if not colon:
             username, password = "", username
         location, _, query = rest.partition("?")
-        urls.append(Url(scheme, unquote(username) or None, unquote(password) if at else None, location, query))
+        login = unquote(username) or None, unquote(password) if at else None
+        urls.append(Url(scheme, *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials))))
     return urls
 
 
@@ -45,9 +49,13 @@ def redact(text: str, mask: str | None = "**") -> str:
     return ",".join(url.render(None if url.password is None else mask) for url in parse(text))
 
 
-def normalize(text: str) -> str:
-    """Rewrite credentials as percent-encoded `user:password@`, the only form that other libraries redact."""
+def normalize(text: str, password: str | None = None) -> str:
+    """Rewrite credentials as percent-encoded `user:password@`, the only form that other libraries redact.
+
+    `password` replaces that of each URL.
+    """
+    urls = [replace(url, password=password or url.password) for url in parse(text)]
     return ";".join(
         url.render(url.password and quote(url.password, safe="")) + (f"?{url.query}" if url.query else "")
-        for url in parse(text)
+        for url in urls
     )
