@@ -43,6 +43,7 @@ SEARCH_TESTS = dict.fromkeys(
     ],
     COUNTS_LOOKUPS,
 )
+FROM_0_7_0 = ("0.7.0", "0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0")
 #: By release and module, the tests that assert a result which has since been corrected, each with the reason. The key
 #: is the name in the report: `module.Class.test` for Python, the title for Node. A listed test must fail.
 EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
@@ -83,6 +84,19 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         (release, "redrives.test.js"): SEARCH_TESTS
         | {"waits only once for a silent node when it cancels a forgotten job": COUNTS_LOOKUPS}
         for release in ("0.10.0", "0.11.0")
+    },
+    **{
+        (release, "test_secrets.py"): {
+            f"test_secrets.{kind}.test_displayed_urls_hide_the_password": "it expects a URL's query to be ignored"
+            for kind in ("BrokerTls", "BackendTls")
+        }
+        for release in ("0.2.0", "0.5.8", "0.6.0", *FROM_0_7_0)
+    },
+    **{
+        (release, "reports.test.js"): {
+            "a thrown object and an AggregateError keep their contents": "it expects properties to be stored"
+        }
+        for release in FROM_0_7_0
     },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.

@@ -1,0 +1,116 @@
+"""Upgrades clusters whose clients must log in, and that have no cluster secret, by the steps of the changelog."""
+
+import contextlib
+import subprocess
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from servers import Node, join, wait_for, wait_until_whole
+
+SECRET = "0123456789abcdef"
+OPERATOR = "user operator on >secret ~* +@all\n"
+
+
+class Login(NamedTuple):
+    """A way to require a login. Its options name the file `file`."""
+
+    options: list[str]
+    file: str
+    user: str
+    #: What an operator runs at each node once the cluster exists.
+    commands: tuple[str, ...] = ()
+
+
+LOGINS = {
+    "requirepass": Login(["--requirepass", "secret"], "", "default"),
+    "requirepass-file": Login(["--requirepass-file", "file"], "secret\n", "default"),
+    "an aclfile": Login(["--aclfile", "file"], OPERATOR + "user default off\n", "operator"),
+    "an aclfile without default": Login(["--aclfile", "file"], OPERATOR, "operator"),
+    "ACL SETUSER": Login(
+        [], "", "operator", ("ACL SETUSER operator on >secret ~* +@all", "AUTH operator secret", "ACL SETUSER default off")
+    ),
+}
+
+
+class GuardedNode(Node):
+    def __init__(self, folder: Path, programs: str, login: Login) -> None:
+        self.user = login.user
+        file = folder.with_suffix(".file")
+        file.write_text(login.file)
+        options = [str(file) if word == "file" else word for word in login.options]
+        super().__init__(str(folder), programs, [*options, "--appendonly", "yes"])
+
+    def is_ready(self) -> bool:
+        if super().is_ready():
+            self.ask("AUTH", self.user, "secret")
+            return True
+        with contextlib.suppress(AttributeError, OSError):
+            self.ask("AUTH", self.user, "secret")
+            return bool(self.ask("QLEN", "q").startswith(b":"))
+        return False
+
+
+def check_logins(earlier: str, this: str) -> None:
+    for name, login in LOGINS.items():
+        for remedy in (["--cluster-secret", SECRET], ["--cluster-auth", "off"]):
+            with cluster(earlier, login) as nodes:
+                upgrade(nodes, earlier, this, remedy)
+            print(f"ok: with {name}, a member refuses to start, and upgrades with {remedy[0]}", flush=True)
+
+
+@contextlib.contextmanager
+def cluster(programs: str, login: Login) -> Iterator[list[GuardedNode]]:
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        nodes = []
+        for number in range(3):
+            nodes.append(GuardedNode(Path(folder, str(number)), programs, login))
+            stack.callback(nodes[-1].kill)
+        join(nodes)
+        for node in nodes:
+            for command in (*login.commands, "CLUSTER SAVECONFIG"):
+                assert node.ask(*command.split()) == b"+OK\r\n", command
+        yield nodes
+
+
+def upgrade(nodes: list[GuardedNode], earlier: str, this: str, remedy: list[str]) -> None:
+    added = add_jobs(nodes, "before")
+    nodes[0].kill()
+    command = [f"{this}/disque-server", *nodes[0].arguments]
+    refusal = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    assert refusal.returncode == 1, refusal
+    assert "cluster-secret" in refusal.stderr, refusal
+    nodes[0].start(earlier)
+    if SECRET in remedy:
+        add_secret(nodes)
+    for node in nodes:
+        wait_until_whole(nodes)
+        node.kill()
+        node.arguments += remedy
+        node.start(this)
+        wait_until_whole(nodes)
+        added |= add_jobs(nodes, f"after {node.port}")
+    while added:
+        bodies = nodes[0].take("kept", 100, ("TIMEOUT", 30_000))
+        assert bodies, f"these jobs are missing: {added}"
+        added -= set(bodies)
+
+
+def add_secret(nodes: list[GuardedNode]) -> None:
+    for node in nodes:
+        assert node.ask("CONFIG", "SET", "cluster-auth", "optional", "cluster-secret", SECRET) == b"+OK\r\n"
+    wait_for(lambda: all(b"cluster_links_sealed:4\r" in node.ask("INFO", "cluster") for node in nodes))
+    for node in nodes:
+        assert node.ask("CONFIG", "SET", "cluster-auth", "required") == b"+OK\r\n"
+
+
+def add_jobs(nodes: list[GuardedNode], label: str) -> set[bytes]:
+    """Add a job with one replica and one with three at each node, and return their bodies."""
+    bodies = set()
+    for node in nodes:
+        for replicas in (1, 3):
+            body = f"{label} {node.port} {replicas}"
+            assert node.ask("ADDJOB", "kept", body, 5000, "REPLICATE", replicas).startswith(b"+")
+            bodies.add(body.encode())
+    return bodies
