@@ -156,7 +156,7 @@ pub(super) struct Options {
     pub(super) cert: Option<PathBuf>,
 
     /// Private key of the client certificate
-    #[arg(long, global = true, value_name = "FILE", requires = "cert")]
+    #[arg(long, global = true, value_name = "FILE", requires = "cert", allow_hyphen_values = true)]
     pub(super) key: Option<PathBuf>,
 
     /// Other nodes of the cluster; load, CPU time and memory cover all of them

@@ -83,7 +83,8 @@ pub(super) struct Options {
     cert: Option<PathBuf>,
 
     /// Private key of the client certificate
-    #[arg(long, value_name = "FILE", requires = "cert")]
+    // A key that is given in place of its path begins with hyphens, and clap would quote it as an unknown option.
+    #[arg(long, value_name = "FILE", requires = "cert", allow_hyphen_values = true)]
     key: Option<PathBuf>,
 
     /// Connection timeout

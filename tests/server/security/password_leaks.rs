@@ -98,7 +98,7 @@ fn errors_about_a_damaged_key_name_the_fault_and_show_nothing_of_it() {
             ["--tls-port", &port, "--tls-cert-file", &certificate, &format!("--tls-key-file={path}")];
         let mut cli = Command::new(env!("CARGO_BIN_EXE_disque"));
         cli.args(["-p", &listener.port.to_string(), "--tls", "--cacert", &authority, "--cert", &certificate]);
-        cli.args([&format!("--key={path}"), "PING"]).current_dir(dir.path());
+        cli.args(["--key", path, "PING"]).current_dir(dir.path());
         let others = ["--port", "0", "--bind", "127.0.0.1", "--tls-auth-clients", "no"];
         [run_to_end(dir.path(), &[&server[..], &others].concat(), b"").stderr, finish(cli, b"").stderr]
     };
