@@ -121,7 +121,7 @@ func startCluster(t *testing.T, count int, password string, more func() []string
 		_, port, _ := net.SplitHostPort(address)
 		arguments := []string{"--port", port, "--bind", "127.0.0.1", "--dir", t.TempDir(), "--appendonly", "yes"}
 		if count > 1 {
-			arguments = slices.Concat(arguments, []string{"--cluster-seeds"}, seeds)
+			arguments = slices.Concat(arguments, []string{"--cluster-secret", "0123456789abcdef", "--cluster-seeds"}, seeds)
 		}
 		if password != "" {
 			arguments = append(arguments, "--requirepass", password)

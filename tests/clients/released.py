@@ -98,6 +98,12 @@ EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {
         }
         for release in FROM_0_7_0
     },
+    **{
+        (release, "tls.test.js"): {
+            "failover verifies an IP address against the name of the seed": "its nodes lack a cluster secret"
+        }
+        for release in ("0.2.0", "0.5.8", "0.6.0", *FROM_0_7_0)
+    },
 }
 #: The same for tests whose failure depends on chance, and which may therefore pass.
 CHANCE_EXCEPTIONS: dict[tuple[str, str], dict[str, str]] = {

@@ -21,6 +21,7 @@ async function startEncrypted(t) {
   await server.kill();
   server.options = ['--port', 0, '--tls-port', server.port, '--tls-ca-cert-file', file('authority.crt')];
   server.options.push('--tls-cert-file', file('dns-only.crt'), '--tls-key-file', file('dns-only.key'));
+  server.options.push('--cluster-secret', '0123456789abcdef');
   return server.start();
 }
 

@@ -63,7 +63,7 @@ class Cluster(contextlib.ExitStack):
         places = [("127.0.0.1", n) if tls else (self.network.addresses[n], 0) for n in range(len(programs))]
         seeds = [f"{host}:{PORT + offset}" for host, offset in places]
         for number, (host, offset) in enumerate(places):
-            options = ["--bind", host, "--http-bind", host, "--aclfile", "users"]
+            options = ["--bind", host, "--http-bind", host, "--aclfile", "users", "--cluster-auth", "off"]
             options += ["--cluster-seeds", *seeds] if has_seeds and len(seeds) > 1 else []
             if tls:
                 options += ["--tls-port", PORT + offset + TLS_PORT_OFFSET, "--cluster-announce-hostname", "localhost"]

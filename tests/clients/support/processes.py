@@ -59,6 +59,7 @@ class Node(Server):
             self.tls.load_cert_chain(CERT, KEY)
             options += ["--port", "0", "--tls-port", str(port), "--tls-auth-clients", "yes", "--tls-ca-cert-file", CA]
             options += ["--tls-cert-file", CERTIFICATES / "server.crt", "--tls-key-file", CERTIFICATES / "server.key"]
+            options += ["--cluster-secret", "0123456789abcdef"]
         super().__init__(*options, port=port)
 
     def ask(self, *words):
