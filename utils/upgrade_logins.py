@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from servers import Node, join, wait_for, wait_until_whole
+from servers import Connection, Node, join, wait_for, wait_until_whole
 
 SECRET = "0123456789abcdef"
 OPERATOR = "user operator on >secret ~* +@all\n"
@@ -57,7 +57,8 @@ def check_logins(earlier: str, this: str) -> None:
         for remedy in (["--cluster-secret", SECRET], ["--cluster-auth", "off"]):
             with cluster(earlier, login) as nodes:
                 upgrade(nodes, earlier, this, remedy)
-            print(f"ok: with {name}, a member refuses to start, and upgrades with {remedy[0]}", flush=True)
+                downgrade(nodes, earlier)
+            print(f"ok: with {name}, a member refuses to start, upgrades with {remedy[0]}, and goes back", flush=True)
 
 
 @contextlib.contextmanager
@@ -95,6 +96,15 @@ def upgrade(nodes: list[GuardedNode], earlier: str, this: str, remedy: list[str]
         bodies = nodes[0].take("kept", 100, ("TIMEOUT", 30_000))
         assert bodies, f"these jobs are missing: {added}"
         added -= set(bodies)
+
+
+def downgrade(nodes: list[GuardedNode], earlier: str) -> None:
+    """Return one node to the earlier version, which must not take that for an edit that opens the default user."""
+    nodes[0].kill()
+    nodes[0].start(earlier)
+    wait_until_whole(nodes)
+    for node in nodes:
+        assert Connection(node.port).ask("QLEN", "q").startswith(b"-NOAUTH")
 
 
 def add_secret(nodes: list[GuardedNode]) -> None:

@@ -4,10 +4,6 @@
 //! a command that grants a queue does not cancel a new password in the file. `revocation.rs` then takes away what the edit
 //! has taken away.
 
-use super::user::User;
-use super::users::Users;
-use crate::engine::UserRules;
-
 /// The parts, in the order in which they are stored.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
@@ -52,26 +48,6 @@ pub(crate) fn merge_edit(
     };
     let parts = Part::ALL.map(|part| part.rules_in(if is_untouched(part) { edited } else { current }));
     Some(parts.concat().join(&b' ').into())
-}
-
-/// Corrects `edits` if this node has not yet applied that the file has no line for `default`. The user then only loses
-/// `nopass`, and keeps the passwords and restrictions that commands gave it. Returns its new rules, if they differ.
-pub(crate) fn merge_missing_default(
-    last_read: &UserRules,
-    current: &Users,
-    edits: &mut UserRules,
-) -> UserRules {
-    let (name, without_line) = (b"default".as_slice(), User::default_without_line().stored_rules());
-    if last_read.contains_key(name) || edits.get(name).is_none_or(|rules| **rules != *without_line.as_bytes())
-    {
-        return UserRules::new();
-    }
-    edits.remove(name);
-    let user = current.default_user();
-    let locked = User { needs_no_password: false, ..User::clone(user) };
-    UserRules::from_iter(
-        user.needs_no_password.then(|| (name.into(), locked.stored_rules().into_bytes().into())),
-    )
 }
 
 #[cfg(test)]

@@ -32,7 +32,7 @@ pub use crate::compat::acl::{commands_of, needs, shell_needs};
 pub use category::CATEGORIES;
 pub(crate) use category::names_in;
 pub(crate) use command_set::Form;
-pub(crate) use merge::{merge_edit, merge_missing_default};
+pub(crate) use merge::merge_edit;
 pub(crate) use needs::schedule_of;
 pub use needs::{Need, Right};
 pub(crate) use revocation::Revocation;

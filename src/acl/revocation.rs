@@ -11,12 +11,25 @@ pub(crate) struct Revocation {
     name: Box<[u8]>,
     before: Option<User>,
     after: Option<User>,
+    /// Whether the user has had and lost the rules of `after`.
+    is_outdated: bool,
 }
 
 impl Revocation {
     /// Takes the stored rules of the line, as this node last read it and as it is now.
-    pub(crate) fn new(name: &[u8], before: Option<&[u8]>, after: Option<&[u8]>) -> Revocation {
-        Revocation { name: name.into(), before: User::of_row(name, before), after: User::of_row(name, after) }
+    pub(crate) fn new(
+        name: &[u8],
+        before: Option<&[u8]>,
+        after: Option<&[u8]>,
+        is_outdated: bool,
+    ) -> Revocation {
+        let [before, after] = [before, after].map(|rules| User::of_row(name, rules));
+        Revocation { name: name.into(), before, after, is_outdated }
+    }
+
+    /// Whether these stored rules are those of the edited line.
+    pub(crate) fn is_edited_rules(&self, rules: Option<&[u8]>) -> bool {
+        User::of_row(&self.name, rules) == self.after
     }
 
     pub(crate) fn name(&self) -> &[u8] {
@@ -36,6 +49,11 @@ impl Revocation {
         user.is_on &= after.is_on || self.before.as_ref().is_some_and(|before| !before.is_on);
         if let Some(before) = &self.before {
             user.remove_difference(before, after);
+            // A rotation must not lock the user out. But a user who is exactly as before may have had the rotation undone.
+            let is_locked_out = user.passwords.is_empty() && !current.passwords.is_empty();
+            if is_locked_out && !self.is_outdated && current != *before {
+                user.passwords.clone_from(&after.passwords);
+            }
         }
         // The edit may also be meant to take back what a command has granted.
         if !is_changed_later {
@@ -117,6 +135,8 @@ mod tests {
             (line, "off >a ~* +@all", line, true, "off >a ~* +@all"),
             (line, "on >b ~* +@all", "on >c ~* +@all", false, "on >c ~* +@all"),
             (line, "on >b ~* +@all", "on >a >c ~* +@all", true, "on >c ~* +@all"),
+            (line, "on >b ~* +@all", "on >a ~* +@all -ping", true, "on >b ~* +@all -ping"),
+            (line, "on >b ~* +@all", line, true, "on ~* +@all"),
             (line, "on >a ~q +@all", "on >c ~* +@all", true, "on >c ~q +@all"),
             (line, "on >a ~* +@all -getjob", "on >a ~* +@all -ping", true, "on >a ~* +@all -ping -getjob"),
             ("on nopass ~*", "on >a ~*", "on nopass ~* +ping", true, "on >a ~* +ping"),
@@ -130,7 +150,8 @@ mod tests {
             (line, "", "on >c ~* +@all", true, "on >c ~* +@all"),
         ];
         for (before, after, user, is_changed_later, result) in table {
-            let revocation = Revocation::new(b"ann", stored(before).as_deref(), stored(after).as_deref());
+            let revocation =
+                Revocation::new(b"ann", stored(before).as_deref(), stored(after).as_deref(), false);
             let rules = revocation.apply(stored(user).as_deref(), is_changed_later);
             assert_eq!(rules, stored(result), "{before:?} to {after:?}, at {user:?}");
         }

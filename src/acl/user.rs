@@ -106,10 +106,14 @@ impl User {
         }
     }
 
-    /// Creates the `default` user of an ACL file that has no line for it. It has no password, so only `requirepass` admits it.
-    /// That setting belongs to one node, whereas a user that is `off` would be so throughout the cluster.
-    pub(super) fn default_without_line() -> User {
-        User { needs_no_password: false, ..User::default_user() }
+    /// Returns the user's stored rules without `nopass`. A default user without passwords admits only by `requirepass`. That
+    /// setting belongs to one node, whereas a user that is `off` would be so throughout the cluster.
+    pub(crate) fn without_nopass(&self) -> Box<[u8]> {
+        User { needs_no_password: false, ..self.clone() }.stored_rules().into_bytes().into()
+    }
+
+    pub(crate) fn needs_no_password(&self) -> bool {
+        self.needs_no_password
     }
 
     /// Returns whether this user may fetch the jobs of every queue without a password.

@@ -195,8 +195,6 @@ impl Users {
         }
         if defined_at.is_empty() {
             warnings.push("it defines no user, so it does not restrict the default user".to_owned());
-        } else if !defined_at.contains_key(DEFAULT) {
-            loaded.users.insert(DEFAULT.to_vec(), Arc::new(User::default_without_line()));
         }
         self.users = loaded.users;
         Ok(warnings)
@@ -234,6 +232,18 @@ impl Users {
     pub(crate) fn is_empty_file(file: &[u8]) -> bool {
         let is_blank = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
         plain_text(file).is_ok_and(|file| text::lines(&file).all(is_blank))
+    }
+
+    /// Returns the stored rules that a file gives to the default user if it has other users, but no line for that one.
+    pub(crate) fn implied_default(file: &[u8]) -> Option<Box<[u8]>> {
+        let is_of_default = |line: &[u8]| {
+            let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+            words.next().is_some_and(|first| first.eq_ignore_ascii_case(b"user"))
+                && words.next() == Some(DEFAULT)
+        };
+        let lacks_line =
+            !Users::is_empty_file(file) && !text::lines(&plain_text(file).ok()?).any(is_of_default);
+        lacks_line.then(|| User::default_user().without_nopass())
     }
 
     /// Replaces all users with those that these stored rules describe.

@@ -64,6 +64,11 @@ impl<'a> Stored<'a> {
         self.0.policies.users.has_lost_rules(name, rules)
     }
 
+    /// Whether a user had these rules until its latest change.
+    pub(crate) fn had_rules_last(self, name: &[u8], rules: Option<&[u8]>) -> bool {
+        self.0.policies.users.had_rules_last(name, rules)
+    }
+
     /// Returns when a user last changed.
     pub(crate) fn user_changed_at(self, name: &[u8]) -> Option<UnixMillis> {
         self.0.policies.users.changed_at(name)

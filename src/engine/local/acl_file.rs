@@ -59,18 +59,27 @@ impl AclFile {
         self.replaced.get(name).is_some_and(|all| all.chunks(DIGEST_LEN).any(|one| one == digest.as_bytes()))
     }
 
-    /// Records that the user has lost these rules. Those of its line need no record, since an unchanged line is no edit.
+    /// Whether these are the rules that the user's latest change has replaced.
+    pub(super) fn was_replaced_last(&self, name: &[u8], rules: Option<&[u8]>) -> bool {
+        self.replaced.get(name).is_some_and(|all| all.ends_with(digest(rules).as_bytes()))
+    }
+
+    /// Records that the user has lost these rules. An unchanged line is no edit, so its rules are recorded only to keep
+    /// others from looking like the latest.
     pub(super) fn note_replaced(&mut self, name: &[u8], rules: Option<&[u8]>) {
-        if !self.is_used || self.line(name) == rules || self.was_replaced(name, rules) {
+        if !self.is_used || (self.line(name) == rules && !self.replaced.contains_key(name)) {
             return;
         }
-        let mut digests = self.replaced.remove(name).unwrap_or_default().into_vec();
+        let (earlier, latest) = (self.replaced.remove(name).unwrap_or_default(), digest(rules));
+        let mut digests = Vec::from_iter(
+            earlier.chunks(DIGEST_LEN).filter(|one| *one != latest.as_bytes()).flatten().copied(),
+        );
         if digests.len() >= MAX_REPLACED * DIGEST_LEN {
             // The oldest rules stay, because an edit of the file usually comes first in a series of changes.
             let middle = MAX_REPLACED / 2 * DIGEST_LEN;
             digests.drain(middle..middle + DIGEST_LEN);
         }
-        digests.extend(digest(rules).bytes());
+        digests.extend(latest.bytes());
         if self.replaced.len() >= MAX_USERS
             && let Some(other) = self.replaced.keys().next().cloned()
         {

@@ -117,6 +117,11 @@ impl UserRows {
         self.map.value(name, PolicyRow::USER) != rules && self.file.was_replaced(name, rules)
     }
 
+    /// Whether a user had these rules until its latest change.
+    pub(crate) fn had_rules_last(&self, name: &[u8], rules: Option<&[u8]>) -> bool {
+        self.file.was_replaced_last(name, rules)
+    }
+
     /// Returns when a user last changed.
     pub(crate) fn changed_at(&self, name: &[u8]) -> Option<UnixMillis> {
         self.map.stamp(name, PolicyRow::USER).map(|stamp| stamp.clock.millis())

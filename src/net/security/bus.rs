@@ -12,7 +12,8 @@ use crate::engine::internal::Engine;
 
 /// Why a node refuses all nodes, with the remedies.
 pub(in crate::net) const BUS_UNPROTECTED: &str = "clients must log in, but any node could join and read all jobs. Give all \
-    nodes the same cluster-secret, or set cluster-auth off if only your nodes can reach the bus port";
+    nodes the same cluster-secret (docs/operations/security.md has the steps for running nodes), or set cluster-auth off \
+    if only your nodes can reach the bus port";
 
 const USERS_NOT_SHARED: &str = "this would restrict the default user on this node only, since nodes share their users only \
     with a cluster-secret and cluster-auth required. Set both on all nodes, or set cluster-auth off and change each node";

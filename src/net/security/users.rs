@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use super::Security;
 use super::saving::interrupted_save;
-use crate::acl::{Revocation, Users, merge_edit, merge_missing_default, migrate_file_users};
+use crate::acl::{Revocation, Users, merge_edit, migrate_file_users};
 use crate::config::Configuration;
 use crate::engine::internal::Engine;
 use crate::engine::{ClientId, UserRules, UsersChange};
@@ -56,13 +56,7 @@ impl Security {
         // commands that the category has lost.
         let last_read = engine.stored().users_in_file();
         let migrated = migrate_file_users(&text, last_read, &self.users, &mut edits.set);
-        let locked_default = merge_missing_default(last_read, &self.users, &mut edits.set);
-        if !locked_default.is_empty() && config.requirepass.bytes().is_none() {
-            tracing::info!(
-                "aclfile has no line for the user default, so clients must log in; to admit all, add: \
-                 user default on nopass ~* +@all"
-            );
-        }
+        let locked_default = self.lock_default(&text, &mut edits, config);
         self.check_empty_file(&text, &edits, config)?;
         // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
         let since_edit = last_change(&path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
@@ -72,6 +66,32 @@ impl Security {
         // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
         // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
+    }
+
+    /// Corrects the edits of a start if `text`, the ACL file, has no line for the default user. Returns that user's new rules
+    /// if they are not among the edits.
+    ///
+    /// The record of the file does not have the implied rules, since 0.12.0 would take their absence for an edit that admits
+    /// everybody.
+    fn lock_default(
+        &self,
+        text: &[u8],
+        edits: &mut UsersChange,
+        config: &Configuration,
+    ) -> Option<(Box<[u8]>, Box<[u8]>)> {
+        let (implied, default) = (Users::implied_default(text)?, self.users.default_user());
+        if let Some(at) = edits.removed.iter().position(|name| **name == *default.name()) {
+            edits.set.insert(edits.removed.remove(at), implied);
+            return None;
+        }
+        if default.needs_no_password() && config.requirepass.bytes().is_none() {
+            tracing::info!(
+                "aclfile has no line for the user default, so clients must log in; to admit all, add: \
+                 user default on nopass ~* +@all"
+            );
+        }
+        // The user keeps the passwords and restrictions that commands gave it.
+        default.needs_no_password().then(|| (default.name().into(), default.without_nopass()))
     }
 
     /// Returns what the start's edits take from the users as they are now, once. Call this when the node has caught up: an edit
@@ -84,6 +104,9 @@ impl Security {
             let name = revocation.name();
             let rules =
                 revocation.apply(after.remove(name).as_deref(), has_changed(name, &since_edit, engine));
+            if rules.as_ref() != before.get(name) && !revocation.is_edited_rules(rules.as_deref()) {
+                warn_of_overruled(name);
+            }
             after.extend(rules.map(|rules| (name.into(), rules)));
         }
         (after != before).then(|| difference(&before, &after))
@@ -142,7 +165,11 @@ impl Security {
         config: &Configuration,
     ) -> Result<UsersChange, String> {
         let UsersFile { text, users: file } = file;
-        let change = difference(&self.users.rules(), &file);
+        let mut loaded = file.clone();
+        loaded.extend(
+            Users::implied_default(&text).map(|rules| (self.users.default_user().name().into(), rules)),
+        );
+        let change = difference(&self.users.rules(), &loaded);
         self.check_empty_file(&text, &change, config)?;
         Ok(UsersChange { file: Some(file), ..change })
     }
@@ -200,7 +227,7 @@ fn has_changed(user: &[u8], within: &RangeInclusive<UnixMillis>, engine: &Engine
 }
 
 /// Removes from the edits the grants that later changes of their users have overruled, and warns of each such user. Returns
-/// what the edits take away, which is never overruled.
+/// what the edits take away, unless that has been in force already.
 fn drop_overruled(
     edits: &mut UsersChange,
     engine: &Engine,
@@ -214,22 +241,24 @@ fn drop_overruled(
         let [read, current] =
             [stored.users_in_file(), &users].map(|users| users.get(&name).map(|rules| &**rules));
         let is_changed_later = has_changed(&name, since_edit, engine);
-        let merged = if stored.has_lost_rules(&name, edited.as_deref()) {
+        let is_outdated = stored.has_lost_rules(&name, edited.as_deref());
+        // The edit has been in force since it was written, and a command has ended that.
+        if is_changed_later && is_outdated && stored.had_rules_last(&name, edited.as_deref()) {
+            warn_of_overruled(&name);
+            continue;
+        }
+        let merged = if is_outdated {
             current.map(Box::from)
         } else if is_changed_later {
             merge_edit(read, edited.as_deref(), current)
         } else {
             edited.clone()
         };
-        let revocation = Revocation::new(&name, read, edited.as_deref());
+        let revocation = Revocation::new(&name, read, edited.as_deref(), is_outdated);
         let rules = revocation.apply(merged.as_deref(), is_changed_later);
         revocations.push(revocation);
         if rules != edited {
-            tracing::warn!(
-                user = %String::from_utf8_lossy(&name),
-                "an edit of aclfile is not applied in full, since the user has changed since; ACL SAVE updates the file, and \
-                 ACL LOAD applies all of it"
-            );
+            warn_of_overruled(&name);
             if rules.as_deref() == current {
                 continue;
             }
@@ -240,6 +269,14 @@ fn drop_overruled(
         }
     }
     revocations
+}
+
+fn warn_of_overruled(user: &[u8]) {
+    tracing::warn!(
+        user = %String::from_utf8_lossy(user),
+        "an edit of aclfile is not applied in full, since the user has changed since; ACL SAVE updates the file, and \
+         ACL LOAD applies all of it"
+    );
 }
 
 /// Returns when a file, or the symbolic link to it, last changed. Unlike the modification time, a copy cannot preserve that.

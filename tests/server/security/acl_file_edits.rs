@@ -269,6 +269,41 @@ fn an_edit_takes_away_a_right_although_its_node_has_missed_a_change() {
 }
 
 #[test]
+fn a_command_can_undo_an_edit_that_another_node_has_loaded() {
+    let undone =
+        [("user mailer off >leaked ~q +@all", "on"), ("user mailer on >fresh ~q +@all", "resetpass >leaked")];
+    for (line, undo) in undone {
+        let mut nodes = pair();
+        nodes[1].write_users(LEAKED);
+        nodes[1].restart();
+        agreed(&nodes);
+        nodes.iter().for_each(|node| node.write_users(line));
+        nodes[0].run("ACL LOAD");
+        agreed(&nodes);
+        let_pass(FILE_TIME_RESOLUTION);
+        nodes[0].run(&format!("ACL SETUSER mailer {undo}"));
+        agreed(&nodes);
+        nodes[1].restart();
+        agreed(&nodes);
+        assert!(fetches_as_mailer(&nodes[0]), "{line}");
+    }
+}
+
+#[test]
+fn a_new_password_in_the_file_of_a_node_that_has_missed_a_change_replaces_the_old_one() {
+    let mut nodes = pair();
+    nodes[1].write_users(LEAKED);
+    nodes[1].restart();
+    agreed(&nodes);
+    nodes[1].server = None;
+    nodes[0].run("ACL SETUSER mailer ~more");
+    nodes[1].write_users("user mailer on >fresh ~q ~more +@all");
+    nodes[1].restart();
+    wait_until("the old password is gone", || !fetches_as_mailer(&nodes[0]));
+    assert_eq!(nodes[0].server().connect().run("AUTH mailer fresh"), Value::ok());
+}
+
+#[test]
 fn a_user_that_was_created_again_outlasts_its_removal_from_the_files() {
     let mut nodes = pair();
     for lines in [LEAKED, ""] {
