@@ -204,7 +204,7 @@ impl Engine {
 
     /// Returns the running total of expensive work, which the driver charges to its budgets.
     #[inline]
-    pub(crate) fn effort(&self) -> Effort {
+    pub fn effort(&self) -> Effort {
         self.local.store.agenda.effort
     }
 

@@ -142,6 +142,8 @@ pub struct Net {
     pub drops_unknown: bool,
     /// Frames delivered, by name.
     pub delivered: BTreeMap<&'static str, usize>,
+    /// The most replies that one step or one round of due work has produced.
+    pub most_replies: usize,
 }
 
 /// An identity that begins with a number.
@@ -461,6 +463,8 @@ impl Net {
         let records = effects.appended().map(|(kind, payload)| (kind, payload.to_vec()));
         self.nodes[place].file.extend(records);
         self.nodes[place].report_writes(self.now);
+        let replies = effects.iter().filter(|effect| matches!(effect, Effect::Reply { .. })).count();
+        self.most_replies = self.most_replies.max(replies);
         let mut saves = 0;
         let waits =
             (effects.hold() == Hold::Disk || self.nodes[place].syncs_always) && self.nodes[place].disk_hangs;

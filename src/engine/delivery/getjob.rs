@@ -6,7 +6,7 @@
 //! 2. `getjob/waiters.rs`: the table of blocked clients.
 //! 3. `getjob/blocking.rs`: blocks clients, and serves them or times them out.
 //! 4. `getjob/gathering.rs`, `getjob/shares.rs` and `getjob/remote_jobs.rs`: give a busy worker the jobs that it would get from a
-//!    single node.
+//!    single node. `getjob/gatherers.rs` lists the workers that wait for them.
 //! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
 //! 6. `getjob/charges.rs`: the memory that a blocked client reserves.
 //!
@@ -17,6 +17,7 @@
 mod batches;
 mod blocking;
 pub(super) mod charges;
+mod gatherers;
 pub(super) mod gathering;
 mod remote_jobs;
 pub(super) mod shares;

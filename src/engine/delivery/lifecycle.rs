@@ -70,6 +70,7 @@ impl Delivery {
 
     /// Runs one bounded round of each kind of background work.
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
+        self.gathering.resumed = 0;
         self.continue_coordinator_scan(local, out);
         self.continue_reminder_scan(local, out);
         self.review_due_queues(local, out);

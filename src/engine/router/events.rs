@@ -164,9 +164,13 @@ impl Engine {
         }
     }
 
-    /// Times out the blocked clients whose deadlines have passed.
+    /// Times out a batch of the blocked clients whose deadlines have passed.
     pub(crate) fn time_out_clients(&mut self, out: &mut Effects) {
-        while let Some((client, what)) = self.local.rt.blocked.pop_overdue(self.local.store.now) {
+        const TIMEOUTS_PER_ROUND: usize = 256;
+        for _ in 0..TIMEOUTS_PER_ROUND {
+            let Some((client, what)) = self.local.rt.blocked.pop_overdue(self.local.store.now) else {
+                return;
+            };
             match what {
                 WaitsFor::Job(slot) => self.delivery.time_out_waiter(&mut self.local, slot, out),
                 WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),

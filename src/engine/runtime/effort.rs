@@ -5,7 +5,7 @@
 
 /// A running total of work. The unit is the cost of creating one job.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Effort(usize);
+pub struct Effort(usize);
 
 impl Effort {
     /// What one source of work may do in one iteration: a few milliseconds.
@@ -15,7 +15,7 @@ impl Effort {
     /// The cost of a message that routes jobs or permits to workers.
     const ROUTING: usize = 8;
 
-    /// Counts the creation of `jobs` jobs, or the lookup of their queues.
+    /// Counts the creation of `jobs` jobs, or the lookup of their queues or workers.
     pub(crate) fn add_jobs(&mut self, jobs: usize) {
         self.0 = self.0.wrapping_add(jobs);
     }
@@ -32,7 +32,7 @@ impl Effort {
 
     /// Returns the work done since the total was `earlier`.
     #[inline]
-    pub(crate) fn since(self, earlier: Effort) -> usize {
+    pub fn since(self, earlier: Effort) -> usize {
         self.0.wrapping_sub(earlier.0)
     }
 

@@ -4,6 +4,7 @@ mod attempts;
 mod barriers;
 mod batch_fetches;
 mod busy_workers;
+mod crowds;
 mod delivery_order;
 mod fairness;
 mod federation;

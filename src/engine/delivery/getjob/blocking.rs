@@ -243,8 +243,8 @@ impl Delivery {
         let mut waiter = self.waiters.remove(slot);
         local.rt.blocked.remove(waiter.client);
         if let Some(continuation) = waiter.continuation.as_deref() {
-            if let Some(at) = self.waiters.gatherers.iter().position(|gatherer| gatherer.key.slot == slot) {
-                release_earmarks(local, &self.waiters.gatherers.remove(at).shares);
+            if let Some(gatherer) = self.waiters.gatherers.remove(slot) {
+                release_earmarks(local, &gatherer.shares);
             }
             if let Continuation::Pattern(pattern) = continuation {
                 self.patterns.leave(&mut local.store, pattern);

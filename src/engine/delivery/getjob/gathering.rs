@@ -25,8 +25,9 @@
 //! [`Waiters::gatherers`](super::waiters::Waiters::gatherers).
 
 use super::charges::charge_for;
+use super::gatherers::Gatherer;
 use super::shares::{self, Answer, Share, awaits, expected_jobs};
-use super::waiters::{Continuation, Gatherer, Waiter};
+use super::waiters::{Continuation, Waiter};
 use crate::engine::api::request::With;
 use crate::engine::api::{ClientId, Effects};
 use crate::engine::delivery::Delivery;
@@ -48,6 +49,11 @@ const VOTE_PAUSE: Millis = Millis(2000);
 /// How many votes may be called in advance, for later fetches. Few, because a job that has won its vote is delivered
 /// before any job that arrives meanwhile.
 const MAX_VOTES_AHEAD: u32 = 8;
+/// How many clients that still wait can be overtaken by a later one that has its answers. Each change of a queue
+/// examines them, and there are about as many changes as clients.
+const MAX_OVERTAKEN: usize = 16;
+/// How many clients are resumed between two rounds of background work.
+const RESUMED_PER_ROUND: usize = 256;
 
 /// The limits on how often clients gather.
 #[derive(Debug, Default)]
@@ -56,6 +62,8 @@ pub(in crate::engine::delivery) struct Gathering {
     skips_votes_until: UnixMillis,
     /// When the last optional wait began (`remote_jobs.rs`).
     pub(super) optional_wait_at: UnixMillis,
+    /// How many clients were resumed since the last round of background work.
+    pub(in crate::engine::delivery) resumed: usize,
     /// The shares of the current fetch. The buffer is reused, so that GETJOB does not allocate.
     pub(in crate::engine::delivery) shares: Vec<Share>,
 }
@@ -223,39 +231,45 @@ impl Delivery {
             continuation: Some(Box::new(continuation)),
         };
         let key = self.join_lines(local, waiter, out);
-        self.waiters.gatherers.push(Gatherer { key, shares: self.gathering.shares.as_slice().into() });
+        self.waiters.gatherers.insert(Gatherer { key, shares: self.gathering.shares.as_slice().into() });
     }
 
-    /// Continues the requests that have a share of this queue and await no answer any more, oldest first.
+    /// Continues the requests that have a share of this queue and await no answer any more, oldest first. A
+    /// client that leaves marks its queues as ready, so those behind it are examined then.
     pub(in crate::engine::delivery) fn resume_gatherers(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
         out: &mut Effects,
     ) {
-        let has_share = |gatherer: &&Gatherer| gatherer.shares.iter().any(|share| share.queue_id == queue_id);
-        for key in
-            Vec::from_iter(self.waiters.gatherers.iter().filter(has_share).map(|gatherer| gatherer.key))
+        let (mut tickets, mut overtaken) = (self.waiters.gatherers.tickets(), 0);
+        while overtaken <= MAX_OVERTAKEN
+            && let Some(gatherer) = self.waiters.gatherers.next_with_share(queue_id, &mut tickets)
         {
-            let Some(gatherer) = self.waiters.gatherers.iter().find(|gatherer| gatherer.key == key) else {
-                continue;
-            };
+            if self.gathering.resumed >= RESUMED_PER_ROUND {
+                let now = local.store.now;
+                return self.review_queue_by(&mut local.store, queue_id, now);
+            }
+            local.store.agenda.effort.add_jobs(1);
             let mut awaited =
                 gatherer.shares.iter().filter(|share| self.is_awaiting(&local.store, share, Choice::Named));
             match awaited.next() {
-                None => self.end_wait(local, key.slot, out),
+                None => {
+                    self.gathering.resumed += 1;
+                    self.end_wait(local, gatherer.key.slot, out);
+                }
                 // This client still waits for one vote or permit of this queue. Later clients must not overtake it.
                 Some(share) if share.queue_id == queue_id && share.jobs == 1 && share.pulls_for.is_none() => {
                     return;
                 }
-                Some(_) => {}
+                Some(_) => overtaken += 1,
             }
         }
     }
 
     /// Records which answers have not come for the client in `slot`, so that the next clients do not wait for them.
     pub(super) fn note_missing_answers(&mut self, local: &mut Local, slot: u32) {
-        let Some(gatherer) = self.waiters.gatherers.iter().find(|gatherer| gatherer.key.slot == slot) else {
+        let Some(gatherer) = self.waiters.gatherers.in_slot(slot) else {
             return;
         };
         let now = local.store.now;

@@ -9,6 +9,7 @@
 //! * A client has at most one waiter.
 //! * The length of a line is the number of waiters that have its queue in [`Waiter::queues`].
 
+use super::gatherers::{Gatherer, Gatherers};
 use super::shares::Share;
 use crate::engine::api::ClientId;
 use crate::engine::api::request::{Wait, With};
@@ -56,13 +57,6 @@ pub(in crate::engine::delivery) enum Continuation {
     Named { queues: Vec<Box<[u8]>>, count: u64, wait: Wait, gathers_until: UnixMillis },
 }
 
-/// A waiter that waits briefly for the answers of other nodes (`gathering.rs`).
-#[derive(Debug)]
-pub(super) struct Gatherer {
-    pub(super) key: WaiterKey,
-    pub(super) shares: Box<[Share]>,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     /// Incremented for each new waiter, so that the keys of earlier waiters do not match.
@@ -75,8 +69,7 @@ pub(super) struct Slot {
 pub(crate) struct Waiters {
     pub(super) slots: Vec<Slot>,
     free_slots: Vec<u32>,
-    /// Oldest first.
-    pub(super) gatherers: Vec<Gatherer>,
+    pub(super) gatherers: Gatherers,
     /// How many waiters have a `batch_size` above 1.
     pub(super) taking_batches: u32,
 }

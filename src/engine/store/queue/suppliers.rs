@@ -1,6 +1,8 @@
 //! What a node with busy workers knows of the jobs that other nodes have in one queue, and which of its pulls are unanswered
 //! (`delivery/routing/watching.rs`).
 
+use std::collections::VecDeque;
+
 use crate::bus::pulls::{Availability, Supply};
 use crate::engine::timeouts::longer;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
@@ -38,9 +40,26 @@ impl Supplier {
 /// A PULL that has not been answered.
 #[derive(Clone, Copy, Debug)]
 struct OpenPull {
-    node: NodeIndex,
     needed: u32,
     sent_at: UnixMillis,
+}
+
+/// The unanswered pulls that went to one node. There may be one for each waiting worker.
+#[derive(Clone, Debug)]
+struct OpenPulls {
+    node: NodeIndex,
+    /// Oldest first, and never empty.
+    pulls: VecDeque<OpenPull>,
+    /// The sum of what they need.
+    needed: u64,
+}
+
+impl OpenPulls {
+    fn pop_if_sent_by(&mut self, sent_by: UnixMillis) -> Option<OpenPull> {
+        let pull = self.pulls.pop_front_if(|pull| pull.sent_at <= sent_by)?;
+        self.needed -= u64::from(pull.needed);
+        Some(pull)
+    }
 }
 
 /// The other nodes' jobs in one queue.
@@ -51,8 +70,7 @@ pub(crate) struct Suppliers {
     watched_at: UnixMillis,
     /// The nodes at which it did. Emptied if messages may have been lost, so that it subscribes again.
     watched: NodeSet,
-    /// Oldest first.
-    open_pulls: Vec<OpenPull>,
+    open_pulls: Vec<OpenPulls>,
     /// How many pulled jobs are still on their way, although their pulls were answered. An at-most-once job arrives
     /// after the answer, because its transfer has two phases.
     following: u32,
@@ -105,12 +123,19 @@ impl Suppliers {
     }
 
     pub(crate) fn expect_answer(&mut self, node: NodeIndex, needed: u32, now: UnixMillis) {
-        self.open_pulls.push(OpenPull { node, needed, sent_at: now });
+        let at = self.open_pulls.iter().position(|open| open.node == node).unwrap_or_else(|| {
+            self.open_pulls.push(OpenPulls { node, pulls: VecDeque::new(), needed: 0 });
+            self.open_pulls.len() - 1
+        });
+        self.open_pulls[at].pulls.push_back(OpenPull { needed, sent_at: now });
+        self.open_pulls[at].needed += u64::from(needed);
     }
 
     /// Records the answer to a node's oldest open pull, and returns how long it took.
     pub(crate) fn note_answer(&mut self, node: NodeIndex, following: u32, now: UnixMillis) -> Option<Millis> {
-        let pull = self.open_pulls.remove(self.open_pulls.iter().position(|pull| pull.node == node)?);
+        let pull =
+            self.open_pulls.iter_mut().find(|open| open.node == node)?.pop_if_sent_by(UnixMillis::NEVER)?;
+        self.open_pulls.retain(|open| !open.pulls.is_empty());
         self.following = self.following.saturating_add(following.min(pull.needed));
         Some(now.since(pull.sent_at))
     }
@@ -126,14 +151,21 @@ impl Suppliers {
 
     /// Returns how many jobs may be on their way.
     pub(crate) fn requested(&self) -> u32 {
-        self.open_pulls.iter().map(|pull| pull.needed).fold(self.following, u32::saturating_add)
+        let needed: u64 = self.open_pulls.iter().map(|open| open.needed).sum();
+        u32::try_from(needed).unwrap_or(u32::MAX).saturating_add(self.following)
     }
 
     /// Gives up the pulls that were sent until `sent_by`, and returns their receivers.
     pub(crate) fn give_up(&mut self, sent_by: UnixMillis) -> NodeSet {
         self.following = 0;
-        let overdue = self.open_pulls.extract_if(.., |pull| pull.sent_at <= sent_by);
-        overdue.fold(NodeSet::EMPTY, |nodes, pull| nodes.union(NodeSet::only(pull.node)))
+        let mut overdue = NodeSet::EMPTY;
+        self.open_pulls.retain_mut(|open| {
+            while open.pop_if_sent_by(sent_by).is_some() {
+                overdue.insert(open.node);
+            }
+            !open.pulls.is_empty()
+        });
+        overdue
     }
 
     /// Gives up all pulls, and has the next periodic one go to all nodes.
