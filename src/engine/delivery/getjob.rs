@@ -38,6 +38,14 @@ use charges::intern_if_capacity;
 use gathering::{Choice, GATHER_TIMEOUT};
 use waiters::Continuation;
 
+/// The terms on which a worker gets a job.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms<'a> {
+    pub(super) lease: Option<Millis>,
+    /// The prefix of its pattern, from which dead letters and status checks may be hidden.
+    pub(super) prefix: Option<&'a [u8]>,
+}
+
 impl Delivery {
     /// Handles GETJOB: replies with the available jobs, or blocks the client.
     #[inline]
@@ -87,7 +95,7 @@ impl Delivery {
         } else {
             // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
-            self.take_round_robin(local, &queues, count, lease, out);
+            self.take_round_robin(local, &queues, count, Terms { lease, prefix: None }, out);
             let rows = out.rows_since(mark);
             if !local.coordinators.old_members().is_empty() {
                 self.ask_legacy_nodes_for_empty_queues(local, names(), out);
@@ -136,13 +144,13 @@ impl Delivery {
         local: &mut Local,
         queues: &[QueueId],
         mut wanted: u64,
-        lease: Option<Millis>,
+        terms: Terms<'_>,
         out: &mut Effects,
     ) {
         loop {
             let wanted_before = wanted;
             for queue_id in queues {
-                if wanted > 0 && self.deliver_one(local, *queue_id, wanted, lease, out) {
+                if wanted > 0 && self.deliver_one(local, *queue_id, wanted, terms, out) {
                     wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
                 }
             }
@@ -159,13 +167,16 @@ impl Delivery {
         local: &mut Local,
         queue_id: QueueId,
         wanted: u64,
-        lease: Option<Millis>,
+        Terms { lease, prefix }: Terms<'_>,
         out: &mut Effects,
     ) -> bool {
         debug_assert!(wanted > 0, "the client wants a job");
-        let is_delivered = local.store.deliver(queue_id, lease, out)
-            || (self.try_to_make_deliverable(local, queue_id, wanted, out)
-                && local.store.deliver(queue_id, lease, out));
+        let deliver = |store: &mut Store, out: &mut Effects| match prefix {
+            None => store.deliver(queue_id, lease, out),
+            Some(prefix) => store.deliver_by_pattern(queue_id, prefix, lease, out),
+        };
+        let is_delivered = deliver(&mut local.store, out)
+            || (self.try_to_make_deliverable(local, queue_id, wanted, out) && deliver(&mut local.store, out));
         if !is_delivered {
             return false;
         }

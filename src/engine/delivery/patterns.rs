@@ -20,6 +20,7 @@ pub(super) mod prefixes;
 mod waking;
 
 use super::Delivery;
+use super::getjob::Terms;
 use super::getjob::charges::charge_for_pattern;
 use super::getjob::gathering::GATHER_TIMEOUT;
 use super::getjob::waiters::Continuation;
@@ -74,6 +75,12 @@ pub(crate) struct PatternWait {
     is_in_transaction: bool,
     pub(super) with: With,
     pub(super) lease: Option<Millis>,
+}
+
+impl PatternWait {
+    pub(super) fn terms(&self) -> Terms<'_> {
+        Terms { lease: self.lease, prefix: Some(&self.prefix) }
+    }
 }
 
 /// What a pattern worker does after a pass that has found no job.
@@ -206,14 +213,14 @@ impl Delivery {
                 } else if !served.is_empty() || wait.gathers_until <= local.store.now {
                     skipped += 1;
                 }
-            } else if self.deliver_one(local, queue_id, wanted, wait.lease, out) {
+            } else if self.deliver_one(local, queue_id, wanted, wait.terms(), out) {
                 served.push(queue_id);
                 wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
             } else if !park_without_permit(&mut local.store, queue_id) {
                 held.push(queue_id);
             }
         }
-        self.take_round_robin(local, &served, wanted, wait.lease, out);
+        self.take_round_robin(local, &served, wanted, wait.terms(), out);
         served
             .into_iter()
             .for_each(|queue_id| self.patterns.note_served(&mut local.store, &wait.prefix, queue_id));
@@ -250,6 +257,7 @@ impl Delivery {
         remote.ask_for_idle_worker(local, &prefix, out);
         queues.extend(remote.names().map(|name| open_queue(&mut local.store, name)));
         queues.retain(|queue_id| !local.store.queues.queue(*queue_id).is_some_and(Queue::is_parked));
+        queues.retain(|queue_id| !local.store.queues.hides_next_job(&prefix, *queue_id, &local.store.jobs));
         let ask_again_at = remote.next_request_at();
         let key = self.wait_in_lines(local, client, queues, until, wait, out);
         self.patterns.get(&prefix).waiters.insert(ticket, key);

@@ -198,14 +198,14 @@ impl Delivery {
             match local.store.queues.queue(queue_id).filter(|_| waiter.batch_size > 1) {
                 Some(queue) => {
                     let share = batches::share(queue, waiter.batch_size, local.store.now);
-                    self.take_round_robin(local, &[queue_id], share, waiter.lease, out);
+                    self.take_round_robin(local, &[queue_id], share, waiter.terms(), out);
                 }
-                None => _ = self.deliver_one(local, queue_id, 1, waiter.lease, out),
+                None => _ = self.deliver_one(local, queue_id, 1, waiter.terms(), out),
             }
             let rows = out.rows_since(mark);
             if rows.is_empty() {
-                // The store has set the jobs aside instead of delivering them, for example because their bodies are in
-                // an unreadable segment file. The client's request goes on.
+                // The next job is hidden from the client's pattern, or the store has set the jobs aside, for example
+                // because their bodies are in an unreadable segment file. The client's request goes on.
                 return match waiter.continuation {
                     Some(_) => self.continue_request(local, waiter, out),
                     None => _ = self.join_lines(local, waiter, out),

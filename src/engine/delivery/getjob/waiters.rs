@@ -9,6 +9,7 @@
 //! * A client has at most one waiter.
 //! * The length of a line is the number of waiters that have its queue in [`Waiter::queues`].
 
+use super::Terms;
 use super::gatherers::{Gatherer, Gatherers};
 use super::shares::Share;
 use crate::engine::api::ClientId;
@@ -37,6 +38,15 @@ pub(super) struct Waiter {
     /// What the client does if this wait ends without a job. With `None`, it gets the reply that there is no job.
     pub(super) continuation: Option<Box<Continuation>>,
     pub(super) reservation: Reservation,
+}
+
+impl Waiter {
+    pub(super) fn terms(&self) -> Terms<'_> {
+        match self.continuation.as_deref() {
+            Some(Continuation::Pattern(wait)) => wait.terms(),
+            _ => Terms { lease: self.lease, prefix: None },
+        }
+    }
 }
 
 /// The queues for which a `NOHANG` client has yet to poll other nodes.

@@ -219,9 +219,12 @@ impl Delivery {
         let Some(pattern) = self.patterns.by_prefix.get_mut(prefix) else { return };
         names.retain(|name| name.starts_with(prefix));
         names.truncate(MAX_QUEUES);
-        // A queue that lacks a permit here needs no further job.
+        // A queue that lacks a permit here needs no further job, nor does one whose next job is hidden.
+        let Store { queues, jobs, .. } = &local.store;
         names.retain(|name| {
-            !local.store.queues.find_queue(name).is_some_and(|(_, queue)| queue.lacks_permit())
+            !queues
+                .find_queue(name)
+                .is_some_and(|(id, queue)| queue.lacks_permit() || queues.hides_next_job(prefix, id, jobs))
         });
         let (names, overflow): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| pattern.remote.insert(&local.store, name));

@@ -12,6 +12,7 @@ use crate::engine::api::Effects;
 use crate::engine::api::input::HandedJob;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
+use crate::engine::store::derived::is_derived;
 use crate::engine::store::job::JobFlags;
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::journal::Change;
@@ -49,6 +50,19 @@ impl Store {
         true
     }
 
+    /// Like [`Store::deliver`], for a worker that fetches by a pattern. Stops at a job that is hidden from its prefix.
+    pub(crate) fn deliver_by_pattern(
+        &mut self,
+        queue: QueueId,
+        prefix: &[u8],
+        lease: Option<Millis>,
+        out: &mut Effects,
+    ) -> bool {
+        let Some(job) = self.dequeue_with_checks(queue, Taker::Worker, Some(prefix)) else { return false };
+        self.hand_to_worker(job, lease, out);
+        true
+    }
+
     /// Dequeues the next job for another node. The caller must transfer it in the same step.
     pub(crate) fn take_for_node(&mut self, queue: QueueId) -> Option<JobIndex> {
         let index = self.dequeue(queue, Taker::Node)?;
@@ -70,19 +84,27 @@ impl Store {
     fn dequeue(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         // Rare states in which a job may have to be skipped, or the queue's cached policy may be outdated.
         if self.disk.fails || self.queues.sweep.is_some() || self.spill.suspects.exist() {
-            return self.dequeue_with_checks(name, taker);
+            return self.dequeue_with_checks(name, taker, None);
         }
         let job = self.dequeue_unchecked(name, taker)?;
-        if self.set_aside_if_expired(job) { self.dequeue_with_checks(name, taker) } else { Some(job) }
+        if self.set_aside_if_expired(job) { self.dequeue_with_checks(name, taker, None) } else { Some(job) }
     }
 
-    /// Like `dequeue`, but skips the jobs that cannot be delivered now, up to a limit.
-    #[cold]
+    /// Like `dequeue`, but skips the jobs that cannot be delivered now, up to a limit. Takes no job that is hidden
+    /// from the pattern with `prefix`.
     #[inline(never)]
-    fn dequeue_with_checks(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
+    fn dequeue_with_checks(
+        &mut self,
+        name: QueueId,
+        taker: Taker,
+        prefix: Option<&[u8]>,
+    ) -> Option<JobIndex> {
         self.update_policy_now(name);
         let mut suspended = 0;
         for _ in 0..MAX_SKIPPED_PER_FETCH {
+            if prefix.is_some_and(|prefix| self.queues.hides_next_job(prefix, name, &self.jobs)) {
+                break;
+            }
             let job = self.dequeue_unchecked(name, taker)?;
             if self.suspend_if_unrecordable(job) {
                 suspended += 1;
@@ -135,6 +157,9 @@ impl Store {
         let job = queue.take_next(&mut self.jobs, self.now, taker)?;
         if queue.is_empty() {
             self.queues.watch_idle(name, self.now);
+        } else if queue.line.is_watched() && is_derived(self.jobs.extras_at(job)) {
+            // The job may have hidden those behind it from a pattern.
+            self.agenda.mark_ready(name);
         }
         Some(job)
     }

@@ -226,6 +226,12 @@ impl QueueTable {
         queue.line.len() + shown.map(outside_line).sum::<usize>() as u32
     }
 
+    /// Whether a queue has a next job that a pattern must not get.
+    pub(crate) fn hides_next_job(&self, prefix: &[u8], id: QueueId, jobs: &JobTable) -> bool {
+        self.queue(id)
+            .is_some_and(|queue| !queue.is_empty() && is_hidden_from(prefix, self.name(id), queue, jobs))
+    }
+
     /// The prefixes in use that match a queue.
     pub(crate) fn prefixes_of(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
         self.prefixes.of(self.name(id)).map(|(prefix, _)| prefix)
@@ -296,17 +302,15 @@ fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime 
     is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| queue.turn_for(jobs[job].ctime))
 }
 
-/// Whether a queue of dead letters or status checks is hidden from a pattern. Such a queue has a suffix like `.dead`,
-/// and matches only a pattern that reaches into that suffix. A client may have given an ordinary queue such a name,
-/// so the oldest job must also be derived: made by the server from another job.
+/// Whether a queue is hidden from a pattern, because its next job is a dead letter or a status check.
 ///
-/// A queue that `dead-queue` names is hidden if its oldest job has failed in one of the pattern's own queues.
+/// - A queue with a suffix like `.dead` is hidden unless the pattern reaches into that suffix. It may also hold ordinary
+///   jobs, so the next job must be derived: made by the server from another job.
+/// - A queue that `dead-queue` names is hidden if its next job has failed in one of the pattern's own queues.
+///
+/// Derived jobs are in no group. The first job without a group decides, since it may go while a group's job waits for its vote.
 fn is_hidden_from(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> bool {
-    if queue.policy().is_dead_queue()
-        && queue.oldest(jobs).is_some_and(|job| is_dead_letter_of(prefix, jobs.extras(&jobs[job])))
-    {
-        return true;
-    }
-    is_derived_queue_hidden_from(prefix, name)
-        && queue.oldest(jobs).is_none_or(|job| is_derived(jobs.extras(&jobs[job])))
+    let next = || queue.iter(jobs).next().map(|job| jobs.extras_at(job));
+    queue.policy().is_dead_queue() && next().is_some_and(|extras| is_dead_letter_of(prefix, extras))
+        || is_derived_queue_hidden_from(prefix, name) && next().is_none_or(is_derived)
 }
