@@ -16,6 +16,7 @@ use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::QueueRequest;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::schedules::health::ScheduleTroubles;
+use crate::engine::features::topics::pauses;
 use crate::engine::features::{qconf, schedules};
 use crate::engine::internal::Engine;
 use crate::engine::local::Local;
@@ -284,6 +285,11 @@ impl PolicyView<'_> {
     /// Whether a pause of the output of `name` may hold back a bound queue that passes `test`.
     pub(crate) fn may_hold_back(&self, name: &[u8], test: impl Fn(&[u8]) -> bool) -> bool {
         self.0.store.queues.policies.queues_following(name).any(test)
+    }
+
+    /// Whether a request may weaken a pause that holds back a bound queue which passes `test`.
+    pub(crate) fn weakens_hold(&self, request: &Request<'_>, test: impl Fn(&[u8]) -> bool) -> bool {
+        matches!(request, Request::Queue(request) if pauses::weakens_hold(&self.0.store.queues.policies, request, test))
     }
 
     /// Returns the paused topic that holds a queue back, and whether the queue's own output is paused too.

@@ -26,6 +26,8 @@ use crate::types::{Args, JobId, Span, UnixMillis, after};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
 
+const PAUSE_HOLDS_FOREIGN_QUEUE: &str = "this pause holds back a bound queue that the user may not pause";
+
 /// The longest queue name that a restricted user may write to. Completion records store names only up to
 /// `MAX_ENDED_IN` bytes, so longer ones would escape the quotas. The margin leaves space for the suffixes `.dead`
 /// and `.check`.
@@ -255,8 +257,17 @@ impl Security {
     ) -> Result<(), Vec<u8>> {
         let user =
             self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        self.check_permissions(&user, request, engine)
-            .map_err(|why| self.deny_request(client, &user, why, now).text().to_vec())?;
+        if let Err(why) = self.check_permissions(&user, request, engine) {
+            let is_about_pause =
+                matches!(why, Denied::AllQueues) && releases_foreign_queue(&user, request, engine);
+            let error = self.deny_request(client, &user, why, now);
+            let error = if is_about_pause {
+                CommandError::NoPermission(PAUSE_HOLDS_FOREIGN_QUEUE.into())
+            } else {
+                error
+            };
+            return Err(error.text().to_vec());
+        }
         let mut has_long_name = false;
         // A background task stores the name of its queue, so the limit applies whichever permission it needs.
         let is_task = matches!(
@@ -301,6 +312,7 @@ impl Security {
         outcome?;
         // Some requests need further permissions that depend on the node's current state.
         match request {
+            _ if releases_foreign_queue(user, request, engine) => Err(Denied::AllQueues),
             // An existing schedule also needs the permission for the queue to which it adds jobs.
             Request::Queue(QueueRequest::Cron(cron)) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
@@ -473,6 +485,11 @@ impl Security {
             _ => filter::filter_reply(reply, user, engine),
         }
     }
+}
+
+/// Whether a request may weaken the pause of a topic that holds back a queue which the user may not pause.
+fn releases_foreign_queue(user: &User, request: &Request<'_>, engine: &Engine) -> bool {
+    engine.policies().weakens_hold(request, |queue| !user.has_right(queue, Right::Both))
 }
 
 /// Returns the job that a request adds, or the model of its jobs.

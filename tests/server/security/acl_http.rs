@@ -76,7 +76,10 @@ fn the_dashboard_and_metrics_hide_the_queues_of_other_users() {
 #[test]
 fn dashboard_actions_run_and_are_audited_as_their_user() {
     let (http, mut operator, _) = start();
+    operator.run("QBIND mine.topic bound");
+    operator.run("PAUSE mine.topic out");
     for (user, path, body, status) in [
+        ("tenant", "/api/pause", r#"{"queue":"mine.topic","state":"none"}"#, 403),
         ("tenant", "/api/pause", r#"{"queue":"theirs","state":"all"}"#, 403),
         ("viewer", "/api/pause", r#"{"queue":"theirs","state":"all"}"#, 403),
         ("tenant", "/api/pause", r#"{"queue":"mine.a","state":"in"}"#, 200),

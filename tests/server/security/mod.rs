@@ -16,4 +16,5 @@ pub mod secrets;
 pub mod tenant_permissions;
 mod tenant_repeats;
 pub mod tls;
-pub mod unauthenticated;
+pub mod topic_pauses;
+mod unauthenticated;

@@ -19,7 +19,7 @@ use crate::engine::features::topics;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
-use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
+use crate::engine::store::policy::map::topic_pauses::is_pause_mark;
 use crate::engine::store::policy::map::{PolicyMap, Resumption, Source, VALUE_BYTES, is_of_schedule};
 use crate::engine::store::{Cost, Purpose, Store};
 use crate::types::Millis;
@@ -58,7 +58,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
                 row.stamp.is_some()
                     && !is_of_schedule(row.field)
                     && !is_binding_field(row.field)
-                    && row.field != SPARES_BOUND_QUEUES
+                    && !is_pause_mark(row.field)
             });
             let rows = rows.filter_map(|row| {
                 Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
@@ -99,9 +99,9 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
             });
         }
         // Purges, tenant limits and bindings are kept: purged jobs must not return, a tenant's users must not lift its
-        // limits, and bindings are removed with QUNBIND. The mark of a sparing pause stays, since a local pause may too.
+        // limits, and bindings are removed with QUNBIND. The marks of a pause stay, since a local pause may too.
         !is_purge_field(name)
-            && name != SPARES_BOUND_QUEUES
+            && !is_pause_mark(name)
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
             && !is_binding_field(name)
     };
@@ -133,7 +133,8 @@ pub(crate) fn pause(
     let ended = if state == PauseState::NONE { end_of_timed_pauses(&local.store, name) } else { Vec::new() };
     if !broadcast {
         local.policies.set_local_pause(&mut local.store, name, state);
-        publish::change_policy(local, name, ended, out);
+        let mark = topics::pauses::mark_of_local_pause(local, name, state);
+        publish::change_policy(local, name, ended.into_iter().chain(mark).collect(), out);
     } else if state == PauseState::NONE {
         publish::resume(local, name, Resumption::Plain, ended, out);
     } else {

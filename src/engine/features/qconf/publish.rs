@@ -53,11 +53,15 @@ pub(super) fn resume(
 fn change(
     local: &mut Local,
     name: &[u8],
-    values: Vec<FieldValue>,
+    mut values: Vec<FieldValue>,
     resumption: Option<Resumption>,
     out: &mut Effects,
 ) {
     let policies = &mut local.store.queues.policies;
+    if resumption.is_some() || values.iter().any(|(field, _)| is_pause(field)) {
+        // The change ends the local pauses of the name on all nodes.
+        values.extend(policies.local_holds_of(name).into_iter().map(|field| (field, None)));
+    }
     let changes_pause =
         resumption.is_some() || values.iter().any(|(field, _)| is_pause(field) || is_of_timed_pause(field));
     // List them before the change, because only the old pause shows which exemptions were made during it.

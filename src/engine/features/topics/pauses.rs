@@ -9,15 +9,20 @@
 //!
 //! In both cases, a request that would have no other effect is refused, so that nobody believes the workers to be
 //! stopped. The error lists the bound queues, which can be paused by name.
+//!
+//! A user who may not pause a bound queue may not release it either ([`weakens_hold`]).
 
 use std::collections::BTreeSet;
 
 use crate::bus::level::Level;
-use crate::engine::api::request::QueueRequest;
-use crate::engine::api::{Effects, Reply, Request};
+use crate::engine::api::request::topics::TopicRequest;
+use crate::engine::api::request::{QConf, QueueRequest};
+use crate::engine::api::{Effects, PauseState, PolicyField, Reply, Request};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
-use crate::engine::store::policy::map::topic_pauses::SPARES_BOUND_QUEUES;
+use crate::engine::local::policies::FieldValue;
+use crate::engine::store::policy::map::PolicyMap;
+use crate::engine::store::policy::map::topic_pauses::{Reach, SPARES_BOUND_QUEUES, local_hold_field};
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::TARGETS;
 
@@ -51,6 +56,53 @@ pub(crate) fn prepare<'a>(
         );
     }
     Ok(request)
+}
+
+/// Whether a request may weaken a pause that holds back a bound queue which passes `test`.
+pub(crate) fn weakens_hold(
+    policies: &PolicyMap,
+    request: &QueueRequest<'_>,
+    test: impl Fn(&[u8]) -> bool,
+) -> bool {
+    let (name, reach) = match request {
+        // This replaces the name's pause with one that spares the queue, but leaves those of its prefixes in force.
+        _ if let Some((name, _)) = request.pause_of_output() => (name, Reach::Own),
+        QueueRequest::Pause { queue, change: Some(_), .. } => (*queue, Reach::Inherited),
+        QueueRequest::QConf(QConf::Set { queue, values })
+            if values.iter().any(|(field, _)| *field == PolicyField::Pause) =>
+        {
+            (*queue, Reach::Inherited)
+        }
+        QueueRequest::QConf(QConf::Del { queue, fields })
+            if fields.is_empty() || fields.contains(&PolicyField::Pause) =>
+        {
+            (*queue, Reach::Own)
+        }
+        QueueRequest::Topic(TopicRequest::Unbind { topic, queue }, _) => {
+            return test(queue) && policies.is_held_through(topic, queue);
+        }
+        // With its first binding, a queue stops being a topic of the bindings of prefixes.
+        QueueRequest::Topic(TopicRequest::Bind { queue, .. }, _) if !policies.has_topics(queue) => {
+            return policies
+                .queues_held_at(queue, Reach::Own)
+                .any(|held| test(held) && !policies.is_bound(queue, held));
+        }
+        _ => return false,
+    };
+    policies.queues_held_at(name, reach).any(test)
+}
+
+/// Returns the change that tells the other nodes whether this local state of `name` holds bound queues back, if one is needed.
+pub(crate) fn mark_of_local_pause(local: &Local, name: &[u8], state: PauseState) -> Option<FieldValue> {
+    let (policies, field) = (&local.store.queues.policies, local_hold_field(local.nodes.me()));
+    if policies.value(name, &field).is_some() {
+        return (!state.output).then_some((field, None));
+    }
+    let holds = state.output
+        && policies.value(name, SPARES_BOUND_QUEUES).is_none()
+        && policies.queues_following(name).next().is_some();
+    let fits = || policies.has_capacity_for(policies.growth(name, &field, b""));
+    (holds && !local.nodes.is_alone() && fits()).then(|| (field, Some(Box::default())))
 }
 
 /// Returns the refusal to pause the output of `name`, with the names of its bound queues. Returns `None` if the request

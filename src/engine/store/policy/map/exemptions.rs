@@ -132,7 +132,7 @@ impl PolicyMap {
     }
 
     /// Returns the prefixes and then the queues that the prefix `name` covers, and whose entries pass `test`.
-    fn names_below(&self, name: &[u8], test: impl Fn(&Entry) -> bool) -> Vec<Name> {
+    pub(super) fn names_below(&self, name: &[u8], test: impl Fn(&Entry) -> bool) -> Vec<Name> {
         let (prefix, true) = split(name) else { return Vec::new() };
         let mut names = Vec::new();
         for (entries, suffix) in [(&self.prefixes, &b"*"[..]), (&self.queues, b"")] {

@@ -8,6 +8,8 @@
 //!   be exempt from a pause of all queues.
 //! - The binding was made by a user who may not pause the queue.
 //! - The pause was made by a user who may not pause all bound queues ([`SPARES_BOUND_QUEUES`]).
+//!
+//! Only a user who may pause a held queue may change the pause that holds it ([`PolicyMap::queues_held_at`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -19,10 +21,24 @@ use super::timed_pauses::is_of_timed_pause;
 use super::{Name, PAUSE, PolicyMap, set_member, split};
 use crate::engine::api::policy::binding::bound_queue_of;
 use crate::engine::store::derived::derived_suffix;
+use crate::types::NodeId;
 
 /// The field that marks a name whose output was paused by a user who may not pause all bound queues. That pause stops none
 /// of them.
 pub(crate) const SPARES_BOUND_QUEUES: &[u8] = b"pause-spares-bound-queues";
+
+/// How the fields begin that mark a name whose local pause holds bound queues back. The first eight characters of the
+/// node's ID follow. Without the mark, other nodes would accept changes that end this pause.
+const HOLDS_LOCALLY: &[u8] = b"pause-holds-bound-queues:";
+
+pub(crate) fn local_hold_field(node: NodeId) -> Name {
+    [HOLDS_LOCALLY, &node.text()[..8]].concat().into()
+}
+
+/// Whether a field only says what a pause means for bound queues. Users neither see nor delete those.
+pub(crate) fn is_pause_mark(field: &[u8]) -> bool {
+    field == SPARES_BOUND_QUEUES || field.starts_with(HOLDS_LOCALLY)
+}
 
 #[derive(Debug, Default)]
 pub(super) struct TopicPauses {
@@ -74,7 +90,60 @@ fn stops_bound_queues(entry: &Entry) -> bool {
     entry.pause(Scope::Node).output && entry.value(SPARES_BOUND_QUEUES).is_none()
 }
 
+/// Whether the entry's own pause stops bound queues on any node.
+fn stops_bound_queues_anywhere(entry: &Entry) -> bool {
+    let is_paused = [Scope::Node, Scope::Cluster].into_iter().any(|scope| entry.pause(scope).output)
+        || entry.values_from(HOLDS_LOCALLY).next().is_some();
+    is_paused && entry.value(SPARES_BOUND_QUEUES).is_none()
+}
+
+/// Which pauses a change of a name can weaken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reach {
+    /// Only that of the name itself.
+    Own,
+    /// Also those of its prefixes, from which the change exempts it.
+    Inherited,
+}
+
 impl PolicyMap {
+    /// Returns the bound queues that follow `name` and are held back, on any node, by a pause within `reach`.
+    pub(crate) fn queues_held_at<'a>(
+        &'a self,
+        name: &'a [u8],
+        reach: Reach,
+    ) -> impl Iterator<Item = &'a [u8]> {
+        let mut holding = Vec::new();
+        for found in self.matches(name, false) {
+            if found.entry.is_exempt(Scope::Cluster)
+                && found.entry.is_exempt(Scope::Node)
+                && !found.entry.pause(Scope::Node).output
+            {
+                holding.clear();
+            }
+            if stops_bound_queues_anywhere(found.entry) && (reach == Reach::Inherited || found.name() == name)
+            {
+                holding.push(found);
+            }
+        }
+        let following = (!holding.is_empty()).then(|| self.queues_following(name)).into_iter().flatten();
+        following.filter(move |queue| holding.iter().any(|found| !found.covers(queue)))
+    }
+
+    /// Whether the binding of `queue` to `bound` holds the queue back on any node.
+    pub(crate) fn is_held_through(&self, bound: &[u8], queue: &[u8]) -> bool {
+        let holds = |name: &[u8]| self.queues_held_at(name, Reach::Inherited).any(|held| held == queue);
+        self.is_bound(bound, queue)
+            && (holds(bound)
+                || self.names_below(bound, stops_bound_queues_anywhere).iter().any(|name| holds(name)))
+    }
+
+    /// The fields of exactly this name that mark a local pause, whichever node has set them.
+    pub(crate) fn local_holds_of(&self, name: &[u8]) -> Vec<Name> {
+        let marks = self.entry(name).into_iter().flat_map(|entry| entry.values_from(HOLDS_LOCALLY));
+        marks.map(|(field, _)| field.into()).collect()
+    }
+
     /// Updates `held` for the changes since the last call. Returns the queues whose entries there were added, removed
     /// or changed.
     pub(super) fn review_topic_pauses(&mut self) -> Vec<Name> {
