@@ -13,6 +13,8 @@ pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
 pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
 /// How the keys begin that the packages make up.
 pub(crate) const RESEND_KEY_PREFIX: &[u8] = b"disque-resend:";
+/// The ID of a task follows.
+pub(crate) const CELERY_RESULT_KEY_PREFIX: &[u8] = b"celery-task-meta-";
 const CELERY_RESULTS: &[u8] = b"celery.results";
 
 /// Returns the suffix of `queue` if the server may have derived the name from that of another queue.
@@ -54,7 +56,7 @@ pub(crate) fn mark_of(extras: &Extras<'_>) -> Option<KeyMark> {
 }
 
 /// Returns the deduplication key as the client wrote it.
-fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+pub(crate) fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     extras.get(KEY)?.get(KEY_MARK_LEN..)
 }
 
@@ -78,7 +80,7 @@ pub(crate) fn is_result_queue(queue: &[u8]) -> bool {
 /// Whether a job or an outcome in `queue` only stores the result of a Celery or Django task. Celery's queue also has
 /// the state of running chords, under other keys.
 pub(crate) fn is_stored_result(queue: &[u8], extras: &Extras<'_>) -> bool {
-    let names_result = |key: &[u8]| queue != CELERY_RESULTS || key.starts_with(b"celery-task-meta-");
+    let names_result = |key: &[u8]| queue != CELERY_RESULTS || key.starts_with(CELERY_RESULT_KEY_PREFIX);
     is_result_queue(queue) && key_of(extras).is_some_and(names_result)
 }
 

@@ -26,6 +26,8 @@ pub(super) const RETAINED_BYTES: usize = INDEX_BYTES + 30;
 
 /// The key prefix of jobs that were replayed into their own queue. They are not retained a second time.
 pub(crate) const REPLAY_KEY_PREFIX: &[u8] = b"again ";
+/// How the key of a job begins that is replayed into another queue.
+pub(crate) const REPLAY_ELSEWHERE_KEY_PREFIX: &[u8] = b"replay ";
 
 /// The retained jobs of each queue, in order of creation.
 #[derive(Debug, Default)]

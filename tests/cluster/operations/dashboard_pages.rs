@@ -169,3 +169,15 @@ fn a_lookup_does_not_wait_for_a_forgotten_node() {
     let (reply, time) = look_up(|net| net.freeze(2), |net| net.forget(1, id(3)));
     assert!(reply == "600 found, 0 unresolved" && time < Millis(100), "{reply} after {time:?}");
 }
+
+#[test]
+fn a_search_of_completed_jobs_leaves_out_what_the_packages_wrote() {
+    let mut net = Net::of(1);
+    let id = net.add_job(0, "ADDJOB q x 0 KEEP 1h DEDUP disque-resend:q0IbMz_4hTT-81aa WINDOW 60");
+    net.call_ok(0, &format!("ACKJOB {id} RESULT \"$disque.no-result too large\""));
+    let matches = ["large", "IBM", "result"].map(|text| {
+        let pages = ask(&mut net, Some(&JobSearch { text: text.as_bytes().into(), ..search("done") }));
+        pages.iter().map(|page| page.matches).sum::<u64>()
+    });
+    assert_eq!(matches, [1, 0, 0]);
+}

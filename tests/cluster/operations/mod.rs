@@ -15,3 +15,4 @@ mod purge_times;
 mod queue_controls;
 mod searches;
 mod selection;
+mod written_texts;

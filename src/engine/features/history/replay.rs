@@ -22,7 +22,7 @@ use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
-use crate::engine::store::retained::REPLAY_KEY_PREFIX;
+use crate::engine::store::retained::{REPLAY_ELSEWHERE_KEY_PREFIX, REPLAY_KEY_PREFIX};
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
 use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, RetainedJob, UnixMillis};
 
@@ -148,7 +148,7 @@ impl Task {
             extras.set(ATTRIBUTES, retained.attributes);
         }
         // A job that is replayed into its own queue is marked by its key, so that it is not retained a second time.
-        let prefix = if self.into == self.queue { REPLAY_KEY_PREFIX } else { b"replay " };
+        let prefix = if self.into == self.queue { REPLAY_KEY_PREFIX } else { REPLAY_ELSEWHERE_KEY_PREFIX };
         let key = [prefix, &self.name, b" ", &id.text()].concat().into();
         let body = BodyArg::Owned(retained.body.to_vec());
         let job = AddJob { timeout: REPLICATION_TIMEOUT, ..AddJob::plain(&self.into, body, extras) };

@@ -2,12 +2,13 @@
 //! applies to exactly the jobs that were listed.
 //!
 //! A search has two texts: `find` is looked for in the start of the body, and `contains` (the *needle*) in the whole
-//! body. Both are also looked for in the job's key, attributes and last error. A page that needs a spilled body is
-//! built again after the body was read.
+//! body. Both are also looked for in the job's key, attributes and last error, as far as a user wrote them
+//! (`written.rs`). A page that needs a spilled body is built again after the body was read.
 
 use std::cell::Cell;
 
 use super::dashboard::{reported_state, shown_part, time_of};
+use super::written::Sought;
 use crate::engine::api::JobState;
 use crate::engine::api::request::states::JobStates;
 use crate::engine::local::Local;
@@ -16,7 +17,7 @@ use crate::engine::store::derived::{dead_letter_source, derived_suffix, is_deriv
 use crate::engine::store::{BodyReads, Job, Phase};
 use crate::types::RetainedJob;
 use crate::types::criteria::Criteria;
-use crate::types::extras::{ATTRIBUTES, GROUP, KEY, KEY_MARK_LEN, LAST_ERROR, Pairs, RESULT, RETAINED};
+use crate::types::extras::{ATTRIBUTES, GROUP, Pairs, RESULT, RETAINED};
 use crate::types::failure::{self, LastFailure};
 use crate::types::search::{Mode, Search};
 use crate::types::text_search::Needle;
@@ -136,13 +137,18 @@ impl<'a> JobMatcher<'a> {
         // Charge only the record. Retained bodies on disk are limited separately, by `BodyReads::used_bytes`.
         self.charge(record.bytes().len());
         let retained = whole.get(RETAINED).and_then(RetainedJob::read);
-        let texts = || {
-            let retained =
-                retained.into_iter().flat_map(|job| names_and_values(job.attributes).chain([job.body]));
-            searched_texts(&whole).chain(whole.get(RESULT)).chain(retained)
+        let has = |sought: Sought<'_>| {
+            sought.is_in_extras(&whole)
+                || whole.get(RESULT).is_some_and(|result| sought.is_in_body(result))
+                || retained
+                    .is_some_and(|job| sought.is_in_attributes(job.attributes) || sought.is_in_body(job.body))
         };
-        (find.is_empty() || texts().any(|text| contains_ascii(text, find)))
-            && self.needle.as_ref().is_none_or(|needle| texts().any(|text| needle.is_in(text)))
+        let text = &self.search.criteria.contains;
+        (find.is_empty() || has(Sought { text: find, is_in: &|bytes| contains_ascii(bytes, find) }))
+            && self
+                .needle
+                .as_ref()
+                .is_none_or(|needle| has(Sought { text, is_in: &|bytes| needle.is_in(bytes) }))
     }
 
     /// Returns whether the search accepts a job by the prefix of its queue, and a dead letter by its source queue.
@@ -208,11 +214,12 @@ impl<'a> JobMatcher<'a> {
     fn has_needle(&self, job: &Job, extras: &Extras<'_>) -> bool {
         let Some(needle) = &self.needle else { return true };
         self.charge(BYTES_PER_JOB + extras.bytes().len());
+        let sought = Sought { text: &self.search.criteria.contains, is_in: &|bytes| needle.is_in(bytes) };
         self.needle_attribute
             .as_ref()
             .is_some_and(|(name, start)| attributes(extras, name).any(|value| start.begins(value)))
-            || searched_texts(extras).any(|value| needle.is_in(value))
-            || needle.is_in(self.body(job))
+            || sought.is_in_extras(extras)
+            || sought.is_in_body(self.body(job))
     }
 
     fn has_find_text(&self, job: &Job, extras: &Extras<'_>) -> bool {
@@ -220,12 +227,13 @@ impl<'a> JobMatcher<'a> {
         let begins = |value: &[u8], start: &[u8]| {
             value.get(..start.len()).is_some_and(|part| part.eq_ignore_ascii_case(start))
         };
+        let sought = Sought { text, is_in: &|bytes| contains_ascii(bytes, text) };
         text.is_empty()
             || self
                 .find_attribute
                 .is_some_and(|(name, start)| attributes(extras, name).any(|value| begins(value, start)))
-            || searched_texts(extras).any(|value| contains_ascii(value, text))
-            || contains_ascii(self.reads.head(job), text)
+            || sought.is_in_extras(extras)
+            || sought.is_in_body(self.reads.head(job))
     }
 
     /// Returns the whole body, or only its head if it is too long for filters.
@@ -241,17 +249,6 @@ impl<'a> JobMatcher<'a> {
     fn charge(&self, bytes: usize) {
         self.examined_bytes.update(|examined| examined + bytes);
     }
-}
-
-/// Returns the texts that a search examines besides the body: the key, the last error, and the attributes' names and
-/// values. Everything else is the server's own data, or an earlier error, and must not get a job deleted.
-fn searched_texts<'e>(extras: &'e Extras<'_>) -> impl Iterator<Item = &'e [u8]> {
-    let key = extras.get(KEY).and_then(|marked| marked.get(KEY_MARK_LEN..));
-    names_and_values(extras.get(ATTRIBUTES).unwrap_or_default()).chain(key).chain(extras.get(LAST_ERROR))
-}
-
-fn names_and_values(attributes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    Pairs::new(attributes).flat_map(|(name, value)| [name, value])
 }
 
 /// Returns the values of the job's attributes that have this name, in any case of ASCII letters.

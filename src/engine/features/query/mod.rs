@@ -1,6 +1,7 @@
 //! Commands that only read.
 
 pub(crate) mod dashboard;
+mod envelopes;
 pub(crate) mod global;
 pub(crate) mod inspect;
 pub(crate) mod matcher;
@@ -8,3 +9,4 @@ pub(crate) mod pages;
 pub(crate) mod scan;
 pub(crate) mod status;
 mod summaries;
+mod written;
