@@ -181,6 +181,7 @@ impl Delivery {
             return false;
         }
         if !local.nodes.is_alone() {
+            prefix.into_iter().for_each(|prefix| self.patterns.note_delivery(prefix));
             self.on_job_delivered(local, queue_id, out);
         }
         true

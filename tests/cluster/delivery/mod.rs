@@ -15,6 +15,7 @@ mod limits;
 mod matching;
 pub mod nack_nocount;
 mod nack_state;
+mod pattern_backlogs;
 mod patterns;
 mod rate_shares;
 mod rates_per_key;

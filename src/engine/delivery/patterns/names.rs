@@ -11,7 +11,7 @@
 //! Routing fetches jobs for a queue that has workers in its line. Workers join the lines of few limited queues, so a node
 //! also *announces* a limited queue when it gets a job: it sends the name to those that have asked lately.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::gathering::{MAX_SUPPLIED, may_be_hidden};
 use super::prefixes::{Indexing, Pattern};
@@ -50,6 +50,11 @@ pub(super) struct RemoteQueues {
     /// How many queues were named that had no job here, and how many fetches have ended since the request.
     named: usize,
     fetches: usize,
+    /// How many jobs the workers have taken since the request, and between the last two requests.
+    taken: u32,
+    taken_before: u32,
+    /// How many jobs were pulled from each node for busy workers.
+    pulled: BTreeMap<NodeIndex, u32>,
 }
 
 /// Another node that has sent ASKNAMES.
@@ -73,6 +78,17 @@ impl RemoteQueues {
 
     pub(super) fn note_fetch(&mut self) {
         self.fetches += 1;
+    }
+
+    pub(super) fn note_delivery(&mut self) {
+        self.taken = self.taken.saturating_add(1);
+    }
+
+    /// Returns how many more jobs busy workers may pull from a node before the next request: half as many again as they
+    /// take in that time. More would only wait here instead of there, and each move leaves a replica.
+    fn allowance(&self, node: NodeIndex) -> u32 {
+        let taken = self.taken.max(self.taken_before).max(1);
+        taken.saturating_add(taken / 2).saturating_sub(self.pulled.get(&node).copied().unwrap_or(0))
     }
 
     /// Returns how many fetches are likely to end within `span`.
@@ -103,7 +119,8 @@ impl RemoteQueues {
     }
 
     fn ask(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
-        *self = RemoteQueues { asked_at: local.store.now, ..RemoteQueues::default() };
+        *self =
+            RemoteQueues { asked_at: local.store.now, taken_before: self.taken, ..RemoteQueues::default() };
         let supporting = local.nodes.members_with(Features::PATTERNS);
         local.nodes.send_all(supporting, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
     }
@@ -207,7 +224,7 @@ impl Delivery {
     }
 
     /// Handles NAMES: another node has jobs in these queues. Spreads the blocked workers over the queues' lines, which
-    /// makes routing fetch the jobs. If no worker is blocked, pulls the jobs instead (`routing/pulling.rs`).
+    /// makes routing fetch the jobs. If no worker is blocked, pulls about as many jobs as the workers take (`routing/pulling.rs`).
     pub(crate) fn names_message(
         &mut self,
         local: &mut Local,
@@ -229,13 +246,17 @@ impl Delivery {
         let (names, overflow): (Vec<_>, Vec<_>) =
             names.into_iter().partition(|name| pattern.remote.insert(&local.store, name));
         let workers: Vec<WaiterKey> = pattern.waiters.values().take(JOINS_PER_MESSAGE).copied().collect();
-        // A worker leaves all lines when it gets a job, and then rejoins only those in `RemoteQueues`. So the queues that
-        // do not fit there are pulled.
-        self.pull_from(local, sender, &overflow, out);
         let watched = self.watch_named(local, sender, prefix, &names, out);
         if workers.is_empty() {
-            return self.pull_from(local, sender, &names[watched..], out);
+            let allowance = self.patterns.get(prefix).remote.allowance(sender);
+            let pulled =
+                self.pull_from(local, sender, &[&names[watched..], &overflow].concat(), Some(allowance), out);
+            *self.patterns.get(prefix).remote.pulled.entry(sender).or_default() += pulled;
+            return;
         }
+        // A worker leaves all lines when it gets a job, and then rejoins only those in `RemoteQueues`. So the queues that
+        // do not fit there are pulled.
+        self.pull_from(local, sender, &overflow, None, out);
         let workers_per_queue = (JOINS_PER_MESSAGE / names.len().max(1)).min(workers.len());
         let mut workers = workers.iter().cycle();
         for name in names.iter().filter(|_| workers_per_queue > 0) {

@@ -85,6 +85,11 @@ impl Patterns {
         queues.update_prefixes(queue_id, jobs);
     }
 
+    /// Counts a job that a worker has got by a prefix.
+    pub(in crate::engine::delivery) fn note_delivery(&mut self, prefix: &[u8]) {
+        self.by_prefix.get_mut(prefix).into_iter().for_each(|pattern| pattern.remote.note_delivery());
+    }
+
     /// Registers a client's prefix, unless it is already in use. Refuses a new prefix for which there is no memory.
     pub(super) fn admit(&mut self, store: &mut Store, prefix: &[u8]) -> Result<(), Refusal> {
         if !self.by_prefix.contains_key(prefix) {

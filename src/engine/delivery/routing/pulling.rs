@@ -17,6 +17,7 @@ use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::{Bulk, QueueId};
+use crate::engine::store::queue::pulls;
 use crate::engine::store::{Queue, Store};
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
@@ -58,17 +59,18 @@ impl Delivery {
         Some(count)
     }
 
-    /// Pulls from one node, without watching the queue.
-    fn pull_once(&mut self, local: &mut Local, nodes: NodeSet, queue_id: QueueId, out: &mut Effects) {
-        if let Some(count) = begin_pull(local, queue_id, nodes) {
-            self.send_need_jobs(
-                local,
-                nodes.intersection(local.nodes.with_ownership()),
-                queue_id,
-                count,
-                out,
-            );
-        }
+    /// Pulls up to `most` jobs from one node, without watching the queue. Returns how many it has requested.
+    fn pull_once(
+        &mut self,
+        local: &mut Local,
+        nodes: NodeSet,
+        queue_id: QueueId,
+        most: u32,
+        out: &mut Effects,
+    ) -> u32 {
+        let Some(count) = begin_pull(local, queue_id, nodes).map(|count| count.min(most)) else { return 0 };
+        self.send_need_jobs(local, nodes.intersection(local.nodes.with_ownership()), queue_id, count, out);
+        count
     }
 
     /// Pulls from slow and older nodes and renews the watches, as far as that is due, for those queues of a request that have no job
@@ -92,19 +94,27 @@ impl Delivery {
     }
 
     /// Pulls from `node` for those of the named queues that have no job for a worker here. This serves workers that fetch by a pattern
-    /// and do not wait for these queues.
+    /// and do not wait for these queues. Busy workers have an `allowance` of jobs, which goes to the first queues. Returns how
+    /// many jobs were requested.
     pub(in crate::engine::delivery) fn pull_from(
         &mut self,
         local: &mut Local,
         node: NodeIndex,
         names: &[Box<[u8]>],
+        allowance: Option<u32>,
         out: &mut Effects,
-    ) {
+    ) -> u32 {
+        let share =
+            |jobs: u32| jobs.div_ceil(names.len().max(1) as u32).min(rules::MAX_PULL_FOR_BUSY_PATTERN);
+        let (each, mut requested) = (allowance.map_or(MAX_JOBS, share), 0);
         for name in names {
-            if let Some(queue_id) = dry_queue(&mut local.store, name) {
-                self.pull_once(local, NodeSet::only(node), queue_id, out);
+            if allowance.is_none_or(|jobs| requested < jobs)
+                && let Some(queue_id) = dry_queue(&mut local.store, name)
+            {
+                requested += self.pull_once(local, NodeSet::only(node), queue_id, each, out);
             }
         }
+        requested
     }
 
     /// Pulls from the node that has last sent jobs of a queue, if a worker has taken one since.
@@ -121,6 +131,7 @@ impl Delivery {
                 local,
                 NodeSet::only(node).intersection(local.coordinators.peers()),
                 queue_id,
+                MAX_JOBS,
                 out,
             );
         }
@@ -135,12 +146,17 @@ impl Delivery {
         count: u32,
         out: &mut Effects,
     ) {
-        let now = local.store.now;
-        let has_jobs_but_no_workers = |queue: &Queue| queue.spare_count() > 0 && !has_workers(queue, now);
         let found = local.store.queues.find_queue(name);
-        let Some((queue_id, queue)) = found.filter(|(_, queue)| has_jobs_but_no_workers(queue)) else {
-            return;
+        let Some((queue_id, queue)) = found.filter(|(_, queue)| queue.spare_count() > 0) else { return };
+        // Idle pattern workers join the lines of few limited queues, and pull the others. They go before the busy ones here.
+        let may_be_idle = count > rules::MAX_PULL_FOR_BUSY_PATTERN || queue.policy().has_length_limit();
+        let keeps_jobs = match may_be_idle && queue.limiter().is_some() {
+            true => has_own_workers(queue, local.store.now),
+            false => has_workers(&local.store, queue_id),
         };
+        if keeps_jobs {
+            return;
+        }
         let (count, bytes) = size_of_answer(local, queue, sender, count.clamp(1, MAX_JOBS) as usize);
         if count > 0 {
             local.rt.windows.count(Bulk::Shipment, bytes);
@@ -171,8 +187,15 @@ pub(in crate::engine::delivery) fn has_room(local: &Local) -> bool {
 }
 
 /// Whether a worker waits for a queue, or has taken one of its jobs lately.
-pub(super) fn has_workers(queue: &Queue, now: UnixMillis) -> bool {
+pub(super) fn has_own_workers(queue: &Queue, now: UnixMillis) -> bool {
     !queue.line.is_empty() || queue.traffic.as_ref().is_some_and(|traffic| traffic.pulls.has_workers(now))
+}
+
+/// Whether the workers of this node will get to a queue's jobs. Pattern workers count for all their queues, although each
+/// may have its turn only after a long time.
+pub(super) fn has_workers(store: &Store, queue_id: QueueId) -> bool {
+    store.queues.queue(queue_id).is_some_and(|queue| has_own_workers(queue, store.now))
+        || store.queues.is_wanted_by_pattern(queue_id, store.now - pulls::PERIOD, &store.jobs)
 }
 
 /// Returns how many of the `wanted` jobs a pull of node `to` gets, and their bytes. A MOVE pulls again every few milliseconds, so

@@ -8,6 +8,8 @@ use crate::engine::store::queue::demand::DeferredCall;
 
 /// The minimum number of jobs that a node pulls into an empty queue.
 const MIN_PULL_INTO_EMPTY: u32 = 8;
+/// The most jobs of one queue that a node pulls for busy pattern workers. A larger request comes from idle ones.
+pub(super) const MAX_PULL_FOR_BUSY_PATTERN: u32 = MIN_PULL_INTO_EMPTY - 1;
 
 /// A coordinator's call for jobs. The store keeps it in the same form if it has to be deferred.
 pub(super) type Call = DeferredCall;

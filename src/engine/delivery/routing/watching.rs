@@ -9,7 +9,7 @@
 //! that has just begun a long job, or has left for good.
 
 use super::Routing;
-use super::pulling::{has_workers, size_of_answer};
+use super::pulling::{has_own_workers, has_workers, size_of_answer};
 use super::rules;
 use super::transfer::Transferred;
 use crate::bus::MAX_JOBS;
@@ -155,7 +155,8 @@ impl Delivery {
         let Store { queues, jobs, now, .. } = &local.store;
         let queue = queues.queue(queue_id).expect("the caller has opened it");
         let useful = queue.candidates_from(pull.min_priority, 2 * MAX_JOBS, jobs);
-        let wanted = rules::answer_size(pull, useful.min(queue.spare_count()), has_workers(queue, *now));
+        let wanted =
+            rules::answer_size(pull, useful.min(queue.spare_count()), has_workers(&local.store, queue_id));
         let (count, bytes) = size_of_answer(local, queue, to, wanted as usize);
         let mut moved = Transferred::default();
         if count > 0 && local.coordinators.is_available(&local.nodes, &local.nodes.id(to), *now) {
@@ -209,7 +210,7 @@ impl Delivery {
     pub(super) fn report_supply(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         let Store { queues, jobs, now, .. } = &mut local.store;
         let Some(queue) = queues.queue_mut(queue_id) else { return };
-        let (supply, has_workers) = (queue.supply(jobs), has_workers(queue, *now));
+        let (supply, has_workers) = (queue.supply(jobs), has_own_workers(queue, *now));
         let (nodes, review_at) = queue.traffic_mut(*now).watchers.review(supply, has_workers, *now);
         if !nodes.is_empty() {
             let queue = local.store.queues.name(queue_id).to_vec().into();
