@@ -6,7 +6,7 @@
 //! 2. `getjob/waiters.rs`: the table of blocked clients.
 //! 3. `getjob/blocking.rs`: blocks clients, and serves them or times them out.
 //! 4. `getjob/gathering.rs`, `getjob/shares.rs` and `getjob/remote_jobs.rs`: give a busy worker the jobs that it would get from a
-//!    single node.
+//!    single node. `getjob/gatherers.rs` lists the workers that wait for them.
 //! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
 //! 6. `getjob/charges.rs`: the memory that a blocked client reserves.
 //!
@@ -17,6 +17,7 @@
 mod batches;
 mod blocking;
 pub(super) mod charges;
+mod gatherers;
 pub(super) mod gathering;
 mod remote_jobs;
 pub(super) mod shares;
@@ -36,6 +37,14 @@ use blocking::FetchOptions;
 use charges::intern_if_capacity;
 use gathering::{Choice, GATHER_TIMEOUT};
 use waiters::Continuation;
+
+/// The terms on which a worker gets a job.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Terms<'a> {
+    pub(super) lease: Option<Millis>,
+    /// The prefix of its pattern, from which dead letters and status checks may be hidden.
+    pub(super) prefix: Option<&'a [u8]>,
+}
 
 impl Delivery {
     /// Handles GETJOB: replies with the available jobs, or blocks the client.
@@ -86,7 +95,7 @@ impl Delivery {
         } else {
             // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
-            self.take_round_robin(local, &queues, count, lease, out);
+            self.take_round_robin(local, &queues, count, Terms { lease, prefix: None }, out);
             let rows = out.rows_since(mark);
             if !local.coordinators.old_members().is_empty() {
                 self.ask_legacy_nodes_for_empty_queues(local, names(), out);
@@ -135,13 +144,13 @@ impl Delivery {
         local: &mut Local,
         queues: &[QueueId],
         mut wanted: u64,
-        lease: Option<Millis>,
+        terms: Terms<'_>,
         out: &mut Effects,
     ) {
         loop {
             let wanted_before = wanted;
             for queue_id in queues {
-                if wanted > 0 && self.deliver_one(local, *queue_id, wanted, lease, out) {
+                if wanted > 0 && self.deliver_one(local, *queue_id, wanted, terms, out) {
                     wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
                 }
             }
@@ -158,17 +167,21 @@ impl Delivery {
         local: &mut Local,
         queue_id: QueueId,
         wanted: u64,
-        lease: Option<Millis>,
+        Terms { lease, prefix }: Terms<'_>,
         out: &mut Effects,
     ) -> bool {
         debug_assert!(wanted > 0, "the client wants a job");
-        let is_delivered = local.store.deliver(queue_id, lease, out)
-            || (self.try_to_make_deliverable(local, queue_id, wanted, out)
-                && local.store.deliver(queue_id, lease, out));
+        let deliver = |store: &mut Store, out: &mut Effects| match prefix {
+            None => store.deliver(queue_id, lease, out),
+            Some(prefix) => store.deliver_by_pattern(queue_id, prefix, lease, out),
+        };
+        let is_delivered = deliver(&mut local.store, out)
+            || (self.try_to_make_deliverable(local, queue_id, wanted, out) && deliver(&mut local.store, out));
         if !is_delivered {
             return false;
         }
         if !local.nodes.is_alone() {
+            prefix.into_iter().for_each(|prefix| self.patterns.note_delivery(prefix));
             self.on_job_delivered(local, queue_id, out);
         }
         true
