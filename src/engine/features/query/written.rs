@@ -134,34 +134,11 @@ fn is_key_of_tick(key: &[u8], attributes: &[u8]) -> bool {
 
 /// Whether a text has the form in which a schedule writes a time, as in `2027-01-05T09:00:00+01:00`.
 fn is_time(text: &[u8]) -> bool {
-    matches!(
-        text,
-        [
-            _,
-            _,
-            _,
-            _,
-            b'-',
-            _,
-            _,
-            b'-',
-            _,
-            _,
-            b'T',
-            _,
-            _,
-            b':',
-            _,
-            _,
-            b':',
-            _,
-            _,
-            b'+' | b'-',
-            _,
-            _,
-            b':',
-            _,
-            _
-        ]
-    )
+    const FORM: &[u8] = b"0000-00-00T00:00:00+00:00";
+    let fits = |(byte, form): (&u8, &u8)| match form {
+        b'0' => byte.is_ascii_digit(),
+        b'+' => matches!(byte, b'+' | b'-'),
+        _ => byte == form,
+    };
+    text.len() == FORM.len() && text.iter().zip(FORM).all(fits)
 }
