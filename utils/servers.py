@@ -79,8 +79,9 @@ class Connection:
 
 
 class Node(Connection):
-    def __init__(self, folder, programs, options):
+    def __init__(self, folder, programs, options, login=()):
         os.mkdir(folder)
+        self.login = login
         self.port = free_port()
         self.arguments = ["--port", str(self.port), "--dir", folder, "--bind", "127.0.0.1", *options]
         self.start(programs)
@@ -95,6 +96,8 @@ class Node(Connection):
             super().__init__(self.port)
         except OSError:
             return False
+        if self.login:
+            self.ask("AUTH", *self.login)
         return self.ask("QLEN", "q").startswith(b":")
 
     def kill(self):

@@ -29,27 +29,12 @@ LOGINS = {
     "an aclfile": Login(["--aclfile", "file"], OPERATOR + "user default off\n", "operator"),
     "an aclfile without default": Login(["--aclfile", "file"], OPERATOR, "operator"),
     "ACL SETUSER": Login(
-        [], "", "operator", ("ACL SETUSER operator on >secret ~* +@all", "AUTH operator secret", "ACL SETUSER default off")
+        [],
+        "",
+        "operator",
+        ("ACL SETUSER operator on >secret ~* +@all", "AUTH operator secret", "ACL SETUSER default off"),
     ),
 }
-
-
-class GuardedNode(Node):
-    def __init__(self, folder: Path, programs: str, login: Login) -> None:
-        self.user = login.user
-        file = folder.with_suffix(".file")
-        file.write_text(login.file)
-        options = [str(file) if word == "file" else word for word in login.options]
-        super().__init__(str(folder), programs, [*options, "--appendonly", "yes"])
-
-    def is_ready(self) -> bool:
-        if super().is_ready():
-            self.ask("AUTH", self.user, "secret")
-            return True
-        with contextlib.suppress(AttributeError, OSError):
-            self.ask("AUTH", self.user, "secret")
-            return bool(self.ask("QLEN", "q").startswith(b":"))
-        return False
 
 
 def check_logins(earlier: str, this: str) -> None:
@@ -62,11 +47,14 @@ def check_logins(earlier: str, this: str) -> None:
 
 
 @contextlib.contextmanager
-def cluster(programs: str, login: Login) -> Iterator[list[GuardedNode]]:
+def cluster(programs: str, login: Login) -> Iterator[list[Node]]:
     with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
         nodes = []
         for number in range(3):
-            nodes.append(GuardedNode(Path(folder, str(number)), programs, login))
+            file = Path(folder, f"file-{number}")
+            file.write_text(login.file)
+            options = [str(file) if word == "file" else word for word in (*login.options, "--appendonly", "yes")]
+            nodes.append(Node(f"{folder}/{number}", programs, options, (login.user, "secret")))
             stack.callback(nodes[-1].kill)
         join(nodes)
         for node in nodes:
@@ -75,7 +63,7 @@ def cluster(programs: str, login: Login) -> Iterator[list[GuardedNode]]:
         yield nodes
 
 
-def upgrade(nodes: list[GuardedNode], earlier: str, this: str, remedy: list[str]) -> None:
+def upgrade(nodes: list[Node], earlier: str, this: str, remedy: list[str]) -> None:
     added = add_jobs(nodes, "before")
     nodes[0].kill()
     command = [f"{this}/disque-server", *nodes[0].arguments]
@@ -98,7 +86,7 @@ def upgrade(nodes: list[GuardedNode], earlier: str, this: str, remedy: list[str]
         added -= set(bodies)
 
 
-def downgrade(nodes: list[GuardedNode], earlier: str) -> None:
+def downgrade(nodes: list[Node], earlier: str) -> None:
     """Return one node to the earlier version, which must not take that for an edit that opens the default user."""
     nodes[0].kill()
     nodes[0].start(earlier)
@@ -107,7 +95,7 @@ def downgrade(nodes: list[GuardedNode], earlier: str) -> None:
         assert Connection(node.port).ask("QLEN", "q").startswith(b"-NOAUTH")
 
 
-def add_secret(nodes: list[GuardedNode]) -> None:
+def add_secret(nodes: list[Node]) -> None:
     for node in nodes:
         assert node.ask("CONFIG", "SET", "cluster-auth", "optional", "cluster-secret", SECRET) == b"+OK\r\n"
     wait_for(lambda: all(b"cluster_links_sealed:4\r" in node.ask("INFO", "cluster") for node in nodes))
@@ -115,7 +103,7 @@ def add_secret(nodes: list[GuardedNode]) -> None:
         assert node.ask("CONFIG", "SET", "cluster-auth", "required") == b"+OK\r\n"
 
 
-def add_jobs(nodes: list[GuardedNode], label: str) -> set[bytes]:
+def add_jobs(nodes: list[Node], label: str) -> set[bytes]:
     """Add a job with one replica and one with three at each node, and return their bodies."""
     bodies = set()
     for node in nodes:
