@@ -268,13 +268,13 @@ fn an_aclfile_admits_the_default_user_only_by_its_line_or_by_requirepass() {
     fs::write(node.dir.path().join("file"), OPERATOR).unwrap();
     assert_eq!(node.log_in("AUTH operator secret").run("ACL LOAD"), Value::ok());
     assert!(ping(&node).starts_with("NOAUTH"));
-    assert_ne!(node.server().connect().run("AUTH default anything"), Value::ok());
 
     assert_eq!(node.log_in("AUTH operator secret").run("ACL SAVE"), Value::ok());
     node.restart("--aclfile file --requirepass word").unwrap();
     assert_eq!(node.log_in("AUTH word").run("QLEN q"), Value::Int(0));
     node.restart("--aclfile file").unwrap();
     assert!(ping(&node).starts_with("NOAUTH"));
+    assert_ne!(node.server().connect().run("AUTH default anything"), Value::ok());
 
     fs::write(node.dir.path().join("file"), open).unwrap();
     node.restart("--aclfile file").unwrap();
