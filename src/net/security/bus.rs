@@ -25,19 +25,35 @@ impl Security {
         self.refuses_all_nodes
     }
 
-    pub(super) fn would_refuse_all_nodes(&self, config: &Configuration) -> bool {
+    /// Whether this node would refuse all nodes under `config`, after `change`.
+    pub(super) fn would_refuse_all_nodes(&self, config: &Configuration, change: &UsersChange) -> bool {
         let needs_certificate =
             config.port == 0 && config.tls_port != 0 && config.tls_auth_clients == TlsAuthClients::Yes;
-        let needs_login = config.requirepass.bytes().is_some()
-            || needs_certificate
-            || !self.users.default_user().is_open_to_all_jobs();
+        let needs_login =
+            config.requirepass.bytes().is_some() || needs_certificate || !self.is_default_open_after(change);
         let checks_nodes = has_secret(config) || config.tls_cluster == TlsCluster::Yes;
         needs_login && config.cluster_auth == ClusterAuth::Required && !checks_nodes
     }
 
-    /// Refuses a configuration under which a member could not talk to its cluster.
-    pub(in crate::net) fn check_bus(&self, config: &Configuration, engine: &Engine) -> Result<(), String> {
-        if is_in_cluster(config, engine) && self.would_refuse_all_nodes(config) {
+    /// Whether the default user may fetch all jobs without a password once `change` is made.
+    fn is_default_open_after(&self, change: &UsersChange) -> bool {
+        let (default, mut changed) = (self.users.default_user(), Users::default());
+        let rules = change.set.get(default.name());
+        if rules.is_none() && !change.removed.iter().any(|name| **name == *default.name()) {
+            return default.is_open_to_all_jobs();
+        }
+        changed.adopt_user(default.name(), rules.map(|rules| &**rules));
+        changed.default_user().is_open_to_all_jobs()
+    }
+
+    /// Refuses a configuration, together with a change of the users, under which a member could not talk to its cluster.
+    pub(in crate::net) fn check_bus(
+        &self,
+        config: &Configuration,
+        change: &UsersChange,
+        engine: &Engine,
+    ) -> Result<(), String> {
+        if is_in_cluster(config, engine) && self.would_refuse_all_nodes(config, change) {
             return Err(format!("In a cluster, this is unsafe: {BUS_UNPROTECTED}"));
         }
         Ok(())
@@ -55,10 +71,7 @@ impl Security {
             ClusterAuth::Optional => true,
             ClusterAuth::Required => !has_secret(config),
         };
-        let mut changed = Users::default();
-        changed.adopt_user(b"default", change.set.get(b"default".as_slice()).map(|rules| &**rules));
-        let locks =
-            self.users.default_user().is_open_to_all_jobs() && !changed.default_user().is_open_to_all_jobs();
+        let locks = self.users.default_user().is_open_to_all_jobs() && !self.is_default_open_after(change);
         if locks && is_local && is_in_cluster(config, engine) {
             Err(USERS_NOT_SHARED.to_owned())
         } else {

@@ -31,7 +31,7 @@ use super::socket::tls::Acceptor;
 use crate::acl::Users;
 use crate::command::internal::CommandTable;
 use crate::config::Configuration;
-use crate::engine::ClientId;
+use crate::engine::{ClientId, UsersChange};
 use crate::types::UnixMillis;
 use certificates::Certificates;
 use lookups::Lookups;
@@ -102,7 +102,7 @@ impl Security {
         // `are_told` is true once any user was added or changed.
         self.checks_permissions = self.users.are_told() || password.is_some();
         self.is_open = self.users.is_open(password);
-        self.refuses_all_nodes = self.would_refuse_all_nodes(config);
+        self.refuses_all_nodes = self.would_refuse_all_nodes(config, &UsersChange::default());
         connections.set_demands_login(self.checks_permissions && !self.is_open);
         connections.set_local_only(self.is_local_only(config));
     }

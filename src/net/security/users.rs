@@ -22,6 +22,10 @@ use crate::types::{Millis, UnixMillis};
 /// How much too early the time of a file may be. The kernel advances it only with each timer tick.
 const FILE_TIME_RESOLUTION: Millis = Millis(10);
 
+/// The name under which the record of `aclfile` has the rules that a missing line for `default` implies. No user can have it.
+/// Under the name `default`, 0.12.0 would take the missing line for an edit that admits everybody.
+const IMPLIED_DEFAULT: &[u8] = b"default without a line";
+
 /// What the edits of `aclfile` that a start has found take away.
 #[derive(Debug)]
 pub(super) struct Revocations {
@@ -56,7 +60,7 @@ impl Security {
         // commands that the category has lost.
         let last_read = engine.stored().users_in_file();
         let migrated = migrate_file_users(&text, last_read, &self.users, &mut edits.set);
-        let locked_default = self.lock_default(&text, &mut edits, config);
+        let locked_default = self.follow_default_line(&file, &mut edits, config);
         self.check_empty_file(&text, &edits, config)?;
         // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
         let since_edit = last_change(&path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
@@ -68,20 +72,23 @@ impl Security {
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
     }
 
-    /// Corrects the edits of a start if `text`, the ACL file, has no line for the default user. Returns that user's new rules
-    /// if they are not among the edits.
-    ///
-    /// The record of the file does not have the implied rules, since 0.12.0 would take their absence for an edit that admits
-    /// everybody.
-    fn lock_default(
+    /// Corrects the edits of a start for a line of the default user that is missing in `file`, or was until now. Returns that
+    /// user's new rules if they are not among the edits.
+    fn follow_default_line(
         &self,
-        text: &[u8],
+        file: &UserRules,
         edits: &mut UsersChange,
         config: &Configuration,
     ) -> Option<(Box<[u8]>, Box<[u8]>)> {
-        let (implied, default) = (Users::implied_default(text)?, self.users.default_user());
-        if let Some(at) = edits.removed.iter().position(|name| **name == *default.name()) {
-            edits.set.insert(edits.removed.remove(at), implied);
+        let default = self.users.default_user();
+        edits.set.remove(IMPLIED_DEFAULT);
+        // A new line with the initial rules is not among the edits, since those rules are stored as no row.
+        if take_removal(edits, IMPLIED_DEFAULT) && !edits.set.contains_key(default.name()) {
+            edits.removed.push(default.name().into());
+        }
+        let implied = file.get(IMPLIED_DEFAULT)?;
+        if take_removal(edits, default.name()) {
+            edits.set.insert(default.name().into(), implied.clone());
             return None;
         }
         if default.needs_no_password() && config.requirepass.bytes().is_none() {
@@ -166,9 +173,9 @@ impl Security {
     ) -> Result<UsersChange, String> {
         let UsersFile { text, users: file } = file;
         let mut loaded = file.clone();
-        loaded.extend(
-            Users::implied_default(&text).map(|rules| (self.users.default_user().name().into(), rules)),
-        );
+        if let Some(rules) = loaded.remove(IMPLIED_DEFAULT) {
+            loaded.insert(self.users.default_user().name().into(), rules);
+        }
         let change = difference(&self.users.rules(), &loaded);
         self.check_empty_file(&text, &change, config)?;
         Ok(UsersChange { file: Some(file), ..change })
@@ -220,6 +227,11 @@ impl Security {
         }
         (names, self.recheck_connections(&earlier_default, config, connections))
     }
+}
+
+/// Drops the removal of a user from the edits. Returns whether there was one.
+fn take_removal(edits: &mut UsersChange, user: &[u8]) -> bool {
+    edits.removed.extract_if(.., |name| **name == *user).count() > 0
 }
 
 fn has_changed(user: &[u8], within: &RangeInclusive<UnixMillis>, engine: &Engine) -> bool {
@@ -315,5 +327,7 @@ pub(super) fn read_users(path: &Path) -> Result<UsersFile, String> {
     for warning in warnings {
         tracing::warn!("aclfile {}: {warning}", path.display());
     }
-    Ok(UsersFile { text, users: users.rules() })
+    let mut users = users.rules();
+    users.extend(Users::implied_default(&text).map(|rules| (IMPLIED_DEFAULT.into(), rules)));
+    Ok(UsersFile { text, users })
 }

@@ -284,9 +284,19 @@ impl Server {
         self.load_certificates(&self.config.clone())?;
         self.security.open_audit_log(&self.config)?;
         self.adopt_users();
-        if self.config.aclfile.is_some() {
+        let edits = match self.config.aclfile {
+            Some(_) => {
+                Some(self.security.edits_of_aclfile(&self.engine, &self.config, self.reactor.now())?)
+            }
+            None => None,
+        };
+        self.security.check_bus(
+            &self.config,
+            edits.as_ref().unwrap_or(&UsersChange::default()),
+            &self.engine,
+        )?;
+        if let Some(edits) = edits {
             let before = self.engine.stored().users();
-            let edits = self.security.edits_of_aclfile(&self.engine, &self.config, self.reactor.now())?;
             self.submit_users(edits, Control::UserEdits)?;
             self.security.audit_start(&before, &self.engine.stored().users(), self.reactor.clock().now_us());
             if !self.finish_saving_nodes() {
@@ -294,7 +304,6 @@ impl Server {
             }
             remove_interrupted_save(&self.config);
         }
-        self.security.check_bus(&self.config, &self.engine)?;
         self.security.warn_of_earlier_categories();
         self.configure_failure_handling();
         self.follow_barrier();

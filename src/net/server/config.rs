@@ -1,6 +1,7 @@
 //! The CONFIG command: reads the configuration, and passes a change of it to the subsystems.
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
+use crate::engine::UsersChange;
 use crate::engine::internal::{Control, Input};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
@@ -81,7 +82,7 @@ impl Server {
             }
         }
         secrets::check_change(&changed, parameters)
-            .and_then(|()| self.security.check_bus(&changed, &self.engine))
+            .and_then(|()| self.security.check_bus(&changed, &UsersChange::default(), &self.engine))
             .map_err(|reason| SetError::SecretFile { reason })?;
         if includes_any(parameters, &TLS) {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;

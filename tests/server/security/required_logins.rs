@@ -282,6 +282,30 @@ fn an_aclfile_admits_the_default_user_only_by_its_line_or_by_requirepass() {
 }
 
 #[test]
+fn adding_the_line_of_the_default_user_admits_everybody_again() {
+    let mut node = Node::start(OPERATOR, "--aclfile file");
+    node.restart("--aclfile file").unwrap();
+    fs::write(node.dir.path().join("file"), format!("{OPERATOR}{OPEN_DEFAULT}")).unwrap();
+    node.restart("--aclfile file").unwrap();
+    let mut client = node.server().connect();
+    assert_eq!(all_text(&client.run("ACL USERS")), "default operator");
+
+    // The line is no edit at later starts.
+    assert_eq!(client.run("ACL SETUSER default resetpass"), Value::ok());
+    node.restart("--aclfile file").unwrap();
+    assert!(text(&node.server().connect().run("PING")).starts_with("NOAUTH"));
+}
+
+#[test]
+fn a_start_that_is_refused_changes_no_user() {
+    let mut nodes = [(); 2].map(|()| Node::start(OPERATOR, ""));
+    join(nodes.iter().map(Node::server));
+    assert_names_the_remedies(&nodes[0].restart("--aclfile file").unwrap_err());
+    nodes[0].restart("").unwrap();
+    assert_eq!(all_text(&nodes[0].server().connect().run("ACL USERS")), "default");
+}
+
+#[test]
 fn a_first_aclfile_without_the_default_user_keeps_what_commands_gave_that_user() {
     for (rules, is_admitted) in [(">word", true), (">word off", false)] {
         let mut node = Node::start(OPERATOR, "");
