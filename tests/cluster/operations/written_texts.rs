@@ -118,6 +118,9 @@ fn the_envelopes_of_frameworks_are_not_searched() {
         &format!("IBM shop.bill region {UUID}"),
         "chain json utf 73c0 1989 retries celery task",
     );
+    let step = r#"[{\"task\": \"shop.mail\", \"args\": [\"SAP\"], \"kwargs\": {\"to\": 1}, \"options\": {\"task_id\": \"f00d\"}, \"immutable\": false}]"#;
+    let chain = CELERY.replace(r#"\"chain\": null"#, &format!(r#"\"chain\": {step}"#));
+    check_body(&chain, "IBM shop.mail SAP", "chain args options f00d immutable task");
     check_body(DJANGO, "IBM shop.bill \"region\":\"eu\"", "task default ready error 2027");
     check_body(LARAVEL, &format!("IBM Bill customer region {UUID}"), "queue timeout 73c0 name 1799");
     check_body(SYMFONY, "IBM Bill customer", "class messenger stamps headers");

@@ -83,7 +83,12 @@ pub(super) fn search(data: &[u8], sought: Sought<'_>) -> Option<bool> {
     for (at, expected) in first.split(' ').enumerate() {
         match names.next() {
             Some(name) if name == expected.as_bytes() => {}
-            None if at >= 2 && !data.trim_ascii_end().ends_with(b"}") => break,
+            // Celery's arguments may fill all that FIND sees.
+            None if (at >= 2 || data.starts_with(br#"{"body": "[["#))
+                && !data.trim_ascii_end().ends_with(b"}") =>
+            {
+                break;
+            }
             _ => return None,
         }
     }
@@ -125,8 +130,23 @@ fn search_celery_body(value: &[u8], sought: Sought<'_>) -> bool {
         text.len().is_multiple_of(4)
             && text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(byte))
     };
-    let arguments = &value[..memmem::rfind(value, br#"{\"callbacks\":"#).unwrap_or(value.len())];
-    !unquoted(value).is_some_and(is_base64) && (sought.is_in)(arguments)
+    let (arguments, links) =
+        value.split_at(memmem::rfind(value, br#"{\"callbacks\":"#).unwrap_or(value.len()));
+    !unquoted(value).is_some_and(is_base64)
+        && ((sought.is_in)(arguments) || search_celery_links(links, sought))
+}
+
+/// Each linked task begins with these fields, in this order. The user wrote the values of all but the last.
+fn search_celery_links(mut rest: &[u8], sought: Sought<'_>) -> bool {
+    const NAMES: [&[u8]; 4] = [br#"\"task\":"#, br#"\"args\":"#, br#"\"kwargs\":"#, br#"\"options\":"#];
+    for (at, name) in NAMES.iter().enumerate().cycle() {
+        let Some(end) = memmem::find(rest, name) else { break };
+        if at > 0 && (sought.is_in)(&rest[..end]) {
+            return true;
+        }
+        rest = &rest[end + name.len()..];
+    }
+    false
 }
 
 /// Symfony's default serializer writes the stamps of a message, and then the message.
