@@ -34,10 +34,18 @@ struct Backlog {
     job_time: Millis,
     /// How many of the workers name ten queues instead.
     named: usize,
+    /// The time between the jobs of the initial backlog.
+    gap: Millis,
 }
 
-const PLAIN: Backlog =
-    Backlog { policy: "fair no", queues: 200, priorities: 1, job_time: Millis(200), named: 0 };
+const PLAIN: Backlog = Backlog {
+    policy: "fair no",
+    queues: 200,
+    priorities: 1,
+    job_time: Millis(200),
+    named: 0,
+    gap: Millis(0),
+};
 
 impl Backlog {
     fn moves_per_delivery(self) -> f64 {
@@ -57,6 +65,9 @@ impl Backlog {
                     (drawn >> 32) % self.priorities,
                 );
                 added += 1;
+                if added < 4900 && self.gap > Millis(0) {
+                    net.run(self.gap);
+                }
             }
             crew.run(&mut net, Millis(self.job_time.0 / 2));
         }
@@ -76,6 +87,9 @@ fn jobs_stay_at_nodes_whose_workers_fetch_by_a_pattern() {
         Backlog { queues: 3000, ..PLAIN },
         Backlog { queues: 3000, policy: "rate 10/s", ..PLAIN },
         Backlog { named: 3, ..PLAIN },
+        Backlog { gap: Millis(28), ..PLAIN },
+        Backlog { gap: Millis(28), queues: 3000, ..PLAIN },
+        Backlog { gap: Millis(28), policy: "fair yes", ..PLAIN },
         Backlog { job_time: Millis(20), ..PLAIN },
     ];
     let ratios = cases.map(Backlog::moves_per_delivery);
@@ -116,6 +130,29 @@ fn a_busy_worker_gets_the_older_jobs_of_a_node_whose_worker_is_slower() {
     let old = |crew: &Crew| crew.deliveries.iter().filter(|job| job.queue.starts_with("t.old")).count();
     crew.run_until(&mut net, Millis(20_000), |crew| old(crew) == 200);
     assert!(crew.deliveries.len() <= 400, "{} deliveries", crew.deliveries.len());
+}
+
+#[test]
+fn a_backlog_at_one_node_is_not_overtaken_by_the_steady_inflow_of_the_others() {
+    let (mut net, mut crew, mut added) = (unaudited(7, "fair no"), Crew::default(), 0);
+    (0..500).for_each(|number| add(&mut net, 0, &format!("t.{}", number % 200), 0));
+    net.run(Millis(500));
+    let ids_at_first = |crew: &Crew| {
+        let prefix = &crew.deliveries.iter().find(|job| job.place == 0).expect("it has jobs").id[..10];
+        crew.deliveries.iter().filter(|job| job.id.starts_with(prefix)).count()
+    };
+    crew.hire(0, PATTERN, Millis(200));
+    (0..12).for_each(|number| crew.hire(1 + number % 6, PATTERN, Millis(200 + number as u64)));
+    // For 25 s, the other nodes get as many jobs as their workers take.
+    for step in 0..250 {
+        while added < 200 + 6 * step {
+            let drawn = BuildHasherDefault::<DefaultHasher>::default().hash_one(added) as usize;
+            add(&mut net, 1 + drawn % 6, &format!("t.{}", drawn / 6 % 200), 0);
+            added += 1;
+        }
+        crew.run(&mut net, Millis(100));
+    }
+    assert_eq!(ids_at_first(&crew), 500);
 }
 
 #[test]

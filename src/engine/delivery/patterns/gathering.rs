@@ -7,6 +7,8 @@
 //! Each prefix therefore also lists up to [`MAX_SUPPLIED`] queues that have suppliers, and a fetch merges these with
 //! the first queues of the index. The jobs of any further queues are pulled when other nodes name them (`names.rs`).
 
+use std::collections::BTreeMap;
+
 use super::prefixes::Patterns;
 use super::{MAX_SKIPPED_QUEUES, PatternWait};
 use crate::engine::api::Effects;
@@ -19,13 +21,16 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::{Millis, NodeSet};
+use crate::types::{Millis, NodeIndex, NodeSet};
 
 /// How many queues with jobs on other nodes a prefix lists. Each fetch visits all of them.
 pub(super) const MAX_SUPPLIED: usize = 32;
 /// A queue with local jobs is pulled only if another node has a job that is older by more than this. Without that
 /// margin, nodes that work off one backlog side by side would keep exchanging jobs.
 const MAX_LEAD: Millis = Millis(500);
+/// A node lags behind once its jobs have waited longer than those of the others by this fraction, and by [`MAX_LEAD`]. It knows
+/// the ages of only a few of their jobs, so with a smaller margin, nodes with thousands of queues would keep exchanging jobs.
+const LAG_DIVISOR: u64 = 10;
 
 impl Patterns {
     /// Lists a queue that has jobs on another node under the prefixes that match it.
@@ -39,6 +44,25 @@ impl Patterns {
                 pattern.supplied.push(queue_id);
             }
         }
+    }
+
+    /// Whether the oldest job of a queue has waited clearly longer than the oldest that most other nodes have for its
+    /// patterns. The workers of this node then lag behind, and those of the others should take its jobs first.
+    pub(in crate::engine::delivery) fn lags_behind(&self, store: &Store, queue_id: QueueId) -> bool {
+        let patterns = store.queues.prefixes_of(queue_id).filter_map(|prefix| self.by_prefix.get(prefix));
+        let listed =
+            patterns.flat_map(|pattern| &pattern.supplied).filter_map(|id| store.queues.slot(id.0 as usize));
+        let mut waits = BTreeMap::<NodeIndex, Millis>::new();
+        for supplier in listed.flat_map(|(_, queue)| queue.suppliers()) {
+            let wait = waits.entry(supplier.node).or_default();
+            *wait = store.now.since(supplier.supply.oldest.millis()).max(*wait);
+        }
+        let Some(job) = store.queues.queue(queue_id).and_then(|queue| queue.oldest(&store.jobs)) else {
+            return false;
+        };
+        let own_wait = store.now.since(store.jobs[job].ctime.millis());
+        let shorter = waits.values().filter(|wait| wait.0 + wait.0 / LAG_DIVISOR + MAX_LEAD.0 < own_wait.0);
+        2 * shorter.count() > waits.len()
     }
 }
 

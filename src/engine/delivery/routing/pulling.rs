@@ -148,9 +148,12 @@ impl Delivery {
     ) {
         let found = local.store.queues.find_queue(name);
         let Some((queue_id, queue)) = found.filter(|(_, queue)| queue.spare_count() > 0) else { return };
-        // Idle pattern workers join the lines of few limited queues, and pull the others. They go before the busy ones here.
+        // Idle pattern workers join the lines of few limited queues, and pull the others. They go before the busy ones here,
+        // and so do all others if those lag behind.
         let may_be_idle = count > rules::MAX_PULL_FOR_BUSY_PATTERN || queue.policy().has_length_limit();
-        let keeps_jobs = match may_be_idle && queue.limiter().is_some() {
+        let goes_before_patterns =
+            may_be_idle && queue.limiter().is_some() || self.patterns.lags_behind(&local.store, queue_id);
+        let keeps_jobs = match goes_before_patterns {
             true => has_own_workers(queue, local.store.now),
             false => has_workers(&local.store, queue_id),
         };
