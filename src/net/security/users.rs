@@ -66,7 +66,8 @@ impl Security {
         let since_edit = last_change(&path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
         let list = drop_overruled(&mut edits, engine, &since_edit);
         self.revocations = engine.stored().knows_users().then_some(Revocations { list, since_edit });
-        edits.set.extend(migrated.into_iter().chain(locked_default));
+        edits.set.extend(migrated);
+        edits.set.extend(locked_default.map(|rules| (self.users.default_user().name().into(), rules)));
         // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
         // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
         Ok(UsersChange { file: Some(file), yields: !engine.stored().knows_users(), ..edits })
@@ -79,7 +80,7 @@ impl Security {
         file: &UserRules,
         edits: &mut UsersChange,
         config: &Configuration,
-    ) -> Option<(Box<[u8]>, Box<[u8]>)> {
+    ) -> Option<Box<[u8]>> {
         let default = self.users.default_user();
         edits.set.remove(IMPLIED_DEFAULT);
         // A new line with the initial rules is not among the edits, since those rules are stored as no row.
@@ -98,7 +99,7 @@ impl Security {
             );
         }
         // The user keeps the passwords and restrictions that commands gave it.
-        default.needs_no_password().then(|| (default.name().into(), default.without_nopass()))
+        default.needs_no_password().then(|| default.without_nopass())
     }
 
     /// Returns what the start's edits take from the users as they are now, once. Call this when the node has caught up: an edit
