@@ -34,6 +34,12 @@ fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_r
 }
 
 #[test]
+fn a_pattern_worker_without_a_permit_does_not_keep_the_urgent_jobs_of_a_limited_queue() {
+    // Under `in-flight 2`, the workers of another node hold both permits.
+    check(Workload::draw(329));
+}
+
+#[test]
 fn an_urgent_job_of_a_third_node_goes_to_the_next_worker_that_fetches() {
     for job_time in [20 * MS, 3000 * MS] {
         let urgent = Source::new("urgent", Supply::Trickle(3 * job_time), &[2]);

@@ -155,8 +155,13 @@ impl Delivery {
         let Store { queues, jobs, now, .. } = &local.store;
         let queue = queues.queue(queue_id).expect("the caller has opened it");
         let useful = queue.candidates_from(pull.min_priority, 2 * MAX_JOBS, jobs);
-        let wanted =
-            rules::answer_size(pull, useful.min(queue.spare_count()), has_workers(&local.store, queue_id));
+        // Pattern workers skip a queue that was refused a permit, and may never get one.
+        let keeps_jobs = if queue.is_parked() {
+            has_own_workers(queue, *now)
+        } else {
+            has_workers(&local.store, queue_id)
+        };
+        let wanted = rules::answer_size(pull, useful.min(queue.spare_count()), keeps_jobs);
         let (count, bytes) = size_of_answer(local, queue, to, wanted as usize);
         let mut moved = Transferred::default();
         if count > 0 && local.coordinators.is_available(&local.nodes, &local.nodes.id(to), *now) {
