@@ -1,98 +1,100 @@
-//! disque: a distributed, in-memory job queue server that speaks the Redis protocol.
-//!
-//! # For applications
+//! The Rust clients of disque, a distributed job queue server that speaks the Redis protocol.
 //!
 #![cfg_attr(feature = "tasks", doc = " * [`tasks`]:")]
 #![cfg_attr(not(feature = "tasks"), doc = " * `tasks`:")]
 //!   typed, async tasks and their workers, on tokio. Needs the feature `tasks`.
 //! * [`client`]: a blocking client and worker, for jobs with any body.
 //!
-//! # The server and its tools
-//!
-//! These modules are listed from the bottom up; ARCHITECTURE.md describes their dependencies.
-//!
-//! * [`types`]: the basic types: IDs, times, bodies, arguments, limits.
-//! * [`resp`]: the incremental codec of the client protocol.
-//! * [`bus`]: the codec of the messages between nodes, and the format of the node table.
-//! * [`aof`]: the format of the append-only file (AOF), and the logic that writes and loads it.
-//! * [`disk`]: the AOF on a real disk: files, the lock, and the I/O threads.
-//! * [`engine`]: the deterministic state machine, which uses no I/O, clock or system entropy.
-//! * [`command`]: the command table, which parses requests and encodes replies.
-//! * [`acl`]: users and their permissions.
-//! * [`config`]: the parameter table, for the configuration file, the command line and CONFIG.
-//! * [`admin`]: INFO, SLOWLOG, LATENCY and statistics.
-//! * [`net`]: the event loop, connections and signals.
-//! * [`cli`]: the command line client `disque`.
-//! * [`check`]: the program `disque-check-aof`, which verifies, repairs and converts append-only files.
-//! * [`benchmark`]: the program `disque-benchmark`, a load generator for this server and for Redis.
-//!
-//! The glossary in `docs/concepts.md` defines the terms that the modules share, such as holder, outcome and RC1.
-//!
-//! # Features
-//!
-//! `types`, `resp` and `client` are always built. The feature `tools` adds `cli` and `benchmark`, and the
-//! feature `server` adds all others. Both are default features, which a program that only uses the client can
-//! turn off with `default-features = false`.
+//! The default features `server` and `tools` build the programs. An application turns them off with
+//! `default-features = false`. The feature `tls` adds encrypted connections.
 
 #![cfg_attr(
     not(all(feature = "server", feature = "tools")),
-    allow(dead_code, reason = "the modules that are left out would use them")
+    allow(dead_code, unused_imports, reason = "the modules that are left out would use them")
 )]
 #![warn(clippy::too_many_lines)]
 #![cfg_attr(test, allow(clippy::too_many_lines, reason = "a test may list many cases"))]
-#![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`internals` would export them"))]
 #![cfg_attr(
-    not(all(feature = "server", feature = "tools", feature = "internals")),
-    allow(unused_imports, reason = "the features that are left out would use them")
+    not(feature = "internals"),
+    allow(unreachable_pub, unused_imports, reason = "`internals` would export them")
 )]
 
-#[cfg(feature = "server")]
-pub mod acl;
-#[cfg(feature = "server")]
-pub mod admin;
-#[cfg(feature = "server")]
-pub mod aof;
-#[cfg(feature = "tools")]
-pub mod benchmark;
-#[cfg(feature = "server")]
-pub mod bus;
-#[cfg(feature = "server")]
-pub mod check;
-#[cfg(feature = "tools")]
-pub mod cli;
 pub mod client;
-#[cfg(feature = "server")]
-pub mod command;
-#[cfg(all(feature = "server", not(test)))]
-mod compat;
-#[cfg(feature = "server")]
-pub mod config;
-#[cfg(feature = "server")]
-pub mod disk;
-#[cfg(feature = "server")]
-pub mod engine;
-#[cfg(feature = "server")]
-pub mod net;
-pub mod resp;
-#[cfg(feature = "tls")]
-pub mod tunnel;
-pub mod types;
 
 #[cfg(feature = "tasks")]
 #[doc(inline)]
 pub use client::tasks;
 
-/// The server's internal types, for this package's own tests and tools. Unsupported: they may change in any
-/// release.
+// The other modules are private; ARCHITECTURE.md describes them. The feature `internals` opens them to this package's
+// own tests and tools.
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod acl;
 #[cfg(all(feature = "server", feature = "internals"))]
+pub mod acl;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod admin;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod admin;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod aof;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod aof;
+#[cfg(all(feature = "tools", not(feature = "internals")))]
+mod benchmark;
+#[cfg(all(feature = "tools", feature = "internals"))]
+pub mod benchmark;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod bus;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod bus;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod check;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod check;
+#[cfg(all(feature = "tools", not(feature = "internals")))]
+mod cli;
+#[cfg(all(feature = "tools", feature = "internals"))]
+pub mod cli;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod command;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod command;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod config;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod config;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod disk;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod disk;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod engine;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod engine;
+#[cfg(all(feature = "server", not(feature = "internals")))]
+mod net;
+#[cfg(all(feature = "server", feature = "internals"))]
+pub mod net;
+#[cfg(not(feature = "internals"))]
+mod resp;
+#[cfg(feature = "internals")]
+pub mod resp;
+#[cfg(all(feature = "tls", not(feature = "internals")))]
+mod tunnel;
+#[cfg(all(feature = "tls", feature = "internals"))]
+pub mod tunnel;
+#[cfg(not(feature = "internals"))]
+mod types;
+#[cfg(feature = "internals")]
+pub mod types;
+
+/// The entry points of the programs in `src/bin`.
 #[doc(hidden)]
-pub mod internals {
-    pub use crate::acl::internal::*;
-    pub use crate::aof::internal::*;
-    pub use crate::bus::internal::*;
-    pub use crate::command::internal::*;
-    pub use crate::engine::internal::*;
-    pub use crate::net::internal::*;
+pub mod programs {
+    #[cfg(feature = "tools")]
+    pub use crate::{benchmark::run as benchmark, cli::run as cli};
+    #[cfg(feature = "server")]
+    pub use crate::{check::main as check_aof, net::main as server};
 }
 
 /// Includes the user documentation, so that its Rust examples are compiled as doctests.

@@ -4,8 +4,7 @@
 //! 1.0-rc1, where `readonly` only means "changes no job" and so includes SHUTDOWN.
 
 use super::command_set::{CommandSet, Form};
-use crate::command::Flags;
-use crate::command::internal::{COMMANDS, CommandSpec};
+use crate::command::{COMMANDS, CommandSpec, Flags};
 
 /// The category names that may follow `@`. The last ones come from Redis, so that its rules have an effect
 /// here.

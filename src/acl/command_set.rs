@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use super::category::DECLARED;
-use crate::command::internal::{COMMANDS, CommandSpec, Runs, ShellCommand, lookup};
+use crate::command::{COMMANDS, CommandSpec, Runs, ShellCommand, lookup};
 
 /// A subcommand, or the main form of a command: all its uses that name no declared subcommand.
 #[derive(Clone, Debug)]

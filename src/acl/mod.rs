@@ -25,24 +25,14 @@ mod upgrade;
 mod user;
 mod users;
 
-// The released versions of the functions in `internal`. Unit tests are built without them, so that server
-// code that uses one by mistake does not compile.
-#[cfg(not(test))]
-pub use crate::compat::acl::{commands_of, needs, shell_needs};
-pub use category::CATEGORIES;
 pub(crate) use category::names_in;
+pub use category::{CATEGORIES, commands_of};
 pub(crate) use command_set::Form;
 pub(crate) use merge::merge_edit;
 pub(crate) use needs::schedule_of;
-pub use needs::{Need, Right};
+pub use needs::{Need, Right, needs, shell_needs};
 pub(crate) use revocation::Revocation;
 pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
 pub(crate) use users::without_final_newline;
 pub use users::{LogEntry, Users, Verified};
-
-/// The functions that take or return the server's internal types. `compat` has their released counterparts.
-pub(crate) mod internal {
-    pub use super::category::commands_of;
-    pub use super::needs::{needs, shell_needs};
-}

@@ -2,9 +2,11 @@
 //! operator. `User::may` checks them.
 
 use super::command_set::Form;
-use crate::command::internal::{ShellCommand, lookup};
-use crate::engine::internal::{PolicyField, QConf, Query, QueueRequest, Request, WorkerRequest};
-use crate::engine::{AddJob, CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, ReplayJobs, TopicRequest};
+use crate::command::{ShellCommand, lookup};
+use crate::engine::{
+    AddJob, CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, Query, QueueRequest,
+    ReplayJobs, Request, TopicRequest, WorkerRequest,
+};
 use crate::types::{Args, JobId, after};
 
 /// A permission on a queue.

@@ -7,7 +7,7 @@ use super::command_set::{CommandSet, Form, commands_in_rules, is_part_of_hello};
 use super::needs::Right;
 use super::redis::{is_only_in_redis, is_sentinel_form};
 use super::user::{PasswordHash, QueueRule, User, hash};
-use crate::command::internal::{CommandSpec, lookup};
+use crate::command::{CommandSpec, lookup};
 
 impl User {
     /// Applies one rule, or returns why it is invalid. The error never quotes the rule, which may be a

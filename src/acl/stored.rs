@@ -6,7 +6,7 @@
 
 use super::command_set::{CommandSet, Form};
 use super::user::User;
-use crate::command::internal::{CommandSpec, lookup};
+use crate::command::{CommandSpec, lookup};
 
 impl User {
     /// Returns the user's rules as they are stored and sent to other nodes.

@@ -2,9 +2,8 @@
 
 use proptest::prelude::*;
 
-use super::internal::*;
 use super::*;
-use crate::command::internal::{COMMANDS, lookup};
+use crate::command::{COMMANDS, lookup};
 
 const REQUIREPASS: Option<&[u8]> = None;
 
@@ -48,7 +47,7 @@ fn a_new_user_may_do_nothing_and_the_default_user_everything() {
     users.set(b"ann", std::iter::empty()).expect("no rule is wrong");
     assert!(users.are_told());
     let ann = users.get(b"ann").expect("it was made");
-    assert!(COMMANDS.iter().all(|spec| ann.may_run_command(spec).is_err()));
+    assert!(COMMANDS.iter().all(|spec| ann.may_run_named(spec.name).is_err()));
     assert!(users.verify(b"ann", b"", REQUIREPASS).is_none(), "it is off");
 }
 

@@ -8,8 +8,7 @@ use super::category::members;
 use super::command_set::{CommandSet, Form, commands_in_rules};
 use super::user::User;
 use super::users::{Users, plain_text};
-use crate::command::Flags;
-use crate::command::internal::CommandSpec;
+use crate::command::{CommandSpec, Flags};
 use crate::engine::UserRules;
 
 /// Corrects `edits`, the users whose lines in the ACL file `text` differ from `last_read`, the rules stored

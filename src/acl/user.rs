@@ -7,9 +7,8 @@ use sha2::{Digest as _, Sha256};
 
 use super::command_set::{CommandSet, Form};
 use super::needs::{Need, Right, shell_needs};
-use crate::command::ClusterInShell;
-use crate::command::internal::{CommandSpec, Runs, ShellCommand};
-use crate::engine::internal::Restriction;
+use crate::command::{ClusterInShell, CommandSpec, Runs, ShellCommand};
+use crate::engine::Restriction;
 use crate::types::{Args, JobId, glob};
 
 /// A user with its passwords and permissions.
@@ -130,11 +129,6 @@ impl User {
     #[inline]
     pub fn is_unrestricted(&self) -> bool {
         self.is_on && self.commands == CommandSet::ALL && self.has_all_queues()
-    }
-
-    /// Checks that the user may run a command. Individual subcommands may have other permissions.
-    pub(crate) fn may_run_command(&self, spec: &CommandSpec) -> Result<(), Denied> {
-        self.may_run_form(Form::main(spec))
     }
 
     /// Checks that the user may run a command or subcommand such as `cron|list`, which must exist.

@@ -51,9 +51,8 @@ pub use journal::Journal;
 pub use layer::FileLayer;
 pub use load::{Damage, LoadError, Loader, MAX_DAMAGES, Ready, Step, Summary};
 pub(crate) use lost_header::recover_header;
-#[doc(hidden)]
 pub use overlap::Overlap;
-pub(crate) use owner::{Entry, OwnerRecord};
+pub use owner::{Entry, OwnerRecord};
 pub use rc1::{Flaw, Rc1Error, encode_rc1};
 pub use reader::{Format, Next, ReadError, Reader};
 pub use record::{Acked, JobRecord, MAX_PAYLOAD, Record, RecordError, Standing};
@@ -64,8 +63,3 @@ pub(crate) use segment_header::{
     Emptied, SEGMENT_HEADER_LEN, SegmentFault, emptied, empty_segment, segment_key,
 };
 pub use writer::{Failure, Health, LogFile, Progress, Seq, SyncPolicy, SyncTask, Writer};
-
-/// Types that the server uses internally. Unlike released types, they may gain variants and fields.
-pub(crate) mod internal {
-    pub use super::owner::{Entry, OwnerRecord};
-}

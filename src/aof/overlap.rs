@@ -16,7 +16,6 @@ use super::record::Record;
 
 /// The frame that overwrites an overlap mark to clear it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Overlap {
     cleared: Vec<u8>,
 }

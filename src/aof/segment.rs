@@ -63,7 +63,6 @@ enum Part {
 
 /// The planned contents of a segment that has not been written yet.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct NewSegment {
     number: u32,
     key: SegmentKey,
@@ -261,7 +260,6 @@ pub(crate) fn read_body_with_reason<L: FileLayer>(
 
 /// Reads bodies, and keeps the last segment open.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct SegmentReader<F> {
     open: Option<(u32, F)>,
 }

@@ -1,5 +1,5 @@
 //! The entry point of the load generator `disque-benchmark`. The library's `benchmark` module implements it.
 
 fn main() -> std::process::ExitCode {
-    disque::benchmark::run()
+    disque::programs::benchmark()
 }

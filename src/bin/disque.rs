@@ -1,5 +1,5 @@
 //! The entry point of the command line client `disque`. The library's `cli` module implements it.
 
 fn main() -> std::process::ExitCode {
-    disque::cli::run()
+    disque::programs::cli()
 }

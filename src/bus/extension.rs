@@ -234,8 +234,7 @@ fn job_ids(extras: &Extras<'_>, tag: Tag) -> Option<Vec<JobId>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::internal::decode;
-    use crate::bus::{Features, FrameWriter, Header};
+    use crate::bus::{Features, FrameWriter, Header, decode};
 
     const JOB: JobId = JobId::from_bytes([1; 24]);
 

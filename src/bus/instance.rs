@@ -59,8 +59,7 @@ fn has_instance_field(frame: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::internal::{Message, decode};
-    use crate::bus::{ClusterMark, Features, FrameWriter, Header};
+    use crate::bus::{ClusterMark, Features, FrameWriter, Header, Message, decode};
     use crate::types::{NodeId, UnixMillis};
 
     #[test]

@@ -60,8 +60,7 @@ impl<'a> LinkNote<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::internal::decode;
-    use crate::bus::{Features, FrameWriter, Header};
+    use crate::bus::{Features, FrameWriter, Header, decode};
     use crate::types::{NodeId, UnixMillis};
 
     #[test]

@@ -52,33 +52,25 @@ mod transit;
 pub(crate) mod words;
 mod writer;
 
-#[cfg(not(test))]
-pub use crate::compat::bus::{Message, Messages, decode};
+pub use crate::types::criteria::Criteria;
+pub use crate::types::ownership::{Ownership, Stage, Version};
+pub use crate::types::search::Search;
 pub use cluster_mark::ClusterMark;
 pub(crate) use cluster_mark::{EXCLUSIVE_NAME_PREFIX, cluster_name_file};
 pub use contest::compare_for_job;
+pub use decode::{Messages, decode};
 pub use error::{BatchFault, BusError};
 pub use frame::{FrameReader, MAX_FRAME_LEN};
 pub use header::{Features, Header};
 pub(crate) use instance::{InstanceId, restored_file};
 pub(crate) use link_note::LinkNote;
-pub use message::{Counts, Gossip, MAX_JOBS, Notice, Totals, holders_digest};
+pub use message::{Counts, Durability, Gossip, MAX_JOBS, Message, Notice, Totals, holders_digest};
+pub(crate) use message::{extensions, frames, long_entries, short_entries};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
+pub use ownership::{Bid, End, EndRange, JobReport};
+pub use policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
+pub use replica_status::ReplicaStatus;
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
+pub use transit::TransitClock;
 pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;
-
-/// The types that the server uses internally, and the functions that take or return them. Unlike their
-/// released counterparts in `compat`, these types may gain variants and fields.
-pub(crate) mod internal {
-    pub use super::decode::{Messages, decode};
-    pub use super::message::{Durability, Message};
-    pub(crate) use super::message::{extensions, frames, long_entries, short_entries};
-    pub use super::ownership::{Bid, End, EndRange, JobReport};
-    pub use super::policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
-    pub use super::replica_status::ReplicaStatus;
-    pub use super::transit::TransitClock;
-    pub use crate::types::criteria::Criteria;
-    pub use crate::types::ownership::{Ownership, Stage, Version};
-    pub use crate::types::search::Search;
-}

@@ -4,7 +4,6 @@ use crate::types::NodeId;
 
 /// The state of a node's jobs, as it concerns the node that has sent ASKREPLICAS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReplicaStatus {
     /// The request ID.
     pub(crate) round: u32,

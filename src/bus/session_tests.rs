@@ -3,7 +3,6 @@
 
 use proptest::prelude::*;
 
-use super::internal::*;
 use super::*;
 use crate::types::{NodeId, UnixMillis};
 

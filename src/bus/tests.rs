@@ -8,7 +8,6 @@
 use std::borrow::Cow;
 use std::net::IpAddr;
 
-use super::internal::*;
 use super::*;
 use crate::types::{
     BodyArg, Ctime, Extras, ImageError, JobId, JobIdError, JobImage, Millis, NodeId, Span32, UnixMillis,

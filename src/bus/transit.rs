@@ -77,8 +77,7 @@ fn has_time_field(frame: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bus::internal::Message;
-    use crate::bus::{Features, FrameWriter, Header};
+    use crate::bus::{Features, FrameWriter, Header, Message};
     use crate::types::NodeId;
 
     fn batch(sent: u64) -> Vec<u8> {

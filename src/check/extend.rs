@@ -9,8 +9,7 @@ use std::io;
 use std::path::Path;
 
 use super::convert::{BATCH_BYTES, failed, origin};
-use crate::aof::internal::Entry;
-use crate::aof::{BaseFrames, FileLayer as _, Loader, Names, Record, Rewriter, Step};
+use crate::aof::{BaseFrames, Entry, FileLayer as _, Loader, Names, Record, Rewriter, Step};
 use crate::disk::OsFiles;
 use crate::types::extras::ORIGINAL_DELAY;
 use crate::types::{JobImage, Millis, UnixMillis};

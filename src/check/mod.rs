@@ -50,6 +50,16 @@ const INCOMPLETE: &str = "the AOF is incomplete: it was turned on, and the jobs 
 /// Why an AOF that was turned off is not backed up. It is valid nevertheless.
 const STALE: &str = "the AOF is stale: it was turned off with CONFIG SET, and lacks all later changes";
 
+/// Runs the program with the arguments and the terminal of this process.
+pub fn main() -> ExitCode {
+    let terminal = &mut Terminal {
+        input: &mut io::stdin().lock(),
+        output: &mut io::stdout().lock(),
+        progress: &mut io::stderr().lock(),
+    };
+    run(std::env::args_os(), terminal)
+}
+
 /// Runs the program with these arguments, the first of which is its name.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, terminal: &mut Terminal<'_>) -> ExitCode {
     let outcome = match options::parse(arguments) {

@@ -9,8 +9,10 @@ use super::error::CommandError;
 use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{Attempt, NackReply, Request, WorkerRequest};
-use crate::engine::{AddUnique, Fenced, FencedAct, KeyRequest, OnceAdded, Order, Unique, WaitJob};
+use crate::engine::{
+    AddUnique, Attempt, Fenced, FencedAct, KeyRequest, NackReply, OnceAdded, Order, Request, Unique, WaitJob,
+    WorkerRequest,
+};
 use crate::types::extras::MAX_RESULT;
 use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
 use crate::types::{ArgList, Args, JobId, Millis};

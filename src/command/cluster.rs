@@ -6,8 +6,7 @@ use std::net::IpAddr;
 use super::arguments;
 use super::error::CommandError;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, ShellCommand};
-use crate::engine::ClusterRequest;
-use crate::engine::internal::Request;
+use crate::engine::{ClusterRequest, Request};
 use crate::types::{Args, NodeId, limits};
 
 pub(super) const CLUSTER: CommandSpec = CommandSpec {

@@ -5,8 +5,7 @@ use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
 use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::{QueueRequest, Request};
-use crate::engine::{CronRequest, Missed, Schedule};
+use crate::engine::{CronRequest, Missed, QueueRequest, Request, Schedule};
 use crate::types::{Args, BodyArg, Span};
 
 /// The maximum length of a schedule's name, in bytes.

@@ -4,8 +4,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
-use crate::engine::TimingError;
-use crate::engine::internal::PolicyField;
+use crate::engine::{PolicyField, TimingError};
 use crate::types::FilterError;
 use crate::types::value::ValueError;
 

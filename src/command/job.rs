@@ -12,8 +12,10 @@ use super::barrier::check_barrier;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::internal::{PolicyField, Query, QueueRequest, Request, ShowGlobal};
-use crate::engine::{AddJob, AddJobs, AddUnique, KeyRequest, Replication, Unique};
+use crate::engine::{
+    AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Query, QueueRequest, Replication, Request,
+    ShowGlobal, Unique,
+};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::value::{Value as _, ValueError};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};

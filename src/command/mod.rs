@@ -43,31 +43,17 @@ mod tests;
 mod topics;
 mod transaction;
 
-// The public API has frozen copies of the types in `internal`. Unit tests are built without them, so that
-// server code that uses one by mistake does not compile.
-#[cfg(not(test))]
-pub use crate::compat::command::{
-    COMMANDS, CommandError, CommandSpec, CommandTable, Parser, Runs, ShellCommand, command_count,
-    command_docs, command_info, command_list, command_reply, command_rows, integer, lookup, resolve, timeout,
-};
+pub use arguments::{integer, timeout};
 pub(crate) use cluster::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
+pub use error::CommandError;
 pub(crate) use introspection::write_command_info;
+pub use introspection::{
+    command_count, command_docs, command_info, command_list, command_reply, command_rows,
+};
 pub use manual::{manual_contents, readme_table};
-pub use spec::{ArgDoc, ArgType, Arity, Flags, Group, Repeats};
-pub use table::RenameError;
-
-/// The types that the server itself uses, and the functions that name them. Unlike the released facade in
-/// `compat`, they may gain variants and fields.
-pub(crate) mod internal {
-    pub use super::arguments::{integer, timeout};
-    pub use super::error::CommandError;
-    pub use super::introspection::{
-        command_count, command_docs, command_info, command_list, command_reply, command_rows,
-    };
-    pub use super::reply::encoding::encode_reply;
-    pub(crate) use super::reply::refusal::DISK_LOW;
-    pub use super::reply::refusal::refusal_text;
-    pub use super::sentinel::{Discovery, SubscriptionKind};
-    pub use super::spec::{CommandSpec, Parser, Runs, ShellCommand};
-    pub use super::table::{COMMANDS, CommandTable, lookup, resolve};
-}
+pub use reply::encoding::encode_reply;
+pub(crate) use reply::refusal::DISK_LOW;
+pub use reply::refusal::refusal_text;
+pub use sentinel::{Discovery, SubscriptionKind};
+pub use spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Parser, Repeats, Runs, ShellCommand};
+pub use table::{COMMANDS, CommandTable, RenameError, lookup, resolve};

@@ -4,8 +4,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::queue::QUEUE;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::PauseState;
-use crate::engine::internal::{QueueRequest, Request};
+use crate::engine::{PauseState, QueueRequest, Request};
 use crate::types::Args;
 
 pub(super) const PAUSE: CommandSpec = CommandSpec {

@@ -1,12 +1,10 @@
 //! The specifications and parsers of the commands that administer whole queues: QCONF, QPURGE and MOVE.
 
-use super::arguments;
 use super::error::CommandError;
-use super::options;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
-use crate::engine::MoveJobs;
-use crate::engine::internal::{PolicyField, QConf, QueueRequest, Request};
+use super::{arguments, options};
+use crate::engine::{MoveJobs, PolicyField, QConf, QueueRequest, Request};
 use crate::types::Args;
 
 pub(super) const QCONF: CommandSpec = CommandSpec {
@@ -233,7 +231,7 @@ mod tests {
     #[test]
     fn an_unknown_field_is_answered_with_the_known_ones() {
         for line in ["QCONF SET q retri 5", "QCONF GET q retri", "QCONF DEL q retri"] {
-            let table = crate::command::internal::CommandTable::new();
+            let table = crate::command::CommandTable::new();
             let words: Vec<&str> = line.split(' ').collect();
             let answer = crate::command::testing::outcome(&table, &words);
             assert!(answer.starts_with("-ERR queues have no field 'retri'; the fields are: pause, retry, "));

@@ -8,10 +8,10 @@ use super::error::CommandError;
 use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::{
-    Attempt, GetByPattern, GetJob, NackReply, Query, QueueRequest, Request, With, WorkerRequest,
+use crate::engine::{
+    Attempt, Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, NackReply, Order, Query, QueueRequest,
+    Request, Wait, With, WorkerRequest,
 };
-use crate::engine::{Failure, Fenced, FencedAct, Global, Order, Wait};
 use crate::types::extras::MAX_PROGRESS;
 use crate::types::{Args, JobId, Millis};
 

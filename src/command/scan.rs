@@ -4,8 +4,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::{Query, QueueRequest, Request};
-use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, ScanBudget};
+use crate::engine::{Global, JScan, JScanReply, JobStates, QScan, Query, QueueRequest, Request, ScanBudget};
 use crate::types::{Args, Filter};
 
 const CURSOR: ArgDoc =

@@ -5,7 +5,6 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs, Shell
 
 /// The commands of a library's Sentinel mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Discovery {
     /// SENTINEL.
     Sentinel,
@@ -19,7 +18,6 @@ pub enum Discovery {
 
 /// How a subscription selects its channels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SubscriptionKind {
     /// By their exact name.
     Channel,

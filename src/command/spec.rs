@@ -4,7 +4,7 @@
 
 use super::error::CommandError;
 use super::sentinel::Discovery;
-use crate::engine::internal::Request;
+use crate::engine::Request;
 use crate::types::Args;
 
 /// The default of [`CommandSpec::since`].

@@ -229,12 +229,6 @@ impl CommandTable {
         CommandTable { hidden: 0, renamed: Vec::new() }
     }
 
-    /// The first `count` commands, with all later ones disabled.
-    #[cfg_attr(test, allow(dead_code, reason = "the unit tests are built without the facade"))]
-    pub(crate) const fn of_first(count: usize) -> CommandTable {
-        CommandTable { hidden: u64::MAX << count, renamed: Vec::new() }
-    }
-
     /// Renames a command, or disables it if `new` is empty. The command keeps its built-in name wherever it
     /// is shown: COMMAND, statistics, errors.
     pub fn rename(&mut self, old: &[u8], new: &[u8]) -> Result<(), RenameError> {

@@ -1,8 +1,10 @@
 //! Helpers for the tests of the command parsers.
 
-use super::internal::{CommandTable, Runs, resolve};
-use crate::engine::internal::{GetJob, QConf, Query, QueueRequest, Request, WorkerRequest};
-use crate::engine::{AddUnique, Failure, Global, JScan, JobStates, MoveJobs, TopicRequest};
+use super::{CommandTable, Runs, resolve};
+use crate::engine::{
+    AddUnique, Failure, GetJob, Global, JScan, JobStates, MoveJobs, QConf, Query, QueueRequest, Request,
+    TopicRequest, WorkerRequest,
+};
 use crate::types::{ArgList, Args, Span};
 
 /// A job ID that Disque 1.0-rc1 made.

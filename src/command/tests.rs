@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 
 use proptest::prelude::*;
 
-use super::internal::*;
 use super::testing::{BAD_ID, ID, outcome, with_args};
 use super::*;
 use crate::resp::{Protocol, Value};

@@ -10,9 +10,7 @@ use super::arguments;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::internal::Request;
-use crate::engine::internal::{Binder, QueueRequest};
-use crate::engine::{ReadKept, ReplayJobs, TopicRequest};
+use crate::engine::{Binder, QueueRequest, ReadKept, ReplayJobs, Request, TopicRequest};
 use crate::types::extras::MAX_KEY;
 use crate::types::{Args, Ctime, Filter, parse_instant};
 

@@ -13,7 +13,7 @@ use super::value_warnings;
 use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
-use crate::types::value::{ValueError, digits};
+use crate::types::value::digits;
 use crate::types::{nearest, text};
 
 /// How deep files may include files.
@@ -38,7 +38,6 @@ pub type ReadSource<'a> = dyn FnMut(&Source) -> io::Result<Vec<u8>> + 'a;
 
 /// What the command line asks for.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Invocation {
     /// Run with this configuration.
     Run(Box<Startup>),
@@ -48,7 +47,6 @@ pub enum Invocation {
 
 /// A loaded configuration, with its file, warnings and command renamings.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Startup {
     /// The parameters. `dir` is absolute if the start directory was.
     pub config: Configuration,
@@ -94,19 +92,6 @@ pub fn parse(
     start_dir: &Path,
     read: &mut ReadSource<'_>,
 ) -> Result<Invocation, ConfigError> {
-    parse_checked(args, start_dir, read, |_, _| Ok(()))
-}
-
-/// Accepts or refuses the value that a line has just given to a parameter.
-pub(super) type Check = fn(&Configuration, Setting) -> Result<(), ValueError>;
-
-/// [`parse`], with a further check of each line.
-pub(super) fn parse_checked(
-    args: impl IntoIterator<Item = OsString>,
-    start_dir: &Path,
-    read: &mut ReadSource<'_>,
-    check: Check,
-) -> Result<Invocation, ConfigError> {
     let mut args: Vec<Vec<u8>> = args.into_iter().map(OsString::into_vec).collect();
     // The clients take the port as `-p`, so people try it here too.
     for at in 1..args.len() {
@@ -127,7 +112,7 @@ pub(super) fn parse_checked(
         b"-" => Source::StandardInput,
         name => Source::File(start_dir.join(OsString::from_vec(name.to_vec()))),
     });
-    let mut loader = Loader::new(start_dir, read, check);
+    let mut loader = Loader::new(start_dir, read);
     if let Some(source) = &source {
         let text = loader.read_source(source, None).map_err(|error| match error {
             ConfigError::Unreadable { source, included_at, reason }
@@ -183,11 +168,10 @@ struct Loader<'a, 'r> {
     loaded: Startup,
     included_files: usize,
     read: &'a mut ReadSource<'r>,
-    check: Check,
 }
 
 impl<'a, 'r> Loader<'a, 'r> {
-    fn new(start_dir: &Path, read: &'a mut ReadSource<'r>, check: Check) -> Loader<'a, 'r> {
+    fn new(start_dir: &Path, read: &'a mut ReadSource<'r>) -> Loader<'a, 'r> {
         let config = Configuration { dir: Directory::new(start_dir), ..Configuration::default() };
         let loaded = Startup {
             config,
@@ -196,7 +180,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             value_warnings: Vec::new(),
             renamed_commands: Vec::new(),
         };
-        Loader { loaded, included_files: 0, read, check }
+        Loader { loaded, included_files: 0, read }
     }
 
     fn read_source(&mut self, source: &Source, included_at: Option<&Place>) -> Result<Vec<u8>, ConfigError> {
@@ -281,7 +265,6 @@ impl<'a, 'r> Loader<'a, 'r> {
             let config = &mut self.loaded.config;
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
-            (self.check)(config, parameter).map_err(bad_value)?;
             self.loaded.value_warnings.extend(value_warnings::unexpanded_variable(parameter, values));
             // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {

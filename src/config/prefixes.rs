@@ -5,7 +5,6 @@ use crate::types::value::{Value, ValueError};
 
 /// Prefixes of queue names, each written with a final `*`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct QueuePrefixes(Vec<String>);
 
 /// Each queue is compared with all prefixes at every scrape.

@@ -145,7 +145,6 @@ impl Value for Hostname {
 
 /// The name of a node's zone; empty if it has none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Zone(String);
 
 impl Zone {

@@ -67,7 +67,6 @@ macro_rules! parameters {
     )+) => {
         /// Everything an operator can choose. Start with [`Configuration::default`] or [`parse`](super::parse).
         #[derive(Clone, Debug, PartialEq, Eq)]
-        #[non_exhaustive]
         pub struct Configuration {
             $($( $(#[doc = $doc])+ pub $field: $type, )+)+
 
@@ -87,7 +86,6 @@ macro_rules! parameters {
 
         /// The name of a parameter.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[non_exhaustive]
         pub enum Setting {
             $($(
                 #[doc = concat!("`", $name, "`")]

@@ -10,7 +10,7 @@
 //! Work that ends early need not be reported. It only causes one needless poll.
 
 use super::api::Effects;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::engine::store::job_scan::ScanSlots;
 use crate::types::UnixMillis;
 

@@ -39,26 +39,30 @@ mod tests;
 mod timeouts;
 mod view;
 
-#[cfg(not(test))]
-pub use crate::compat::engine::{
-    Control, Effect, Effects, Engine, GetByPattern, GetJob, Input, Outgoing, Policy, PolicyField, QConf,
-    Refusal, Reply, Request, With,
-};
-#[doc(hidden)]
-#[cfg(not(test))]
-pub use crate::compat::{engine::prepare_to_stop, spill};
 pub use admission::unique::KeyTotals;
-pub use api::effect::{BodyRef, Hold, Image, Images, JobRow, Rows, SendTo, Siblings};
-pub use api::input::{ClientId, HandedJob, LinkId, PeerLinkId, Persistence, UserRules, UsersChange, Via};
-pub use api::policy::policy_manual;
-pub use api::reply::{
-    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
-    ScheduleDetails,
+pub(crate) use admission::unique::resolve::allow_only_as_repetition;
+#[cfg(test)]
+pub(crate) use api::body::{BodyView, JobBody};
+pub use api::effect::{
+    BodyRef, Effect, Effects, Hold, Image, Images, JobRow, Outgoing, Rows, SendTo, Siblings,
 };
+pub use api::input::{
+    ChangedUser, ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Persistence, UnresolvedSeeds,
+    UserRules, UsersChange, Via,
+};
+pub use api::policy::{PolicyField, policy_manual};
+pub(crate) use api::reply::StatusReport;
+pub use api::reply::{
+    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, PartialCause,
+    QueueDetails, QueueFacts, Refusal, Reply, ScheduleDetails,
+};
+pub(crate) use api::request::ShowGlobal;
+pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
 pub use api::request::{
-    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, ClusterRequest, Failure, Fenced, FencedAct, Global,
-    JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs, OnceAdded, Order, PauseState, QScan,
-    ReadKept, ReplayJobs, Replication, ScanBudget, TopicRequest, Unique, Wait, WaitJob,
+    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, ClusterRequest, Failure, Fenced,
+    FencedAct, GetByPattern, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs,
+    NackReply, OnceAdded, Order, PauseState, QConf, QScan, Query, QueueRequest, ReadKept, ReplayJobs,
+    Replication, Request, Restriction, ScanBudget, TopicRequest, Unique, Wait, WaitJob, With, WorkerRequest,
 };
 pub use api::schedule::{
     CronRequest,
@@ -66,48 +70,21 @@ pub use api::schedule::{
     timing::TimingError,
 };
 pub use api::settings::{EngineSettings, EvictionPolicy};
+pub use api::spill::{Fetch, SpillInput, SpillLimits};
+pub(crate) use features::query::dashboard::MAX_JOBS_PER_PAGE;
+pub use monitoring::{Monitoring, PeerTrouble, TroubledPeer};
+pub use replication::repair::shortage_scan::ReplicaShortage;
+pub use router::Engine;
 pub(crate) use runtime::effort::Effort;
+pub(crate) use sentinel::MASTER_NAME;
+pub use sentinel::{Demotion, Failover, FailoverDetector, SentinelView};
+pub(crate) use store::derived::{derived_suffix, is_derived_queue_hidden_from, is_result_queue};
+pub use store::disk::DiskBudget;
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;
 pub(crate) use stored::RowWalk;
-
-/// The types that the server itself uses. Unlike the released facade in `compat`, they may gain variants and
-/// fields.
-pub(crate) mod internal {
-    pub(crate) use super::admission::unique::resolve::allow_only_as_repetition;
-    #[cfg(test)]
-    pub(crate) use super::api::body::{BodyView, JobBody};
-    pub use super::api::effect::{Effect, Effects, Outgoing};
-    pub use super::api::input::{ChangedUser, Control, Input, UnresolvedSeeds};
-    pub use super::api::policy::PolicyField;
-    pub(crate) use super::api::reply::StatusReport;
-    pub use super::api::reply::{PartialCause, Refusal, Reply};
-    pub(crate) use super::api::request::ShowGlobal;
-    pub(crate) use super::api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
-    pub use super::api::request::{
-        Attempt, Binder, GetByPattern, GetJob, NackReply, QConf, Query, QueueRequest, Request, Restriction,
-        With, WorkerRequest,
-    };
-    pub use super::api::spill::{Fetch, SpillInput, SpillLimits};
-    pub(crate) use super::features::query::dashboard::MAX_JOBS_PER_PAGE;
-    pub use super::monitoring::{Monitoring, PeerTrouble, TroubledPeer};
-    pub use super::replication::repair::shortage_scan::ReplicaShortage;
-    pub use super::router::Engine;
-    pub(crate) use super::sentinel::MASTER_NAME;
-    pub use super::sentinel::{Demotion, Failover, FailoverDetector, SentinelView};
-    pub(crate) use super::store::derived::{derived_suffix, is_derived_queue_hidden_from, is_result_queue};
-    pub use super::store::disk::DiskBudget;
-}
-
-/// The types of policy values, which the facade's `Policy` shares with the core's.
-#[allow(unused_imports, reason = "the unit tests are built without the facade")]
-pub(crate) mod policy_types {
-    pub(crate) use super::api::policy::binding::Binding;
-    pub(crate) use super::api::policy::purge::Purge;
-    pub(crate) use super::api::policy::values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
-}
 
 /// The seed of all of an engine's random numbers.
 #[derive(Clone, Copy, Debug)]

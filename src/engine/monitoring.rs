@@ -18,7 +18,6 @@ pub struct Monitoring<'a>(pub(super) &'a Local, pub(super) &'a Replicator);
 
 /// A member that has failed, was replaced, is lagging or is in a crash loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct TroubledPeer {
     /// Its identity.
     pub id: NodeId,
@@ -32,7 +31,6 @@ pub struct TroubledPeer {
 
 /// What can be wrong with a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum PeerTrouble {
     /// Its process has ended, or it has been silent for the node timeout.
     Failed,

@@ -3,9 +3,9 @@
 //! Sentinel calls that node the *master*. Here it is only advice, because every node serves every command. Nodes
 //! agree on it by rendezvous hashing, without messages, and no guarantee depends on their agreement.
 
+use super::Engine;
 use super::api::reply::HelloNode;
 use super::cluster::placement::RendezvousKey;
-use super::internal::Engine;
 use super::timeouts::ROUND_TRIP;
 use crate::bus::Features;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
@@ -23,7 +23,6 @@ const DISK_INCIDENT_GAP: Millis = Millis(60_000);
 
 /// One node's answer to the question which node to use.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct SentinelView {
     /// The node to use, unless `is_cut_off`.
     pub master: HelloNode,
@@ -99,7 +98,6 @@ impl SentinelView {
 
 /// An event for subscribers.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Failover {
     /// The node to leave.
     pub from: HelloNode,

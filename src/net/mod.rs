@@ -22,6 +22,7 @@ mod socket;
 mod storage;
 mod telemetry;
 
+use std::io::Write as _;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -35,11 +36,9 @@ use rand::TryRng as _;
 use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
-use crate::command::RenameError;
-use crate::command::internal::CommandTable;
-use crate::config::{Configuration, Loaded, Problem, Startup, Warning};
-use crate::engine::Seed;
-use crate::engine::internal::Engine;
+use crate::command::{CommandTable, RenameError};
+use crate::config::{Configuration, Invocation, Problem, Startup, Warning};
+use crate::engine::{Engine, Seed};
 use crate::types::{Millis, NodeId, UnixMillis};
 use config_file::ConfigFile;
 use connections::Connections;
@@ -53,14 +52,10 @@ use storage::{NodesFile, StartMarker, Storage, take_cluster_name};
 use telemetry::{LogFile, Telemetry, notify};
 
 pub use socket::listener::{ListenError, Place};
-pub use storage::{AofError, NodesFileError};
-
-/// The rules of the server that the simulator shares.
-pub(crate) mod internal {
-    pub use super::storage::{
-        CRASH_LOOP_WINDOW, OutputHold, Progress as AofProgress, WRITE_TIMEOUT, Watchdog, WriteClock,
-    };
-}
+pub use storage::{
+    AofError, CRASH_LOOP_WINDOW, NodesFileError, OutputHold, Progress as AofProgress, WRITE_TIMEOUT,
+    Watchdog, WriteClock,
+};
 
 /// Why the server could not start, or had to end.
 #[derive(Debug)]
@@ -117,16 +112,38 @@ fn setup<T>(what: impl Into<String>, result: io::Result<T>) -> Result<T, ServeEr
     result.map_err(|error| ServeError::Setup { what: what.into(), error })
 }
 
-/// Calls [`run`] with a configuration that [`load`](crate::config::load) returned.
-pub fn serve(loaded: Loaded) -> Result<ExitCode, ServeError> {
-    run(loaded.into())
+/// Runs the program `disque-server` with the arguments of this process.
+pub fn main() -> ExitCode {
+    let start_dir = match std::env::current_dir() {
+        Ok(dir) => dir,
+        Err(error) => {
+            eprintln!("disque-server: cannot tell the current directory: {error}");
+            return ExitCode::FAILURE;
+        }
+    };
+    match crate::config::parse(std::env::args_os().skip(1), &start_dir, &mut crate::config::read_source) {
+        Ok(Invocation::Print(text)) => {
+            // The reader may have left, as `head` does.
+            _ = writeln!(io::stdout(), "{}", text.trim_end());
+            ExitCode::SUCCESS
+        }
+        Ok(Invocation::Run(loaded)) => run(*loaded).unwrap_or_else(|error| {
+            tracing::error!("{error}");
+            eprintln!("disque-server: {error}");
+            ExitCode::FAILURE
+        }),
+        Err(error) => {
+            eprintln!("{error}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Runs a server with this configuration until it is shut down.
 ///
 /// Installs the process-wide log and signal handlers, so it can be called once per process. The exit code is 0
 /// after a clean shutdown.
-pub fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
+fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     let mut config = loaded.config.clone();
     let commands = renamed_commands(&loaded)?;
     let start_dir = setup("cannot tell the current directory", std::env::current_dir())?;

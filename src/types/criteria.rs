@@ -10,7 +10,6 @@ pub(crate) const MAX_SEARCH_IDS: usize = 200;
 
 /// Conditions that a job must all meet. An empty field is no condition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Criteria {
     /// A job ID, or a text in the first 256 bytes of the body or in the key, an attribute or the last error.
     pub find: Vec<u8>,

@@ -13,7 +13,6 @@ pub type Place = (u64, JobId);
 /// Which jobs a search selects, and the range of matches to return.
 #[cfg(feature = "server")]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Search {
     /// The queue to search, or `None` for all queues. For dead letters, this is the queue that they came from.
     pub queue: Option<Vec<u8>>,

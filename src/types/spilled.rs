@@ -10,7 +10,6 @@ use super::{Extras, JobId};
 
 /// Where a body is on this node's disk. It has no meaning on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[non_exhaustive]
 pub struct SpilledBody {
     /// The number of the segment.
     pub segment: u32,
@@ -62,7 +61,6 @@ impl SpilledBody {
 
 /// Why a spilled body could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ReadFailure {
     /// The stored bytes are damaged, so this replica's body is lost.
     Corrupt,
@@ -72,7 +70,6 @@ pub enum ReadFailure {
 
 /// One read of a spilled body. Replies and messages hold it in place of the bytes, and the driver completes it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct PendingBody(Arc<Read>);
 
 #[derive(Debug)]

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The top-level modules, and the modules that each may use; see ARCHITECTURE.md, "Modules".
-const MODULES: [(&str, &[&str]); 17] = [
+const MODULES: [(&str, &[&str]); 16] = [
     ("types", &["types"]),
     ("resp", &["types", "resp"]),
     ("tunnel", &["tunnel"]),
@@ -25,14 +25,13 @@ const MODULES: [(&str, &[&str]); 17] = [
             "net",
         ],
     ),
-    ("compat", &["types", "resp", "bus", "aof", "engine", "command", "acl", "admin", "compat"]),
     ("client", &["types", "resp", "client"]),
     ("cli", &["types", "resp", "client", "cli"]),
     ("benchmark", &["types", "resp", "tunnel", "client", "benchmark"]),
 ];
 
 /// The modules whose results depend only on their arguments. They must use nothing in [`IMPURE`].
-const PURE: [&str; 9] = ["compat", "acl", "types", "resp", "bus", "aof", "engine", "command", "admin"];
+const PURE: [&str; 8] = ["acl", "types", "resp", "bus", "aof", "engine", "command", "admin"];
 const IMPURE: [&str; 10] = [
     "Instant::now",
     "SystemTime",
@@ -98,9 +97,7 @@ fn a_module_uses_only_the_modules_below_it() {
     let mut wrong = Vec::new();
     for (module, allowed) in MODULES {
         for (path, text) in sources(module) {
-            // `facade.rs` checks the re-exports of released items.
-            for line in code(&path, &text).iter().filter(|line| !line.starts_with("pub use crate::compat::"))
-            {
+            for line in code(&path, &text) {
                 for used in line.split("crate::").skip(1) {
                     let name: String =
                         used.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();

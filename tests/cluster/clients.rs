@@ -1,8 +1,8 @@
 //! Clients of the nodes: commands as people type them, replies as text.
 
 use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, Wait};
-use disque::internals::{self, CommandTable, Control, Effects, Input, Reply, Request, Runs, encode_reply};
+use disque::command::{CommandTable, Runs, encode_reply};
+use disque::engine::{ClientId, Control, Effects, Input, Reply, Request, Wait};
 use disque::resp::{Next, Output, Protocol, RequestReader};
 use disque::types::Millis;
 
@@ -71,7 +71,7 @@ impl Net {
         let mut reader = RequestReader::new();
         assert!(matches!(reader.next(&bytes), Ok(Next::Request { .. })));
         let args = reader.args(&bytes);
-        let spec = internals::resolve(&CommandTable::new(), &args).expect("the command exists");
+        let spec = disque::command::resolve(&CommandTable::new(), &args).expect("the command exists");
         let Runs::InEngine(parse) = spec.runs else { panic!("{line} runs in the shell") };
         let mut request =
             parse(args).map_err(|error| String::from_utf8_lossy(error.text().as_ref()).into_owned())?;

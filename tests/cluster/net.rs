@@ -6,15 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use disque::aof::Record;
-use disque::bus::{Features, FrameWriter, Header, NodeFlags, NodeLine, NodesConf, Notice};
-use disque::engine::{
-    ClientId, ClusterInfo, ClusterRequest, EngineSettings, HelloNode, Hold, LinkId, PeerLinkId, Persistence,
-    Requeueing, Seed, SendTo, Via,
+use disque::aof::{Entry, OwnerRecord, Record};
+use disque::bus::{
+    Features, FrameWriter, Header, Message, NodeFlags, NodeLine, NodesConf, Notice, apply_changes, decode,
 };
-use disque::internals::{
-    Control, Effect, Effects, Engine, Entry, Input, Message, OwnerRecord, Reply, Request, apply_changes,
-    decode,
+use disque::engine::{
+    ClientId, ClusterInfo, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings, HelloNode, Hold,
+    Input, LinkId, PeerLinkId, Persistence, Reply, Request, Requeueing, Seed, SendTo, Via,
 };
 use disque::types::{JobId, Millis, NodeId, UnixMillis};
 

@@ -3,8 +3,7 @@
 use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use disque::engine::{EngineSettings, Persistence};
-use disque::internals::Control;
+use disque::engine::{Control, EngineSettings, Persistence};
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};

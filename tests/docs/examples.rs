@@ -8,8 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 
 use disque::cli;
-use disque::command::Group;
-use disque::internals::COMMANDS;
+use disque::command::{COMMANDS, Group};
 use disque::resp::{self, Reply};
 
 use crate::pages::{self, Block, Exchange, Piece};

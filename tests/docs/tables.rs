@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use disque::admin;
-use disque::command::{self, Group};
+use disque::command::{self, COMMANDS, CommandTable, Group};
 use disque::config;
 use disque::engine;
-use disque::internals::{self, COMMANDS, CommandTable};
 use disque::resp::Value;
 
 use crate::pages;
@@ -78,7 +77,9 @@ fn command_and_command_docs_tell_about_every_command_of_the_table() {
     let names: BTreeSet<&str> = COMMANDS.iter().map(|spec| spec.name).collect();
     assert_eq!(names.len(), COMMANDS.len(), "names are unique");
     let table = CommandTable::new();
-    let Value::Map(docs) = internals::command_docs(&table, &[]) else { panic!("COMMAND DOCS is a map") };
+    let Value::Map(docs) = disque::command::command_docs(&table, &[]) else {
+        panic!("COMMAND DOCS is a map")
+    };
     let documented: BTreeSet<String> = docs
         .iter()
         .map(|(name, _)| match name {

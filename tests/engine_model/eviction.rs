@@ -4,7 +4,7 @@
 
 use disque::engine::{
     AddJob, ClientId, Control, Effect, Effects, Engine, EngineSettings, EvictionPolicy, GetJob, Input,
-    MemoryLevel, Refusal, Replication, Reply, Request, Seed, Wait, With,
+    MemoryLevel, Query, Refusal, Replication, Reply, Request, Seed, Wait, With, WorkerRequest,
 };
 use disque::types::{BodyArg, Extras, JobId, Millis, NodeId, Span32, UnixMillis};
 use proptest::prelude::*;
@@ -157,7 +157,10 @@ impl Run {
         let Some(id) = self.id(job) else { return Ok(()) };
         let level = self.engine.memory_level();
         with_list(&[id.text().to_vec()], |ids| {
-            self.step(Input::Request { client: CLIENT, request: Request::Enqueue { ids } });
+            self.step(Input::Request {
+                client: CLIENT,
+                request: Request::Worker(WorkerRequest::Enqueue { ids }),
+            });
         });
         match (self.reply(), level) {
             (Reply::Int(0 | 1), _) => Ok(()),
@@ -194,7 +197,7 @@ impl Run {
         for job in std::mem::take(&mut self.jobs) {
             self.step(Input::Request {
                 client: CLIENT,
-                request: Request::Show { id: Some(job.id), worker: false },
+                request: Request::Query(Query::Show { id: Some(job.id), worker: false, history: false }),
             });
             match self.reply() {
                 Reply::Job(_) => kept.push(job),

@@ -15,8 +15,9 @@ use crate::budget::tries;
 use crate::spilling::Spilling;
 use actions::{Ask, Draft, ListCommand, Turn};
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, Effect, Effects, Engine, EngineSettings, Failure, GetJob, Input, JScan,
-    JScanReply, JobDetails, JobState, JobStates, QScan, Reply, Request, ScanBudget, Seed, With,
+    AddJob, Attempt, ClientId, ClusterRequest, Effect, Effects, Engine, EngineSettings, Failure, GetJob,
+    Input, JScan, JScanReply, JobDetails, JobState, JobStates, QScan, Query, QueueRequest, Reply, Request,
+    ScanBudget, Seed, With, WorkerRequest,
 };
 use disque::types::{ArgList, Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};
 use model::{Answer, Answers, Model, REPLICATIONS, Row};
@@ -295,7 +296,7 @@ impl Run {
         let cursor = self.job_scan.cursor;
         let states = JobStates::default();
         let request = JScan { cursor, budget, queue: None, states, reply: JScanReply::Id, filter: None };
-        let reply = self.look(Request::JScan(request));
+        let reply = self.look(Request::Query(Query::JScan(request)));
         let Reply::JobScan { cursor, jobs } = reply else { return Err(format!("JSCAN: {reply:?}")) };
         if jobs.len() as i64 > count || jobs.iter().any(|id| !present.contains(id)) {
             return Err(format!("JSCAN COUNT {count} shows {jobs:?}"));
@@ -311,7 +312,7 @@ impl Run {
         let budget = ScanBudget::Count(count);
         let cursor = self.queue_scan.cursor;
         let request = QScan { cursor, budget, min_len: None, max_len: None, import_rate: None };
-        let reply = self.look(Request::QScan(request));
+        let reply = self.look(Request::Query(Query::QScan(request)));
         let Reply::QueueScan { cursor, queues } = reply else { return Err(format!("QSCAN: {reply:?}")) };
         let shown: Option<Vec<_>> =
             queues.iter().map(|name| Some((name.to_vec(), *present.get(&name[..])?))).collect();
@@ -360,32 +361,42 @@ fn ask_engine(engine: &mut Engine, now: UnixMillis, client: ClientId, ask: &Ask,
                 queues,
                 count: get.count,
                 wait: get.wait,
-                with: With { counters: get.counters, token: false, extras: false },
+                with: With { counters: get.counters, token: false, extras: false, attempt: false },
             }))
         }),
         Ask::List(command, ids) => with_list(ids, |ids| run(list_request(*command, ids))),
-        Ask::Working(text) => run(Request::Working { id: id(text), lease: None }),
-        Ask::Show(text) => run(Request::Show { id: id(text), worker: false }),
-        Ask::QLen(queue) => run(Request::QLen { queue }),
-        Ask::QPeek(queue, count) => run(Request::QPeek { queue, count: *count }),
-        Ask::QStat(queue) => run(Request::QStat { queue }),
-        Ask::Pause(queue, change) => run(Request::Pause { queue, change: *change, broadcast: false }),
+        Ask::Working(text) => {
+            run(Request::Worker(WorkerRequest::Working { id: id(text), lease: None, progress: None }))
+        }
+        Ask::Show(text) => run(Request::Query(Query::Show { id: id(text), worker: false, history: false })),
+        Ask::QLen(queue) => run(Request::Query(Query::QLen { queue })),
+        Ask::QPeek(queue, count) => run(Request::Query(Query::QPeek { queue, count: *count })),
+        Ask::QStat(queue) => run(Request::Query(Query::QStat { queue })),
+        Ask::Pause(queue, change) => {
+            run(Request::Queue(QueueRequest::Pause { queue, change: *change, broadcast: false }))
+        }
         Ask::JScan(queue, wanted) => {
             let mut states = JobStates::default();
             wanted.iter().for_each(|state| assert!(states.insert(state.word().as_bytes())));
             let (queue, budget) = (queue.as_deref(), ScanBudget::BusyLoop);
-            run(Request::JScan(JScan {
+            run(Request::Query(Query::JScan(JScan {
                 cursor: 0,
                 budget,
                 queue,
                 states,
                 reply: JScanReply::Id,
                 filter: None,
-            }))
+            })))
         }
         Ask::QScan(min_len, max_len) => {
             let (min_len, max_len, budget) = (*min_len, *max_len, ScanBudget::BusyLoop);
-            run(Request::QScan(QScan { cursor: 0, budget, min_len, max_len, import_rate: None }))
+            run(Request::Query(Query::QScan(QScan {
+                cursor: 0,
+                budget,
+                min_len,
+                max_len,
+                import_rate: None,
+            })))
         }
         Ask::IsLeaving => run(Request::Cluster(ClusterRequest::IsLeaving)),
         Ask::SetLeaving(leaving) => run(Request::Cluster(ClusterRequest::SetLeaving(*leaving))),
@@ -399,8 +410,12 @@ fn list_request(command: ListCommand, ids: ArgList<'_>) -> Request<'_> {
         ListCommand::AckJob => Request::AckJob { ids, result: None },
         ListCommand::FastAck => Request::FastAck { ids },
         ListCommand::DelJob => Request::DelJob { ids },
-        ListCommand::Enqueue => Request::Enqueue { ids },
-        ListCommand::Nack => Request::Nack { ids, failure: Failure::default() },
+        ListCommand::Enqueue => Request::Worker(WorkerRequest::Enqueue { ids }),
+        ListCommand::Nack => Request::Worker(WorkerRequest::Nack {
+            ids,
+            failure: Failure::default(),
+            attempt: Attempt::Counted,
+        }),
         ListCommand::Dequeue => Request::Dequeue { ids },
     }
 }

@@ -79,9 +79,9 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
             .prop_map(|(job, stage)| KeyAnswer::Known(job, stage)),
     ];
     let key_is = (any::<([u8; 16], u64)>(), key_answer, proptest::option::of(job.clone())).prop_map(
-        |((key, question), answer, job)| Message::KeyIs {
+        |((key, request_id), answer, job)| Message::KeyIs {
             key: KeyMark(key),
-            question,
+            request_id,
             answer,
             job: job.map(Box::new),
         },
@@ -99,8 +99,8 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         job,
     });
     let piece = (any::<(u64, u64, u64)>(), vec(figures(), 0..3), vec(found, 0..3)).prop_map(
-        |((question, next, matches), queues, jobs)| Message::Piece {
-            question,
+        |((request_id, next, matches), queues, jobs)| Message::Piece {
+            request_id,
             piece: Box::new(Piece { next, queues, matches, jobs }),
         },
     );
@@ -116,14 +116,14 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         1 => held_back,
         1 => vec(any::<u64>(), 0..9).prop_map(|digests| Message::PolicyDigests { digests }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Cancelled { jobs }),
-        1 => (any::<(u64, u64, u32)>(), proptest::option::of(bytes())).prop_map(|((question, after, count), queue)| {
-            Message::AskFigures { question, queue: queue.map(Cow::Owned), after, count }
+        1 => (any::<(u64, u64, u32)>(), proptest::option::of(bytes())).prop_map(|((request_id, after, count), queue)| {
+            Message::AskFigures { request_id, queue: queue.map(Cow::Owned), after, count }
         }),
-        1 => (any::<(u64, bool)>(), vec(figures(), 0..5)).prop_map(|((question, whole), queues)| {
-            Message::Figures { question, whole, queues }
+        1 => (any::<(u64, bool)>(), vec(figures(), 0..5)).prop_map(|((request_id, whole), queues)| {
+            Message::Figures { request_id, whole, queues }
         }),
-        1 => (any::<(u64, u64)>(), proptest::option::of(search())).prop_map(|((question, cursor), search)| {
-            Message::AskPiece { question, cursor, search: search.map(Box::new) }
+        1 => (any::<(u64, u64)>(), proptest::option::of(search())).prop_map(|((request_id, cursor), search)| {
+            Message::AskPiece { request_id, cursor, search: search.map(Box::new) }
         }),
         1 => piece,
         1 => (any::<(u64, bool)>(), search()).prop_map(|((number, ends), search)| {
@@ -133,8 +133,8 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         1 => vec(policy(), 0..5).prop_map(|rows| Message::Policies { rows }),
         1 => trace,
         1 => job_id().prop_map(|job| Message::AskEnd { job }),
-        1 => (any::<([u8; 16], u64, bool)>(), job_id()).prop_map(|((key, question, adds), job)| {
-            Message::AskKey { key: KeyMark(key), question, job, adds }
+        1 => (any::<([u8; 16], u64, bool)>(), job_id()).prop_map(|((key, request_id, adds), job)| {
+            Message::AskKey { key: KeyMark(key), request_id, job, adds }
         }),
         1 => key_is,
         2 => group_word().prop_map(|word| Message::Group(Box::new(word))),
@@ -143,12 +143,12 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         1 => (bytes(), vec(bytes(), 0..4)).prop_map(|(prefix, names)| {
             Message::Names { prefix: prefix.into(), names: names.into_iter().map(Into::into).collect() }
         }),
-        1 => (any::<(u64, u64, u64, u32)>(), bytes(), bytes()).prop_map(|((question, from, to, count), queue, filter)| {
+        1 => (any::<(u64, u64, u64, u32)>(), bytes(), bytes()).prop_map(|((request_id, from, to, count), queue, filter)| {
             let (from, to) = (Ctime(from), Ctime(to));
-            Message::AskKept { question, queue: queue.into(), from, to, count, filter: filter.into() }
+            Message::AskKept { request_id, queue: queue.into(), from, to, count, filter: filter.into() }
         }),
         1 => (any::<(u64, bool)>(), vec((job_id(), bytes()), 0..5))
-            .prop_map(|((question, whole), jobs)| Message::Kept { question, whole, jobs }),
+            .prop_map(|((request_id, whole), jobs)| Message::Kept { request_id, whole, jobs }),
         1 => repl_jobs,
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Commit { jobs }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::TakeJobs { jobs }),

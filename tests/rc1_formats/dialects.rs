@@ -106,7 +106,7 @@ fn messages_of_one_iteration_form_one_ordered_batch() {
     let mut writer = writer();
     let said = [notice(1), Message::ReplJob { job: image(b"body"), no_reply: false }, notice(2)];
     for message in &said {
-        assert!(writer.push(&header_of_ours(), message, NOW));
+        assert!(writer.push_message(&header_of_ours(), message, NOW));
     }
     let stream = writer.bytes().to_vec();
     assert_eq!(frames(&stream).len(), 1);
@@ -114,7 +114,7 @@ fn messages_of_one_iteration_form_one_ordered_batch() {
     writer.consume(stream.len());
     assert_eq!(writer.pending(), 0);
     // The next turn begins a new one.
-    writer.push(&header_of_ours(), &said[0], NOW);
+    writer.push_message(&header_of_ours(), &said[0], NOW);
     assert_eq!(messages(writer.bytes(), NOW), said[..1]);
 }
 
@@ -123,7 +123,7 @@ fn a_heartbeat_overtakes_nothing() {
     let mut writer = writer();
     let said = [notice(1), Message::Ping { gossip: Vec::new() }, notice(2), notice(3)];
     for message in &said {
-        writer.push(&header_of_ours(), message, NOW);
+        writer.push_message(&header_of_ours(), message, NOW);
     }
     let stream = writer.bytes().to_vec();
     assert_eq!(frames(&stream).iter().map(|frame| message_type(frame)).collect::<Vec<_>>(), [16, 0, 16]);
@@ -140,7 +140,7 @@ fn a_batch_is_closed_at_256_messages_or_64_kib_and_takes_a_longer_message_whole(
     }
     said.push(notice(2));
     for message in &said {
-        writer.push(&header_of_ours(), message, NOW);
+        writer.push_message(&header_of_ours(), message, NOW);
     }
     let stream = writer.bytes().to_vec();
     let lens: Vec<usize> = frames(&stream).iter().map(Vec::len).collect();
@@ -157,7 +157,11 @@ fn a_writer_reuses_its_buffer_and_shrinks_after_a_burst() {
     let mut writer = writer();
     let mut turn = |body: &[u8]| {
         for _ in 0..64 {
-            writer.push(&header_of_ours(), &Message::ReplJob { job: image(body), no_reply: false }, NOW);
+            writer.push_message(
+                &header_of_ours(),
+                &Message::ReplJob { job: image(body), no_reply: false },
+                NOW,
+            );
         }
         // A link that takes half at a time.
         while writer.pending() > 0 {
@@ -176,11 +180,11 @@ fn a_writer_reuses_its_buffer_and_shrinks_after_a_burst() {
 #[test]
 fn a_feature_change_affects_only_later_messages() {
     let mut writer = FrameWriter::new();
-    writer.push(&header_of_ours(), &notice(1), NOW);
+    writer.push_message(&header_of_ours(), &notice(1), NOW);
     writer.set_features(Some(Features::OURS));
-    writer.push(&header_of_ours(), &notice(2), NOW);
+    writer.push_message(&header_of_ours(), &notice(2), NOW);
     writer.set_features(None);
-    writer.push(&header_of_ours(), &notice(3), NOW);
+    writer.push_message(&header_of_ours(), &notice(3), NOW);
     let stream = writer.bytes().to_vec();
     assert_eq!(frames(&stream).iter().map(|frame| message_type(frame)).collect::<Vec<_>>(), [5, 16, 5]);
     assert_eq!(messages(&stream, NOW), [notice(1), notice(2), notice(3)]);
@@ -196,7 +200,7 @@ fn messages_that_rc1_does_not_know_are_not_sent_to_it() {
         writer.set_features(peer);
         let sync_job = Message::SyncJob { job: image(b"x") };
         for message in [&holders, &have_jobs, &sync_job, &Message::LostJobs, &policies] {
-            assert!(!writer.push(&header_of_ours(), message, NOW));
+            assert!(!writer.push_message(&header_of_ours(), message, NOW));
         }
         assert_eq!((writer.pending(), writer.bytes().len()), (0, 0));
     }
@@ -219,7 +223,12 @@ fn extensions_go_only_to_peers_that_announced_them() {
         ] {
             let mut writer = FrameWriter::new();
             writer.set_features(Some(peer));
-            assert_eq!(writer.push(&header_of_ours(), &message, NOW), knows, "{} {peer:?}", message.name());
+            assert_eq!(
+                writer.push_message(&header_of_ours(), &message, NOW),
+                knows,
+                "{} {peer:?}",
+                message.name()
+            );
             assert_eq!(messages(writer.bytes(), NOW), if knows { vec![message.clone()] } else { vec![] });
         }
     }
@@ -229,8 +238,8 @@ fn extensions_go_only_to_peers_that_announced_them() {
 fn a_node_without_features_sends_rc1_frames() {
     let header = Header { features: None, ..header_of_ours() };
     let mut writer = writer();
-    writer.push(&header, &notice(1), NOW);
-    writer.push(&header, &Message::Fail { node: header.sender }, NOW);
+    writer.push_message(&header, &notice(1), NOW);
+    writer.push_message(&header, &Message::Fail { node: header.sender }, NOW);
     let expected = [
         rc1_frame(&header, &notice(1), NOW),
         rc1_frame(&header, &Message::Fail { node: header.sender }, NOW),
@@ -244,7 +253,7 @@ fn more_jobs_than_one_message_takes_go_in_several() {
     for peer in [None, Some(Features::OURS)] {
         let mut writer = FrameWriter::new();
         writer.set_features(peer);
-        writer.push(&header_of_ours(), &Message::YourJobs { jobs: jobs.clone() }, NOW);
+        writer.push_message(&header_of_ours(), &Message::YourJobs { jobs: jobs.clone() }, NOW);
         let stream = writer.bytes().to_vec();
         let lens: Vec<usize> = messages(&stream, NOW)
             .iter()
@@ -258,7 +267,7 @@ fn more_jobs_than_one_message_takes_go_in_several() {
     let long = vec![7; 7 << 20];
     let mut writer = FrameWriter::new();
     let jobs = vec![image(&long); 5];
-    writer.push(&header_of_ours(), &Message::YourJobs { jobs }, NOW);
+    writer.push_message(&header_of_ours(), &Message::YourJobs { jobs }, NOW);
     let frames = frames(writer.bytes());
     assert_eq!(frames.len(), 3, "two of 7 MiB make a message of less than 16 MiB");
     assert!(frames.iter().all(|frame| frame.len() < 16 << 20));
@@ -482,7 +491,7 @@ proptest! {
         let header = Header { features: Some(Features::ALL), ..header };
         let (mut writer, mut stream) = (writer(), Vec::new());
         for (message, turn) in said.iter().zip(turns) {
-            prop_assert!(writer.push(&header, message, now));
+            prop_assert!(writer.push_message(&header, message, now));
             if turn {
                 let len = writer.bytes().len();
                 let part = sizes[0].min(len);
@@ -498,7 +507,7 @@ proptest! {
     #[test]
     fn plain_messages_round_trip_in_the_rc1_format((now, header, said) in plain_talk()) {
         let mut writer = FrameWriter::new();
-        said.iter().for_each(|message| assert!(writer.push(&header, message, now)));
+        said.iter().for_each(|message| assert!(writer.push_message(&header, message, now)));
         prop_assert_eq!(messages(writer.bytes(), now), said);
     }
 
@@ -506,7 +515,7 @@ proptest! {
     fn an_rc1_peer_gets_nothing_new_but_the_announcement((now, header, said) in rich_talk()) {
         let mut writer = FrameWriter::new();
         for message in &said {
-            writer.push(&header, message, now);
+            writer.push_message(&header, message, now);
         }
         for frame in frames(writer.bytes()) {
             prop_assert!(message_type(&frame) <= 15);
@@ -540,7 +549,7 @@ proptest! {
         let mut writer = FrameWriter::new();
         writer.set_features(peer);
         for message in &said {
-            writer.push(&header, message, now);
+            writer.push_message(&header, message, now);
         }
         let both = |feature| [peer, header.features].iter().all(|side| side.is_some_and(|f| f.contains(feature)));
         for frame in frames(writer.bytes()) {
@@ -553,7 +562,7 @@ proptest! {
     fn extended_messages_fall_back_to_their_rc1_form((now, header, said) in rich_talk()) {
         for message in said {
             let mut writer = FrameWriter::new();
-            if !writer.push(&header, &message, now) {
+            if !writer.push_message(&header, &message, now) {
                 let rc1s = ["PING", "PONG", "MEET", "FAIL", "REPLJOB", "NEEDJOBS", "YOURJOBS", "PAUSE"];
                 let is_ours = !rc1s.contains(&message.name()) && !matches!(message, Message::Notice { .. });
                 prop_assert!(is_ours, "{}", message.name());
@@ -586,7 +595,7 @@ proptest! {
         let header = Header { features: without_checksum, ..header };
         let mut writer = FrameWriter::new();
         writer.set_features(without_checksum);
-        said.iter().for_each(|message| assert!(writer.push(&header, message, now)));
+        said.iter().for_each(|message| assert!(writer.push_message(&header, message, now)));
         let mut stream = writer.bytes().to_vec();
         let body = BODY..stream.len();
         for flip in flips.iter().filter(|_| !body.is_empty()) {

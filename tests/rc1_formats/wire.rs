@@ -7,7 +7,7 @@ use disque::types::UnixMillis;
 pub fn frame_for(peer: Option<Features>, header: &Header, message: &Message<'_>, now: UnixMillis) -> Vec<u8> {
     let mut writer = FrameWriter::new();
     writer.set_features(peer);
-    assert!(writer.push(header, message, now), "{} can be said", message.name());
+    assert!(writer.push_message(header, message, now), "{} can be said", message.name());
     writer.bytes().to_vec()
 }
 

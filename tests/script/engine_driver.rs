@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use disque::command::reply::{self, ReplyContext};
+use disque::command::reply::ReplyContext;
 use disque::command::{self, CommandTable, Runs};
 use disque::engine::{ClientId, Control, Effect, Effects, Engine, EngineSettings, Input, Seed};
 use disque::resp::{Next, Output, Protocol, RequestReader, Value, write};
@@ -107,7 +107,7 @@ impl EngineDriver {
             };
             let context = ReplyContext { protocol: Protocol::Resp2, local_ip: None, port: 7711 };
             let mut output = Output::new();
-            reply::encode(reply, effects, &context, &mut output);
+            command::encode_reply(reply, effects, &context, &mut output);
             client.replies.extend(bytes_of(&mut output));
             client.waits = false;
             answered.push(name.clone());

@@ -6,10 +6,8 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
 mod engine_driver;
-mod facade;
 mod names;
 mod pattern;
-mod released;
 mod server_driver;
 mod step;
 mod tenant_driver;
@@ -121,14 +119,8 @@ fn scan(driver: &mut dyn Driver, client: &str, words: &[Vec<u8>], elements: usiz
     if seen.len() == elements { Ok(()) } else { Err(format!("{} elements, not {elements}", seen.len())) }
 }
 
-/// The cases of this tree, and those of a release that differ from them.
 fn cases() -> Vec<Case> {
-    let mut cases = cases_in(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/cases"));
-    cases.extend(released::changed_cases(&cases));
-    cases
-}
-
-fn cases_in(dir: &Path) -> Vec<Case> {
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/script/cases");
     let mut paths: Vec<PathBuf> = std::fs::read_dir(dir)
         .expect("the cases are part of the source")
         .map(|entry| entry.expect("the directory can be read").path())

@@ -3,7 +3,7 @@
 //! The command must reach the job behind the name, or have a reason in this table why it takes the name
 //! literally. The introduction of `docs/reference/commands/queues.md` says the same to users.
 
-use disque::internals::COMMANDS;
+use disque::command::COMMANDS;
 use disque::resp::Value;
 
 use crate::Driver;

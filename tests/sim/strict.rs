@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use disque::command::Group;
-use disque::internals::{COMMANDS, PolicyField};
+use disque::command::{COMMANDS, Group};
+use disque::engine::PolicyField;
 
 use crate::budget::tries;
 use crate::simulator::strict::history::{Call, History, Reply, Sample};

@@ -11,10 +11,9 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use disque::bus::{
-    ClusterSecrets, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Notice, Session,
-    holders_digest,
+    ClusterSecrets, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Notice, Session,
+    decode, holders_digest,
 };
-use disque::internals::{Message, decode};
 use disque::types::NodeId;
 
 mod sample;

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 
 use disque::aof::Journal;
-use disque::bus::{Features, FrameWriter, NodesConf};
+use disque::bus::{Features, FrameWriter, NodesConf, decode};
 use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, EngineSettings, LinkId, PeerLinkId, Persistence, Seed, SendTo, Via};
-use disque::internals::{
-    self, CommandTable, Control, Effect, Effects, Engine, Input, Runs, decode, encode_reply,
+use disque::command::{CommandTable, Runs, encode_reply};
+use disque::engine::{
+    ClientId, Control, Effect, Effects, Engine, EngineSettings, Input, LinkId, PeerLinkId, Persistence, Seed,
+    SendTo, Via,
 };
 use disque::resp::{Next, Output, Protocol, RequestReader, encode_request};
 use disque::types::{Millis, NodeId, UnixMillis};
@@ -75,7 +76,7 @@ impl Cluster {
         self.output.consume(self.output.len());
         assert!(matches!(self.reader.next(bytes), Ok(Next::Request { .. })), "the request is whole");
         let args = self.reader.args(bytes);
-        let spec = internals::resolve(&self.commands, &args).expect("a command");
+        let spec = disque::command::resolve(&self.commands, &args).expect("a command");
         let Runs::InEngine(parse) = spec.runs else { panic!("{} runs in the engine", spec.name) };
         let input = Input::Request { client: ClientId(1), request: parse(args).expect("a good request") };
         self.effects.clear();

@@ -3,12 +3,12 @@
 use std::hint::black_box;
 
 use disque::aof::{JobRecord, Journal, Record};
-use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN, NodesConf, Notice, holders_digest};
-use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, EngineSettings, Persistence, Seed};
-use disque::internals::{
-    self, CommandTable, Effect, Effects, Engine, Input, Message, Runs, decode, encode_reply,
+use disque::bus::{
+    FrameReader, FrameWriter, MAX_FRAME_LEN, Message, NodesConf, Notice, decode, holders_digest,
 };
+use disque::command::reply::ReplyContext;
+use disque::command::{CommandTable, Runs, encode_reply};
+use disque::engine::{ClientId, Effect, Effects, Engine, EngineSettings, Input, Persistence, Seed};
 use disque::resp::{Next, Output, Protocol, RequestReader, encode_request};
 use disque::types::{Millis, NodeId, UnixMillis};
 
@@ -59,7 +59,7 @@ fn parse(items: u64, words: &[&[u8]]) {
             matches!(reader.next(black_box(&bytes)), Ok(Next::Request { end }) if end == bytes.len());
         assert!(complete, "the request is whole");
         let args = reader.args(&bytes);
-        let spec = internals::resolve(&commands, &args).expect("a command");
+        let spec = disque::command::resolve(&commands, &args).expect("a command");
         let Runs::InEngine(parse) = spec.runs else { panic!("{} runs in the engine", spec.name) };
         black_box(parse(args).expect("a good request"));
         reader.finish();
@@ -104,7 +104,7 @@ impl Node {
         let complete = matches!(self.reader.next(bytes), Ok(Next::Request { end }) if end == bytes.len());
         assert!(complete, "the request is whole");
         let args = self.reader.args(bytes);
-        let spec = internals::resolve(&self.commands, &args).expect("a command");
+        let spec = disque::command::resolve(&self.commands, &args).expect("a command");
         let Runs::InEngine(parse) = spec.runs else { panic!("{} runs in the engine", spec.name) };
         let request = parse(args).expect("a good request");
         self.effects.clear();

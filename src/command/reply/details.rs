@@ -6,8 +6,9 @@
 //! A spilled body is not part of the job's details: the engine's `Effects` hold the read that will provide
 //! it.
 
-use crate::engine::internal::{Effects, StatusReport};
-use crate::engine::{GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails};
+use crate::engine::{
+    Effects, GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails, StatusReport,
+};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};

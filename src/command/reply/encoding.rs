@@ -4,8 +4,7 @@
 
 use super::refusal::{dead_letter_purge_text, refusal_text, topic_pause_text};
 use super::{ReplyContext, details, job_and_worker_with};
-use crate::engine::internal::{Effects, Reply, With};
-use crate::engine::{BodyRef, ClusterInfo, HelloNode, JobEnd, Rows};
+use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
 use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, TOKEN};

@@ -12,9 +12,6 @@ pub(super) mod refusal;
 
 use std::net::IpAddr;
 
-// The public API. Unit tests are built without it, so that server code cannot use it by mistake.
-#[cfg(not(test))]
-pub use crate::compat::command::{encode, refusal_text};
 pub use details::{WorkerFacts, job_and_worker};
 pub(crate) use details::{job_and_worker_with, status_with};
 pub(crate) use encoding::{hello, node_address};

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use crate::command::error::CommandError;
-use crate::engine::internal::{PartialCause, Refusal};
+use crate::engine::{PartialCause, Refusal};
 use crate::types::counted;
 use crate::types::quoting::printable;
 

@@ -8,8 +8,10 @@ use std::io::IoSlice;
 use super::encoding::encode_reply;
 use super::*;
 use crate::bus::{NodeFlags, NodeLine, NodesConf};
-use crate::engine::internal::{BodyView, Effects, JobBody, Refusal, Reply, With};
-use crate::engine::{ClusterInfo, HelloNode, JobDetails, JobState, Moved, PauseState, QueueDetails, Rows};
+use crate::engine::{
+    BodyView, ClusterInfo, Effects, HelloNode, JobBody, JobDetails, JobState, Moved, PauseState,
+    QueueDetails, Refusal, Reply, Rows, With,
+};
 use crate::resp::Output;
 use crate::types::{Body, Comings, Ctime, EndReason, Ended, Extras, JobId, Millis, NodeId, UnixMillis};
 

@@ -19,8 +19,7 @@ use super::body::BodyView;
 use super::input::{ClientId, LinkId, PeerLinkId};
 use super::reply::Reply;
 use crate::aof::NewSegment;
-use crate::bus::internal::{Durability, End, Message};
-use crate::bus::{Features, NodesConf, Notice, Sibling};
+use crate::bus::{Durability, End, Features, Message, NodesConf, Notice, Sibling};
 use crate::types::job_view::JobView;
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
 

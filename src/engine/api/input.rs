@@ -8,8 +8,7 @@ use super::effect::JobRow;
 use super::request::Request;
 use super::settings::EngineSettings;
 use super::spill::SpillInput;
-use crate::bus::internal::Message;
-use crate::bus::{Header, Notice};
+use crate::bus::{Header, Message, Notice};
 use crate::types::{JobId, Millis, NodeId, UnixMillis};
 
 /// Identifies a client connection. IDs are never reused, so a stale one matches no client.

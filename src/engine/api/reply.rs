@@ -133,7 +133,6 @@ pub enum Reply {
 
 /// What a NACK has done to its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NackState {
     /// Nothing, as for a job that is already queued again.
     Unchanged,

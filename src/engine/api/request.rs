@@ -260,7 +260,6 @@ pub struct Failure<'a> {
 
 /// Whether a delivery that ends with NACK counts as a failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Attempt {
     /// It counts towards `max-deliveries` and the backoff.
     #[default]
@@ -271,7 +270,6 @@ pub enum Attempt {
 
 /// What NACK replies with.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum NackReply {
     /// The number of jobs that were returned.
     #[default]

@@ -31,7 +31,6 @@ pub enum SpillInput<'a> {
 
 /// The thresholds and size limits of spilling. All are in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct SpillLimits {
     /// Bodies are spilled while more memory than this is in use.
     pub above: u64,
@@ -90,7 +89,6 @@ impl SpillLimits {
 /// Reads of spilled bodies that the engine needs before it can continue an operation. The driver completes
 /// them, and returns the fetch in `SpillInput::Resume`.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct Fetch {
     /// The reads. Some may be complete already.
     pub bodies: Vec<PendingBody>,

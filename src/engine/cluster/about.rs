@@ -4,9 +4,8 @@
 //! not have known the sender yet, and because clocks drift.
 
 use super::{Cluster, StepContext};
-use crate::bus::Features;
-use crate::bus::internal::Message;
 use crate::bus::level::Level;
+use crate::bus::{Features, Message};
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 const INTERVAL: ExpBackoff = ExpBackoff::new(Millis(500), Millis(16_000));

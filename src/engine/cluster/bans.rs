@@ -5,7 +5,7 @@
 
 use super::forgotten_nodes::BAN_DURATION;
 use super::{Cluster, StepContext};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 impl Cluster {

@@ -7,8 +7,7 @@
 
 use super::Cluster;
 use super::health::{Connection, Pace};
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::Effects;
 use crate::types::NodeSet;
 

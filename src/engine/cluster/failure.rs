@@ -12,8 +12,7 @@ use rand::Rng as _;
 
 use super::health::{Connection, Pace, Verdict};
 use super::{Cluster, Event, StepContext};
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
 /// The interval of the extra ping to a randomly chosen member.

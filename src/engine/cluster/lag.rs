@@ -14,8 +14,7 @@ use super::links::TICK;
 use super::partial_partitions::PartialPartition;
 use super::stalls::Stalls;
 use super::{Cluster, Event, StepContext};
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::Effects;
 use crate::engine::timeouts::{
     LAG_TIMEOUT, MIN_REQUEST_TIMEOUT, SILENCE_REPORT_INTERVAL, SILENCE_REPORT_LIFETIME,

@@ -5,7 +5,7 @@
 //! must be removed from the jobs here too.
 
 use super::Cluster;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 

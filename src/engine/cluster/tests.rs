@@ -1,12 +1,10 @@
 //! Tests the node table's rows and the CLUSTER commands, through a whole engine.
 
 use super::*;
-use crate::bus::Header;
-use crate::bus::internal::Message;
+use crate::bus::{Header, Message};
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{Reply, Request};
-use crate::engine::internal::{Effect, Engine, Input};
-use crate::engine::{ClientId, PeerLinkId, Seed, Via};
+use crate::engine::{ClientId, Effect, Engine, Input, PeerLinkId, Seed, Via};
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);
 

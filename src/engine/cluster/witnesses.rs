@@ -7,7 +7,7 @@
 
 use super::health::Pace;
 use super::{Cluster, StepContext};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a ping may be unanswered, beyond its usual round trip, before the others are asked.

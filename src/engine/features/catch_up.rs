@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::collections::VecDeque;
 
 use super::qconf::transfers::Transfers;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;

@@ -9,8 +9,7 @@
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::resolve::{UNVERIFIED_TOKEN, refusal_unless_repeated};
 use crate::engine::api::reply::NackState;

@@ -19,8 +19,7 @@
 use std::collections::VecDeque;
 
 use super::qconf::gossip;
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;

@@ -12,7 +12,7 @@ mod batch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::reply::JobEnd;
 use crate::engine::api::request::{WaitJob, WaitRestriction};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};

@@ -1,7 +1,7 @@
 //! Dispatches the messages about a job's owner and end. The router dispatches those that every job needs by itself.
 
 use super::Replicator;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::Event;

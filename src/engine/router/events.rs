@@ -1,6 +1,7 @@
 //! Finishes a step: delivers the events of the lower layers, and serves the queues that have changed. Also
 //! dispatches client disconnects, client timeouts and the driver's events about spilled bodies.
 
+use crate::engine::Engine;
 use crate::engine::api::spill::{Fetch, Purpose, SpillInput};
 use crate::engine::api::{ClientId, Effect, Effects, Refusal, Reply};
 use crate::engine::features::bulk::purge;
@@ -9,7 +10,6 @@ use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
 use crate::engine::features::{FeatureSet, overflow, prepared};
-use crate::engine::internal::Engine;
 use crate::engine::local::Local;
 use crate::engine::replication::drain::outcome_transfer;
 use crate::engine::replication::repair::unreadable;

@@ -4,8 +4,8 @@
 //! `message` handles the frequent messages, and has a function for each other section of the message table. These match
 //! without a wildcard, so a message without a handler does not compile.
 
-use crate::bus::internal::{Message, extensions, frames, long_entries, short_entries};
-use crate::bus::{Header, Matching, Notice};
+use crate::bus::{Header, Matching, Message, Notice, extensions, frames, long_entries, short_entries};
+use crate::engine::Engine;
 use crate::engine::admission::unique::conflicts;
 use crate::engine::api::Effects;
 use crate::engine::api::input::Via;
@@ -18,7 +18,6 @@ use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::{dashboard, status};
 use crate::engine::features::topics::fan_out;
-use crate::engine::internal::Engine;
 use crate::engine::replication::add_variants::body_reference;
 use crate::engine::replication::adding::late_replicas;
 use crate::engine::replication::adding::replica_receiver::Confirm;

@@ -5,13 +5,12 @@ use std::net::IpAddr;
 
 use rand::Rng as _;
 
-use crate::bus::internal::Message;
-use crate::bus::{Features, Header};
+use crate::bus::{Features, Header, Message};
+use crate::engine::Engine;
 use crate::engine::api::reply::ClusterInfo;
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::cluster::{self, Cluster, Heartbeat, StepContext};
-use crate::engine::internal::Engine;
 use crate::engine::replication::adding::replica_receiver::has_capacity_for_replicas;
 use crate::engine::runtime::{Event, Lifecycle};
 use crate::types::{NodeId, UnixMillis};

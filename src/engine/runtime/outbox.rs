@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::internal::{Bid, JobReport, Message};
+use crate::bus::{Bid, JobReport, Message};
 use crate::types::{JobId, NodeIndex};
 
 /// The maximum number of jobs in one message.

@@ -4,14 +4,13 @@
 //! step may visit more than `MAX_VISITS` of them.
 
 use crate::bus::NodesConf;
-use crate::engine::Seed;
 use crate::engine::api::input::Input;
 use crate::engine::api::reply::GlobalAbout;
 use crate::engine::api::request::{GetByPattern, GetJob, Global, QConf, QueueRequest, Wait, With};
 use crate::engine::api::{
     AddJob, ClientId, Effect, Effects, EngineSettings, PolicyField, Replication, Reply, Request,
 };
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, Seed};
 use crate::types::{Args, BodyArg, Extras, Millis, NodeId, Span, Span32, UnixMillis};
 
 const QUEUES: usize = 10_000;

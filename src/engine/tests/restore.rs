@@ -9,12 +9,11 @@ use std::num::NonZeroU16;
 
 use crate::aof::{Acked, JobRecord, Record, Standing};
 use crate::bus::NodesConf;
-use crate::engine::Seed;
 use crate::engine::api::input::{Control, Input, Persistence};
 use crate::engine::api::{AddJob, ClientId, Effects, EngineSettings, Hold, Replication, Request};
-use crate::engine::internal::Engine;
 use crate::engine::store::journal::Walk;
 use crate::engine::store::restore::Requeueing;
+use crate::engine::{Engine, Seed};
 use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_800_000_000_000);

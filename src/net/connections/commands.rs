@@ -6,7 +6,7 @@ use super::Connections;
 use super::client::{Client, Closing, ReplyMode};
 use crate::acl::Users;
 use crate::admin::{ClientFlags, ClientLine, Kill};
-use crate::command::internal::{CommandError, integer, timeout};
+use crate::command::{CommandError, integer, timeout};
 use crate::engine::ClientId;
 use crate::resp::{Protocol, Value};
 use crate::types::limits::is_client_name;

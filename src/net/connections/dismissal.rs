@@ -3,8 +3,7 @@
 
 use super::client::Closing;
 use super::{Client, Connections};
-use crate::engine::ClientId;
-use crate::engine::internal::{Demotion, Engine, SentinelView};
+use crate::engine::{ClientId, Demotion, Engine, SentinelView};
 
 #[derive(Debug, Default)]
 pub(super) struct Dismissal {

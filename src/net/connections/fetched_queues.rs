@@ -1,6 +1,6 @@
 //! Remembers from which queues a worker fetches, for the dashboard.
 
-use crate::engine::internal::Request;
+use crate::engine::Request;
 
 /// The limit for the names of one connection, with their lengths. It holds about 2,000 names of tasks.
 const MAX_BYTES: usize = 64 * 1024;

@@ -47,11 +47,12 @@ use super::socket::tls::Acceptor;
 use super::storage::OutputHold;
 use crate::acl::User;
 use crate::admin::ClientFacts;
-use crate::command::internal::{CommandSpec, encode_reply};
 use crate::command::reply::{self, ReplyContext, WorkerFacts};
+use crate::command::{CommandSpec, encode_reply};
 use crate::config::Configuration;
-use crate::engine::internal::{Effects, Engine, Reply, StatusReport};
-use crate::engine::{ClientId, HandedJob, HelloNode, JobDetails, JobRow};
+use crate::engine::{
+    ClientId, Effects, Engine, HandedJob, HelloNode, JobDetails, JobRow, Reply, StatusReport,
+};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 use client::{ClientDetails, InputState, PendingReply, ReplyMode};

@@ -2,7 +2,7 @@
 
 use super::Connections;
 use crate::admin::trace_line;
-use crate::command::internal::CommandSpec;
+use crate::command::CommandSpec;
 use crate::types::Args;
 
 impl Connections {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::client::{InputState, Transaction};
 use super::{Client, Connections, slot_of};
-use crate::command::internal::{CommandSpec, Runs};
+use crate::command::{CommandSpec, Runs};
 use crate::engine::ClientId;
 use crate::types::{Args, Span};
 

@@ -1,9 +1,8 @@
 //! The replies and events with which a node acts as a Redis Sentinel. `engine/sentinel.rs` selects the master.
 
 use super::{Addresses, Client, Connections};
-use crate::command::internal::CommandError;
-use crate::engine::HelloNode;
-use crate::engine::internal::{FailoverDetector, MASTER_NAME, SentinelView};
+use crate::command::CommandError;
+use crate::engine::{FailoverDetector, HelloNode, MASTER_NAME, SentinelView};
 use crate::resp::Value;
 use crate::types::{Args, Millis, UnixMillis};
 

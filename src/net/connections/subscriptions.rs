@@ -3,7 +3,7 @@
 //! Events are ordinary output, so the limits of `limits.rs` close a subscriber that does not read.
 
 use super::{Client, Connections};
-use crate::command::internal::{CommandSpec, SubscriptionKind};
+use crate::command::{CommandSpec, SubscriptionKind};
 use crate::resp::{Protocol, write};
 use crate::types::{Args, glob};
 

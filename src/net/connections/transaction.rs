@@ -5,8 +5,7 @@
 
 use super::Connections;
 use super::client::{Closing, ReplyMode, Transaction};
-use crate::command::Flags;
-use crate::command::internal::{CommandError, CommandSpec};
+use crate::command::{CommandError, CommandSpec, Flags};
 use crate::resp::{Value, write};
 use crate::types::Args;
 

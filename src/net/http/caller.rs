@@ -136,9 +136,9 @@ impl Caller {
     }
 
     /// Whether the user has the queue permissions for an engine request that names no job.
-    pub(super) fn may(&self, request: &engine::internal::Request<'_>) -> bool {
+    pub(super) fn may(&self, request: &engine::Request<'_>) -> bool {
         let mut is_allowed = true;
-        acl::internal::needs(request, &mut |need| is_allowed &= self.user.may(need, |_| None).is_ok());
+        acl::needs(request, &mut |need| is_allowed &= self.user.may(need, |_| None).is_ok());
         is_allowed
     }
 }

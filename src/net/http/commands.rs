@@ -97,8 +97,7 @@ impl Format {
 pub(super) fn is_command(request: &Request) -> bool {
     match Format::of(request) {
         Format::Path => {
-            command::internal::lookup(request.path().split('/').nth(1).unwrap_or_default().as_bytes())
-                .is_some()
+            command::lookup(request.path().split('/').nth(1).unwrap_or_default().as_bytes()).is_some()
         }
         _ => request.method == Method::Post,
     }
@@ -211,7 +210,7 @@ fn results(request: &Request, mut buffer: Buffer) -> Result<Response, Failure> {
 fn may_carry(method: Method, words: &[Word<'_>]) -> bool {
     match method {
         Method::Get | Method::Post | Method::Update => true,
-        Method::Head | Method::Other => command::internal::lookup(&words[0])
+        Method::Head | Method::Other => command::lookup(&words[0])
             .is_some_and(|spec| Form::of_request(spec, words.iter().map(AsRef::as_ref)).is_in("read")),
     }
 }

@@ -14,12 +14,10 @@ use super::health::Readiness;
 use super::mailbox::{Mailbox, Unavailable};
 use super::metric_sums::{Sum, Sums};
 use super::{App, durations};
-use crate::admin::internal::{InfoSource, MetricsSource};
-use crate::admin::{self, CpuFacts, NodeCounts, ProcessFacts, QueueMetrics};
+use crate::admin::{self, CpuFacts, InfoSource, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics};
 use crate::bus::{NodeFlags, NodesConf};
 use crate::config::Configuration;
-use crate::engine::QueueFacts;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, QueueFacts};
 use crate::net::connections::Connections;
 use crate::net::process;
 use crate::net::storage::Storage;
@@ -231,7 +229,7 @@ impl Mailbox {
         let http = self.statistics();
         info.cpu = CpuFacts::default();
         let nodes = node_counts(&engine.known_nodes());
-        admin::internal::node_metrics(&MetricsSource {
+        admin::node_metrics(&MetricsSource {
             info,
             leaving: engine.is_leaving(),
             nodes,

@@ -17,7 +17,7 @@ use super::response::Response;
 use super::{Settings, Shared};
 use crate::admin::HttpFacts;
 use crate::config::Configuration;
-use crate::engine::internal::{AskPages, Engine, QueueRequest, Request};
+use crate::engine::{AskPages, Engine, QueueRequest, Request};
 use crate::net::security::{HttpTls, Security};
 use crate::types::pages::PageRequest;
 use crate::types::{NodeId, UnixMillis};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use crate::admin::QueueMetrics;
 use crate::config::QueuePrefixes;
-use crate::engine::internal::derived_suffix;
+use crate::engine::derived_suffix;
 use crate::types::JobDurations;
 
 /// The statistics of a queue that can be summed.

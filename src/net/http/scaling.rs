@@ -13,7 +13,7 @@ use super::dashboard::json;
 use super::request::Request;
 use super::response::Response;
 use super::session::Session;
-use crate::engine::internal::{is_derived_queue_hidden_from, is_result_queue};
+use crate::engine::{is_derived_queue_hidden_from, is_result_queue};
 use crate::resp::Reply;
 use crate::types::counted;
 

@@ -8,7 +8,7 @@
 //! large job needs time on a slow link. Nor do dead letters: many may fall due at once, but each replaces a job that has
 //! crossed the links before. Bulk work stays below the bound by itself (`flow_control.rs`).
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::config::Configuration;
 use crate::engine::JobState;
 use crate::types::extras::DEAD_LETTER;

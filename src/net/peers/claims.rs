@@ -26,10 +26,8 @@ use super::link::{Link, Side};
 use super::members::Reach;
 use super::send::LinkContext;
 use crate::admin::Cut;
-use crate::bus::internal::Message;
-use crate::bus::{Header, InstanceId, LinkNote};
-use crate::engine::internal::Engine;
-use crate::engine::{LinkId, Via};
+use crate::bus::{Header, InstanceId, LinkNote, Message};
+use crate::engine::{Engine, LinkId, Via};
 use crate::net::log_limit::LogTopic;
 use crate::types::{Millis, NodeId, UnixMillis};
 

@@ -8,7 +8,7 @@ use std::{io, thread};
 use mio::Waker;
 
 use super::Peers;
-use crate::command::internal::CommandSpec;
+use crate::command::CommandSpec;
 use crate::engine::ClientId;
 
 /// The most names that may wait for the thread.

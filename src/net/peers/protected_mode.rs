@@ -5,10 +5,8 @@ use super::Peers;
 use super::link::Link;
 use super::send::LinkContext;
 use crate::admin::Cut;
-use crate::bus::internal::Message;
-use crate::bus::{Header, LinkNote};
-use crate::engine::Via;
-use crate::engine::internal::Engine;
+use crate::bus::{Header, LinkNote, Message};
+use crate::engine::{Engine, Via};
 use crate::net::log_limit::LogTopic;
 
 impl Peers {

@@ -17,11 +17,11 @@ use super::members::Reach;
 use super::send::LinkContext;
 use super::{MAX_INPUT_HELD, Peers};
 use crate::admin::{Cut, Dropped};
-use crate::bus::internal::{Message, decode};
-use crate::bus::{Admitted, BusError, ClusterMark, FrameReader, Header, InstanceId, LinkNote, Notice};
+use crate::bus::{
+    Admitted, BusError, ClusterMark, FrameReader, Header, InstanceId, LinkNote, Message, Notice, decode,
+};
 use crate::config::Hostname;
-use crate::engine::Via;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, Via};
 use crate::net::log_limit::LogTopic;
 use crate::net::socket::stream::ReadEnd;
 use crate::types::{JobId, Millis, UnixMillis, tls_advice};

@@ -9,7 +9,7 @@ use mio::Waker;
 
 use super::Peers;
 use crate::config::Seed;
-use crate::engine::internal::{Engine, UnresolvedSeeds};
+use crate::engine::{Engine, UnresolvedSeeds};
 use crate::types::{Millis, UnixMillis};
 
 /// The initial and the maximum delay between lookups while this node is searching for other nodes.

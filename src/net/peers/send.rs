@@ -9,13 +9,11 @@ use std::net::SocketAddr;
 
 use mio::Registry;
 
-use super::backlog;
 use super::link::{self, Link, Side};
 use super::members::Reach;
-use super::{Opening, Peers};
+use super::{Opening, Peers, backlog};
 use crate::admin::Cut;
-use crate::bus::internal::Message;
-use crate::bus::{Features, Header, LinkNote, Notice};
+use crate::bus::{Features, Header, LinkNote, Message, Notice};
 use crate::config::Configuration;
 use crate::engine::{LinkId, SendTo};
 use crate::net::log_limit::LogTopic;

@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll};
 
 use super::*;
-use crate::bus::internal::{Message, decode};
-use crate::bus::{Features, FrameReader, Header, MAX_FRAME_LEN};
+use crate::bus::{Features, FrameReader, Header, MAX_FRAME_LEN, Message, decode};
 use crate::config::{ByteSize, Configuration};
 use crate::engine::SendTo;
 use crate::net::reactor::tokens::{Source, source};

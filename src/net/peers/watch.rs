@@ -3,7 +3,7 @@
 use super::send::LinkContext;
 use super::{CHECK_PERIOD, Peers};
 use crate::admin::Cut;
-use crate::engine::internal::Input;
+use crate::engine::Input;
 use crate::net::log_limit::LogTopic;
 use crate::types::Millis;
 

@@ -10,9 +10,8 @@ use rand::rngs::SysRng;
 
 use super::Security;
 use crate::acl::{CATEGORIES, User, names_in};
-use crate::command::internal::{Runs, integer, resolve};
-use crate::engine::UsersChange;
-use crate::engine::internal::Engine;
+use crate::command::{Runs, integer, resolve};
+use crate::engine::{Engine, UsersChange};
 use crate::net::connections::Connections;
 use crate::resp::Value;
 use crate::types::{Args, Span};

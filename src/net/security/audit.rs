@@ -8,7 +8,7 @@ use super::users::difference;
 use super::{Security, with_shown_args};
 use crate::acl::Form;
 use crate::admin::{REDACTED, trace_line};
-use crate::command::internal::CommandSpec;
+use crate::command::CommandSpec;
 use crate::config::Configuration;
 use crate::engine::{UserRules, UsersChange};
 use crate::net::connections::Client;

@@ -7,8 +7,7 @@
 use super::Security;
 use crate::acl::Users;
 use crate::config::{ClusterAuth, Configuration, TlsAuthClients, TlsCluster};
-use crate::engine::UsersChange;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, UsersChange};
 
 /// Why a node refuses all nodes, with the remedies.
 pub(in crate::net) const BUS_UNPROTECTED: &str = "clients must log in, but any node could join and read all jobs. Give all \

@@ -5,10 +5,10 @@
 //! key can be computed from its queue and key.
 
 use crate::acl::{Need, Right, User};
-use crate::engine::internal::{
-    Engine, QConf, QueueRequest, Reply, Request, WorkerRequest, allow_only_as_repetition,
+use crate::engine::{
+    Engine, JobEnd, OnceAdded, QConf, QueueRequest, Reply, Request, ScheduleDetails, TopicRequest,
+    WorkerRequest, allow_only_as_repetition,
 };
-use crate::engine::{JobEnd, OnceAdded, ScheduleDetails, TopicRequest};
 use crate::types::extras::ENDED_IN;
 use crate::types::{JobId, Span};
 

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use super::Security;
 use crate::acl::{User, Verified};
-use crate::command::internal::{CommandError, integer};
+use crate::command::{CommandError, integer};
 use crate::config::Configuration;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::connections::{BAD_NAME, Cause, Connections};
 use crate::net::log_limit::LogTopic;
 use crate::resp::Protocol;

@@ -10,9 +10,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Security;
 use crate::acl::{self, Need, User};
-use crate::command::internal::CommandSpec;
-use crate::engine::ClientId;
-use crate::engine::internal::{Engine, FoundQueues, Input, QueueRequest, Request};
+use crate::command::CommandSpec;
+use crate::engine::{ClientId, Engine, FoundQueues, Input, QueueRequest, Request};
 use crate::net::connections::{Client, Connections};
 use crate::types::{JobId, UnixMillis};
 
@@ -85,7 +84,7 @@ impl Security {
             return Vec::new();
         }
         let mut unknown = Vec::new();
-        acl::internal::needs(request, &mut |need| {
+        acl::needs(request, &mut |need| {
             if let Need::Job(id, _) = need
                 && engine.queue_of(&id).is_none()
             {

@@ -29,7 +29,7 @@ use super::connections::Connections;
 use super::log_limit::LogLimit;
 use super::socket::tls::Acceptor;
 use crate::acl::Users;
-use crate::command::internal::CommandTable;
+use crate::command::CommandTable;
 use crate::config::Configuration;
 use crate::engine::{ClientId, UsersChange};
 use crate::types::UnixMillis;

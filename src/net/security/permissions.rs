@@ -13,12 +13,12 @@ use std::sync::Arc;
 
 use super::{Security, filter};
 use crate::acl::{self, Denied, LogEntry, Need, Right, User};
-use crate::command::internal::{CommandError, CommandSpec, Runs};
+use crate::command::{CommandError, CommandSpec, Runs};
 use crate::config::Configuration;
-use crate::engine::internal::{
-    Binder, Engine, PolicyField, Query, QueueRequest, Reply, Request, WorkerRequest,
+use crate::engine::{
+    AddJob, Binder, ClientId, Engine, PolicyField, Query, QueueRequest, Reply, Request, TopicRequest,
+    WorkerRequest,
 };
-use crate::engine::{AddJob, ClientId, TopicRequest};
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
@@ -128,7 +128,7 @@ impl Security {
             Request::AddUnique(add) => add.unique.once_added.is_none(),
             _ => return false,
         };
-        acl::internal::needs(request, &mut |need| {
+        acl::needs(request, &mut |need| {
             is_allowed &= match need {
                 Need::Queue(name, right) => name.len() <= MAX_QUEUE_NAME && user.has_right(name, right),
                 Need::Job(id, right) => {
@@ -167,7 +167,7 @@ impl Security {
             .flat_map(|job| after::members(&job.extras, 0))
             .filter(may_write)
             .collect();
-        acl::internal::needs(&request, &mut |need| {
+        acl::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && engine.queue_of(&id).is_none()
                 && !own_members.contains(&id)
@@ -280,7 +280,7 @@ impl Security {
                 QueueRequest::Move { .. } | QueueRequest::Replay { .. } | QueueRequest::Order { .. }
             )
         );
-        acl::internal::needs(request, &mut |need| {
+        acl::needs(request, &mut |need| {
             if let Need::Queue(name, right) = need {
                 has_long_name |= name.len() > MAX_QUEUE_NAME && (is_task || right == Right::Write);
             }
@@ -308,7 +308,7 @@ impl Security {
             user.may_run_named("addjob")?;
         }
         let mut outcome = Ok(());
-        acl::internal::needs(request, &mut |need: Need<'_>| {
+        acl::needs(request, &mut |need: Need<'_>| {
             if outcome.is_ok() {
                 outcome = self.check_need(user, request, need, engine);
             }

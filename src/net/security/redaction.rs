@@ -3,7 +3,7 @@
 //! `admin::redacted` hides the secrets of known parameters, but cannot tell which ones exist.
 
 use crate::admin::REDACTED;
-use crate::command::internal::{CommandSpec, Runs, ShellCommand};
+use crate::command::{CommandSpec, Runs, ShellCommand};
 use crate::config::Setting;
 use crate::types::{Args, Span};
 

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::step::Requester;
-use crate::admin::internal::InfoSource;
-use crate::command::internal::integer;
+use crate::admin::InfoSource;
+use crate::command::integer;
 use crate::config::Configuration;
-use crate::engine::internal::DiskBudget;
-use crate::engine::internal::{Control, Input, Reply, Request, UnresolvedSeeds};
-use crate::engine::{ClientId, Persistence, UsersChange};
+use crate::engine::{
+    ClientId, Control, DiskBudget, Input, Persistence, Reply, Request, UnresolvedSeeds, UsersChange,
+};
 use crate::net::connections::{Cause, Closing, slot_of};
 use crate::net::http::{Call, Mailbox, Overview, Readiness, Table};
 use crate::net::reactor::Ending;

@@ -3,9 +3,8 @@
 use std::io;
 
 use super::Server;
-use crate::command::internal::CommandSpec;
-use crate::command::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
-use crate::engine::internal::{Control, Input};
+use crate::command::{CLUSTER_HELP, ClusterInShell, CommandSpec, MEET_HOST};
+use crate::engine::{Control, Input};
 use crate::net::peers::WaitingMeet;
 use crate::net::security::BUS_UNPROTECTED;
 use crate::resp::Value;

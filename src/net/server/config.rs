@@ -1,8 +1,7 @@
 //! The CONFIG command: reads the configuration, and passes a change of it to the subsystems.
 
 use crate::config::{Configuration, SetError, Setting, SettingSet};
-use crate::engine::UsersChange;
-use crate::engine::internal::{Control, Input};
+use crate::engine::{Control, Input, UsersChange};
 use crate::net::connections::client_budget;
 use crate::net::process::{self, os_text};
 use crate::net::security::secrets;

@@ -1,14 +1,13 @@
 //! Detects this node's health conditions from the state of the engine and the disk. `admin/conditions.rs` tracks them.
 
-use crate::admin::internal::{Condition, ConditionCode};
+use crate::admin::{Condition, ConditionCode};
 use crate::config::Configuration;
-use crate::engine::MemoryLevel;
-use crate::engine::internal::{Engine, PeerTrouble, TroubledPeer};
+use crate::engine::{Engine, MemoryLevel, PeerTrouble, TroubledPeer};
 use crate::net::security::Expiry;
 use crate::net::storage::{Stall, Storage};
 
-use crate::command::internal::{CommandError, refusal_text};
-use crate::engine::internal::Refusal;
+use crate::command::{CommandError, refusal_text};
+use crate::engine::Refusal;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
 /// The cause and the remedy if the deduplication keys of finished jobs fill the memory.

@@ -1,8 +1,8 @@
 //! Passes the engine's view of the cluster to the connections of libraries in Sentinel mode.
 
 use super::Server;
-use crate::command::internal::Discovery;
-use crate::engine::internal::{Control, Input, SentinelView};
+use crate::command::Discovery;
+use crate::engine::{Control, Input, SentinelView};
 use crate::net::connections::Addresses;
 use crate::types::Args;
 

@@ -41,8 +41,7 @@ use super::storage::{AofError, Storage};
 use super::telemetry::{Telemetry, notify};
 
 use crate::config::Configuration;
-use crate::engine::MemoryLevel;
-use crate::engine::internal::{Control, Effects, Engine, Input, Request, SpillInput, WorkerRequest};
+use crate::engine::{Control, Effects, Engine, Input, MemoryLevel, Request, SpillInput, WorkerRequest};
 
 use crate::types::Args;
 

@@ -8,10 +8,11 @@
 
 use super::Server;
 use super::step::Requester;
-use crate::command::internal::{CommandError, CommandSpec, Runs, ShellCommand, command_reply, refusal_text};
-use crate::command::{self, ClusterInShell, Flags, write_command_info};
-use crate::engine::Wait;
-use crate::engine::internal::{GetJob, Input, QueueRequest, Refusal, Reply, Request, WorkerRequest};
+use crate::command::{
+    self, ClusterInShell, CommandError, CommandSpec, Flags, Runs, ShellCommand, command_reply, refusal_text,
+    write_command_info,
+};
+use crate::engine::{GetJob, Input, QueueRequest, Refusal, Reply, Request, Wait, WorkerRequest};
 use crate::net::connections::{Budget, ONLY_SUBSCRIPTIONS, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
@@ -113,7 +114,7 @@ impl Server {
             |spec: &CommandSpec| if is_paused { spec.waits_for_pause() } else { spec.may_carry_bodies(args) };
         self.is_starting()
             || self.reactor.ending().is_some()
-            || command::internal::resolve(self.security.commands(), args).is_ok_and(waits)
+            || command::resolve(self.security.commands(), args).is_ok_and(waits)
     }
 
     /// Runs one request of a client, and answers it unless it blocks.
@@ -139,7 +140,7 @@ impl Server {
         slot: u32,
         args: &Args<'_>,
     ) -> Result<Option<&'static CommandSpec>, NotAdmitted> {
-        let spec = command::internal::resolve(self.security.commands(), args)?;
+        let spec = command::resolve(self.security.commands(), args)?;
         let client = self.connections.client_mut(slot);
         if self.security.is_restricted(client)
             && !spec.is_allowed_without_auth()

@@ -7,11 +7,11 @@
 
 use super::Server;
 use crate::acl::Right;
-use crate::bus::internal::{Durability, Message};
-use crate::bus::{Header, Notice};
+use crate::bus::{Durability, Header, Message, Notice};
 use crate::config::Setting;
-use crate::engine::internal::{Control, Effect, Input, Outgoing, Reply, Request, SpillInput};
-use crate::engine::{ClientId, HandedJob, Persistence, Via};
+use crate::engine::{
+    ClientId, Control, Effect, HandedJob, Input, Outgoing, Persistence, Reply, Request, SpillInput, Via,
+};
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
 use crate::net::peers::LinkContext;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::Server;
-use crate::command::internal::CommandError;
+use crate::command::CommandError;
 use crate::engine::ClientId;
 use crate::net::reactor::Ending;
 use crate::types::{Args, Millis, UnixMillis};

@@ -11,7 +11,7 @@
 //! This file does no I/O. The simulator uses it too, so that it tests the rule that ships.
 
 use crate::aof::{Seq, SyncPolicy};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine;
 use crate::types::UnixMillis;
 

@@ -22,7 +22,7 @@ mod watchdog;
 mod worker;
 
 use crate::config::Configuration;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::reactor::Reactor;
 use crate::types::UnixMillis;
 use aof::{Aof, Load};

@@ -12,8 +12,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt as _, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use crate::bus::internal::CHANGES_FOLLOW;
-use crate::bus::{NodesConf, NodesConfError, cluster_name_file};
+use crate::bus::{CHANGES_FOLLOW, NodesConf, NodesConfError, cluster_name_file};
 use crate::config::{Configuration, Setting};
 use crate::net::durable;
 use crate::types::{PolicyRow, text};

@@ -17,11 +17,9 @@ use super::nodes_file::{NodesFile, Replacement, Sizes, Update};
 use super::watchdog::Watchdog;
 use super::worker::Worker;
 use super::{OutputHold, Storage};
-use crate::bus::NodesConf;
-use crate::bus::internal::{CHANGES_FOLLOW, change_lines};
+use crate::bus::{CHANGES_FOLLOW, NodesConf, change_lines};
 use crate::disk::Wake;
-use crate::engine::RowWalk;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, RowWalk};
 use crate::net::process::os_text;
 use crate::types::{Millis, PolicyRow, UnixMillis};
 

@@ -8,8 +8,7 @@
 //! later changes. A compaction rewrites one segment, a file of spilled job bodies. All sizes are in bytes.
 
 use crate::disk::Capacity;
-use crate::engine::Footprint;
-use crate::engine::internal::DiskBudget;
+use crate::engine::{DiskBudget, Footprint};
 
 /// The safety margin is one part in `MARGIN_SHARE` of the file system, within these bounds. It covers what is logged
 /// between two measurements.

@@ -3,17 +3,13 @@
 use std::path::Path;
 
 use super::Telemetry;
-use crate::admin::internal::HealthFacts;
-use crate::admin::internal::InfoSource;
-use crate::admin::internal::ReserveStats;
 use crate::admin::{
-    self, AofFacts, BusFacts, ClientFacts, ClusterFacts, CpuFacts, JobCounts, Loading, MemoryFacts,
-    NameFacts, ServerFacts,
+    self, AofFacts, BusFacts, ClientFacts, ClusterFacts, CpuFacts, HealthFacts, InfoSource, JobCounts,
+    Loading, MemoryFacts, NameFacts, ReserveStats, ServerFacts,
 };
-use crate::command::internal::COMMANDS;
+use crate::command::COMMANDS;
 use crate::config::Configuration;
-use crate::engine::EvictionPolicy;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, EvictionPolicy};
 use crate::net::process;
 use crate::resp::Value;
 use crate::types::{Args, SpillStats, UnixMillis};
@@ -72,7 +68,7 @@ impl Telemetry {
             },
             ..source.memory
         };
-        Value::bulk(admin::internal::render(&InfoSource { server, memory, ..source }, args.iter().skip(1)))
+        Value::bulk(admin::render(&InfoSource { server, memory, ..source }, args.iter().skip(1)))
     }
 
     /// Collects the statistics that INFO and the metrics share.

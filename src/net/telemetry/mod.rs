@@ -7,10 +7,8 @@ pub(super) mod notify;
 
 use std::time::{Duration, Instant};
 
-use crate::admin::internal::Conditions;
-use crate::admin::{CommandStats, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
-use crate::command::Flags;
-use crate::command::internal::{COMMANDS, CommandSpec};
+use crate::admin::{CommandStats, Conditions, Histogram, KeptArgs, Latency, LatencyEvent, Slowlog, Traffic};
+use crate::command::{COMMANDS, CommandSpec, Flags};
 use crate::config::Configuration;
 use crate::resp::Value;
 use crate::types::{Args, Millis, UnixMillis};

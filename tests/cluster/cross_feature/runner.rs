@@ -5,8 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use disque::engine::{ClientId, Persistence, Walk};
-use disque::internals::{Control, Engine, Input, Request};
+use disque::engine::{ClientId, Control, Engine, Input, Persistence, Request, Walk};
 use disque::types::{JobId, Millis, UnixMillis};
 
 use super::generator::{QUEUES, is_fault, may_destroy};

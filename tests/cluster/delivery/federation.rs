@@ -1,7 +1,7 @@
 //! Jobs flow to their consumers (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Counts, Notice};
-use disque::internals::{Control, Message};
+use disque::bus::{Counts, Message, Notice};
+use disque::engine::Control;
 use disque::types::{JobId, Millis};
 
 use crate::clients::job_in;

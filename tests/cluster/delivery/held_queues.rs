@@ -1,7 +1,6 @@
 //! Queues that wait for their limits cost nothing, and deliver as soon as the limits allow.
 
-use disque::engine::ClientId;
-use disque::internals::Control;
+use disque::engine::{ClientId, Control};
 use disque::types::Millis;
 
 use crate::budget::sized;

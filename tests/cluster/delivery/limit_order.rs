@@ -1,7 +1,7 @@
 //! Rate and concurrency limits keep the order of queues, and their pace.
 
+use disque::bus::Message;
 use disque::engine::EngineSettings;
-use disque::internals::Message;
 use disque::types::Millis;
 
 use crate::support::{HOUR, cluster, each, pairs};

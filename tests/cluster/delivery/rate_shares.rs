@@ -3,8 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use disque::engine::{ClientId, Persistence};
-use disque::internals::Control;
+use disque::engine::{ClientId, Control, Persistence};
 use disque::types::{Millis, UnixMillis};
 
 use crate::budget::sized;

@@ -1,7 +1,7 @@
 //! Nodes that are frozen, full or behind a hung disk. All nodes have default settings.
 
-use disque::engine::Persistence;
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::budget::sample;

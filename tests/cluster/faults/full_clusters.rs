@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use disque::engine::ClientId;
-use disque::internals::{Control, DiskBudget};
+use disque::engine::{ClientId, Control, DiskBudget};
 use disque::types::Millis;
 
 use crate::budget::sized;

@@ -3,8 +3,7 @@
 
 use std::borrow::Cow;
 
-use disque::bus::Notice;
-use disque::internals::Message;
+use disque::bus::{Message, Notice};
 use disque::types::{BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 
 use crate::budget::sized;
@@ -245,7 +244,7 @@ fn evicted_acknowledgements_are_remembered_for_a_while() {
     net.run(Millis(1_000));
     for place in [0, 1] {
         net.set_short_of_memory(place, true);
-        net.control(place, disque::internals::Control::ShellMemory(1 << 20));
+        net.control(place, disque::engine::Control::ShellMemory(1 << 20));
         net.call(place, "QLEN q");
         assert_eq!(net.nodes[place].engine.job_count(), 0, "it is evicted");
     }
@@ -359,7 +358,7 @@ fn a_delayed_enqueue_of_a_delivered_at_most_once_job_causes_no_busy_loop() {
     net.skip(Millis(3_000));
     let engine = &mut net.nodes[0].engine;
     for _ in 0..20 {
-        engine.advance(net.now, &mut disque::internals::Effects::new());
+        engine.advance(net.now, &mut disque::engine::Effects::new());
     }
     assert!(engine.next_deadline().is_some_and(|at| at > net.now), "there is nothing more to do now");
     assert_eq!(net.take(0, "q"), None);

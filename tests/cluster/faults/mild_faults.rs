@@ -1,7 +1,7 @@
 //! Seeded checks of three promises that brief faults have broken: the order of a pipeline, the spread over zones, and one job
 //! per resent key. `MILD_FAULT_SEEDS=7..8` runs the given seeds.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::faults::networks::{in_zones, zones_of};

@@ -3,7 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id};

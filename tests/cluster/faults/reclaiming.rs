@@ -1,7 +1,6 @@
 //! Finished work never stops new work: a node or a tenant gives up what remains of it before it refuses a job.
 
-use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::budget::{is_full, sample};

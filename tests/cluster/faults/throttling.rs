@@ -1,6 +1,6 @@
 //! A peer that stalls again and again, as a throttled container does, and the slow peers that must not be mistaken for one.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::budget::sample;

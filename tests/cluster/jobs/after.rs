@@ -1,6 +1,6 @@
 //! ADDJOB … AFTER across nodes, restarts and versions, and with many jobs.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::Net;

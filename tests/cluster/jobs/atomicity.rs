@@ -8,8 +8,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use disque::bus::Notice;
-use disque::internals::Message;
+use disque::bus::{Message, Notice};
 use disque::types::Millis;
 
 use crate::clients::job_in;

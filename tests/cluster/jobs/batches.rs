@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::internals::Message;
+use disque::bus::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

@@ -1,6 +1,6 @@
 //! Every origin of a job, with every limit, policy and option of its destination.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use self::Origin::{Batch, Client, CronRun, DeadLetter, FanOut, Move, Replay, StatusCheck, Then, Tick};

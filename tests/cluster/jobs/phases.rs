@@ -5,9 +5,8 @@
 
 use std::ops::RangeInclusive;
 
-use disque::bus::Notice;
+use disque::bus::{Message, Notice};
 use disque::engine::ClientId;
-use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use self::Phase::{

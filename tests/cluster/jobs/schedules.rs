@@ -124,7 +124,7 @@ fn cron_run_adds_no_job_while_the_memory_is_full() {
     let mut net = Net::cluster(1);
     net.call(0, "CRON SET report EVERY 1h QUEUE q BODY x");
     net.set_short_of_memory(0, true);
-    net.control(0, disque::internals::Control::ShellMemory(net.nodes[0].settings.maxmemory));
+    net.control(0, disque::engine::Control::ShellMemory(net.nodes[0].settings.maxmemory));
     assert!(net.call(0, "CRON RUN report").starts_with("-OOM"));
 }
 

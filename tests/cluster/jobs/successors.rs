@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::engine::JobState;
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::{Control, JobState};
 use disque::types::Millis;
 
 use crate::budget::sample;

@@ -4,8 +4,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use disque::bus::Notice;
-use disque::internals::Message;
+use disque::bus::{Message, Notice};
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};

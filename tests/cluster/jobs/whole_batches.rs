@@ -1,6 +1,6 @@
 //! A batch is delivered whole or not at all, also after NOREPL.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::support::{assert_error, cluster, each, pairs, values};

@@ -1,8 +1,7 @@
 //! Who is taken for failing, when, and until when.
 
-use disque::bus::{Header, NodeFlags};
+use disque::bus::{Header, Message, NodeFlags};
 use disque::engine::EngineSettings;
-use disque::internals::Message;
 use disque::types::{Millis, UnixMillis};
 
 use crate::net::{Net, NodeNumber, id, ip};

@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, ip};

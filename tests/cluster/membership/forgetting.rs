@@ -1,8 +1,7 @@
 //! Leaving, being forgotten, and coming back.
 
 use disque::bus::NodeFlags;
-use disque::engine::ClusterRequest;
-use disque::internals::{Refusal, Reply};
+use disque::engine::{ClusterRequest, Refusal, Reply};
 use disque::types::Millis;
 
 use crate::net::{Net, id, ip};

@@ -1,7 +1,6 @@
 //! A cluster that grows gives its jobs more replicas, and an empty node is ready only when it has its share.
 
-use disque::engine::{EngineSettings, Persistence};
-use disque::internals::Control;
+use disque::engine::{Control, EngineSettings, Persistence};
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id};

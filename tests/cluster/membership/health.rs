@@ -36,7 +36,7 @@ fn cluster_with(condition: &str) -> Net {
         }
         "full memory" => net.set_short_of_memory(MEMBER, true),
         "full disk" => net.set_disk_failing(MEMBER, true),
-        "at maxclients" => net.control(MEMBER, disque::internals::Control::AtMaxClients(true)),
+        "at maxclients" => net.control(MEMBER, disque::engine::Control::AtMaxClients(true)),
         "drained" => _ = net.call(MEMBER, "CLUSTER LEAVING yes"),
         "restarted empty" => {
             net.kill(MEMBER);

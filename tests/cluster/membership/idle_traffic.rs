@@ -1,6 +1,6 @@
 //! What a cluster at rest costs.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::budget::{is_full, sized};

@@ -1,8 +1,7 @@
 //! What nobody should send, and what comes of it.
 
-use disque::bus::{Features, Gossip, Header, NodeFlags};
-use disque::engine::{ClusterRequest, EngineSettings, LinkId, PeerLinkId, Via};
-use disque::internals::{Input, Message, Refusal, Reply};
+use disque::bus::{Features, Gossip, Header, Message, NodeFlags};
+use disque::engine::{ClusterRequest, EngineSettings, Input, LinkId, PeerLinkId, Refusal, Reply, Via};
 use disque::types::{Millis, NodeId, UnixMillis};
 use proptest::prelude::*;
 
@@ -111,7 +110,7 @@ fn events_of_unknown_links_are_ignored() {
     let mut net = Net::cluster(2);
     let before = net.lines(0);
     for link in [LinkId(0), LinkId(999), LinkId(u64::MAX)] {
-        let mut effects = disque::internals::Effects::new();
+        let mut effects = disque::engine::Effects::new();
         let header = header(id(2));
         let (now, engine) = (net.now, &mut net.nodes[0].engine);
         engine.step(now, Input::LinkUp { link }, &mut effects);
@@ -127,7 +126,7 @@ fn events_of_unknown_links_are_ignored() {
 fn trying_a_silent_members_other_address_leaves_no_work_due() {
     let mut net = Net::of(0);
     net.add_node(1, EngineSettings { node_timeout: Millis(500), ..EngineSettings::default() });
-    let (engine, mut effects) = (&mut net.nodes[0].engine, disque::internals::Effects::new());
+    let (engine, mut effects) = (&mut net.nodes[0].engine, disque::engine::Effects::new());
     ask(engine, START, ClusterRequest::Meet { ip: ip(0), port: 7711, bus_port: 17_711 }, &mut effects);
     engine.advance(START, &mut effects);
     let header = Header { ip: Some(ip(22)), features: Some(Features::OURS), ..header(id(2)) };
@@ -188,7 +187,7 @@ proptest! {
         net.add_node(1, EngineSettings { node_timeout: Millis(500), ..EngineSettings::default() });
         let engine = &mut net.nodes[0].engine;
         let mut now = START;
-        let mut effects = disque::internals::Effects::new();
+        let mut effects = disque::engine::Effects::new();
         for event in events {
             effects.clear();
             match event {
@@ -236,15 +235,11 @@ proptest! {
 }
 
 fn ask(
-    engine: &mut disque::internals::Engine,
+    engine: &mut disque::engine::Engine,
     now: UnixMillis,
     request: ClusterRequest,
-    effects: &mut disque::internals::Effects,
+    effects: &mut disque::engine::Effects,
 ) {
     let client = disque::engine::ClientId(1);
-    engine.step(
-        now,
-        Input::Request { client, request: disque::internals::Request::Cluster(request) },
-        effects,
-    );
+    engine.step(now, Input::Request { client, request: disque::engine::Request::Cluster(request) }, effects);
 }

@@ -2,9 +2,8 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{NodeFlags, NodesConf};
-use disque::engine::{ClusterRequest, EngineSettings};
-use disque::internals::{Control, Message, Refusal, Reply};
+use disque::bus::{Message, NodeFlags, NodesConf};
+use disque::engine::{ClusterRequest, Control, EngineSettings, Refusal, Reply};
 use disque::types::Millis;
 
 use crate::budget::sized;

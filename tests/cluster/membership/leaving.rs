@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use disque::bus::Notice;
-use disque::internals::{Control, Message};
+use disque::bus::{Message, Notice};
+use disque::engine::Control;
 use disque::types::{JobId, Millis};
 
 use crate::net::{Net, NodeNumber};
@@ -381,7 +381,7 @@ fn a_leaving_node_keeps_an_at_most_once_job_while_its_file_cannot_be_written() {
     let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 1 RETRY 0");
     net.call(0, "CLUSTER LEAVING yes");
     for (fails, states) in [(true, ["queued", "-"]), (false, ["-", "queued"])] {
-        net.control(0, disque::internals::Control::DiskFailing(fails));
+        net.control(0, disque::engine::Control::DiskFailing(fails));
         net.run(Millis(5000));
         assert_eq!(net.states(&job), states);
     }

@@ -1,7 +1,7 @@
 //! Nodes that change their address, their identity, or what they understand.
 
-use disque::bus::{NodeFlags, NodesConf};
-use disque::internals::{Control, Message};
+use disque::bus::{Message, NodeFlags, NodesConf};
+use disque::engine::Control;
 use std::net::IpAddr;
 
 use disque::engine::{ClusterRequest, EngineSettings};
@@ -103,7 +103,7 @@ fn an_address_that_is_announced_anew_is_followed() {
     let mut net = Net::cluster(2);
     net.nodes[1].settings.announce_ip = Some(ip(50));
     let settings = net.nodes[1].settings.clone();
-    net.control(1, disque::internals::Control::Settings(settings));
+    net.control(1, disque::engine::Control::Settings(settings));
     net.nodes[1].ip = ip(50);
     net.run(Millis(10_000));
     assert_eq!(net.line(0, id(2)).ip, Some(ip(50)));

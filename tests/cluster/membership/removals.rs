@@ -1,6 +1,6 @@
 //! A removal holds on every member, also on those that were down or joined later.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id, ip};

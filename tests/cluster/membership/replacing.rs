@@ -1,8 +1,7 @@
 //! Nodes that are replaced by empty ones, and old nodes that come back with outdated jobs.
 
 use disque::bus::{NodeFlags, NodesConf};
-use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id, ip};

@@ -8,8 +8,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use disque::bus::{NodeFlags, NodesConf};
-use disque::engine::{ClientId, EngineSettings, Persistence};
-use disque::internals::Control;
+use disque::engine::{ClientId, Control, EngineSettings, Persistence};
 use disque::types::{Millis, NodeId};
 
 use crate::budget::tries;

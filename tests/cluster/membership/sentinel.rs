@@ -1,6 +1,6 @@
 //! Which node libraries in Sentinel mode are sent to, and when their subscriptions get an event.
 
-use disque::internals::{Control, Demotion, FailoverDetector, SentinelView};
+use disque::engine::{Control, Demotion, FailoverDetector, SentinelView};
 use disque::types::{Millis, NodeId};
 
 use crate::net::{Net, NodeNumber};

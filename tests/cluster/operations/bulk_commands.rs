@@ -1,6 +1,6 @@
 //! ENQUEUE IN and CANCEL IN: one node is told, and all see to their jobs.
 
-use disque::internals::Message;
+use disque::bus::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

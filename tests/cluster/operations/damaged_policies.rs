@@ -1,7 +1,6 @@
 //! Damage to the policies in one node's `nodes.conf` does not spread.
 
-use disque::bus::NodesConf;
-use disque::internals::{CHANGES_FOLLOW, change_lines};
+use disque::bus::{CHANGES_FOLLOW, NodesConf, change_lines};
 use disque::types::{Millis, PolicyRow};
 
 use crate::net::{Net, ip};

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use disque::engine::{AskPiece, JobStates};
-use disque::internals::{Input, QueueRequest, Reply, Request};
+use disque::engine::{AskPiece, Input, JobStates, QueueRequest, Reply, Request};
 use disque::types::{FoundJob, JobId, JobSearch, Millis, Piece, QueueFigures};
 
 use crate::net::{Net, id};

@@ -3,7 +3,7 @@
 use disque::types::Millis;
 
 use crate::net::Net;
-use disque::internals::Control;
+use disque::engine::Control;
 
 /// Three nodes; at each wait 1,200 jobs for `us`, and behind them 150 for `eu`.
 fn two_regions() -> Net {

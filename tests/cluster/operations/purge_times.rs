@@ -1,6 +1,6 @@
 //! The time of a purge affects only its queue, whatever that time is.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::{HybridClock, Millis, PolicyRow, Stamp};
 
 use crate::net::{Net, NodeNumber};

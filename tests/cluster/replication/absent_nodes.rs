@@ -1,7 +1,6 @@
 //! Producers while a node is away: one that restarts is waited for, and jobs that name no number of copies do without it.
 
-use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::clients::job_in;

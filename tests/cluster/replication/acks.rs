@@ -1,7 +1,6 @@
 //! Forgetting everywhere (docs/internals/protocol/jobs.md).
 
-use disque::bus::Notice;
-use disque::internals::Message;
+use disque::bus::{Message, Notice};
 use disque::types::Millis;
 
 use crate::clients::job_in;

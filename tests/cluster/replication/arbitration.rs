@@ -1,7 +1,6 @@
 //! One delivery: WILLQUEUE, QUEUED, WORKING (docs/internals/protocol/jobs.md).
 
-use disque::bus::{Counts, Notice};
-use disque::internals::Message;
+use disque::bus::{Counts, Message, Notice};
 use disque::types::{JobId, Millis};
 
 use crate::net::Net;

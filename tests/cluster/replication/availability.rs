@@ -1,6 +1,6 @@
 //! Which jobs a cluster accepts while some of its nodes are out of reach, and how long their producers wait.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, id};

@@ -1,6 +1,6 @@
 //! Jobs for whose replicas nobody waits get them at once, and are reported in time for `disque --cluster wait` if they do not.
 
-use disque::internals::Message;
+use disque::bus::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

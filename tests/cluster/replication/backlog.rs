@@ -1,6 +1,7 @@
 //! Waiting jobs cost nothing, and fail over as promptly as by their own timers (docs/internals/protocol/jobs.md).
 
-use disque::internals::{Message, Request};
+use disque::bus::Message;
+use disque::engine::Request;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id};

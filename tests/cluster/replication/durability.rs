@@ -1,7 +1,7 @@
 //! ADDJOB … SYNC: copies on the disks of all holders; and what waits for a disk.
 
-use disque::engine::{ClusterRequest, Hold, Persistence};
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::{ClusterRequest, Control, Hold, Persistence};
 use disque::types::Millis;
 
 use crate::net::Net;

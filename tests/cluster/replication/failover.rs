@@ -1,8 +1,7 @@
 //! With default settings, the jobs of a lost node reach other workers in seconds, and running ones are not repeated.
 
 use disque::bus::NodesConf;
-use disque::engine::Persistence;
-use disque::internals::Control;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::clients::job_in;

@@ -1,7 +1,7 @@
 //! A broken link delivers its buffered replicas when it works again, long after their jobs have ended.
 
 use disque::bus::Notice;
-use disque::internals::Input;
+use disque::engine::Input;
 use disque::types::{JobId, Millis};
 
 use crate::net::{Net, NodeNumber, id};

@@ -1,6 +1,6 @@
 //! Commands that race at different nodes act as if one node had run them in turn.
 
-use disque::internals::Control;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::clients::job_in;

@@ -1,6 +1,6 @@
 //! The jobs that one connection adds without awaiting the replies keep their order.
 
-use disque::internals::Message;
+use disque::bus::Message;
 use disque::types::Millis;
 
 use crate::net::Net;

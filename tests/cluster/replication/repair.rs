@@ -3,8 +3,8 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use disque::engine::Persistence;
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber};

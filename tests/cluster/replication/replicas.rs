@@ -1,7 +1,7 @@
 //! Copies on other nodes (docs/internals/protocol/jobs.md).
 
-use disque::engine::ClusterRequest;
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::{ClusterRequest, Control};
 use disque::types::Millis;
 
 use crate::clients::job_in;

@@ -1,6 +1,7 @@
 //! A producer sends a keyed job again, because its node has stalled or is cut off.
 
-use disque::internals::{Control, Message};
+use disque::bus::Message;
+use disque::engine::Control;
 use disque::types::Millis;
 
 use crate::net::{Net, NodeNumber, id};

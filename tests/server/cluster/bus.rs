@@ -57,7 +57,7 @@ fn stranger() -> Header {
 fn frame() -> Vec<u8> {
     let job = JobId::parse(b"D-0c663106-bWHBrzNlbRXCPLdRNbU5WnQm-003d").expect("it is an ID");
     let mut writer = FrameWriter::new();
-    writer.push(&stranger(), &Message::Notice { job, notice: Notice::GotJob }, UnixMillis(0));
+    writer.push_message(&stranger(), &Message::Notice { job, notice: Notice::GotJob }, UnixMillis(0));
     writer.bytes().to_vec()
 }
 

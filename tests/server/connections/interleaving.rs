@@ -1,7 +1,6 @@
 //! No other client runs between the commands of a transaction, except while one of them waits as the reference says.
 
-use disque::command::Flags;
-use disque::internals::CommandTable;
+use disque::command::{CommandTable, Flags};
 use disque::resp::Value;
 
 use super::transactions::cluster_with_aof;

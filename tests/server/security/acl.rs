@@ -1,7 +1,6 @@
 //! Users and their rights, tried at a real server by every way there is.
 
-use disque::command::Group;
-use disque::internals::COMMANDS;
+use disque::command::{COMMANDS, Group};
 use disque::resp::Value;
 
 use crate::security::hardened::Hardened;

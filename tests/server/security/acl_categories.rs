@@ -1,6 +1,6 @@
 //! What each ACL category allows, tried with every command of the table.
 
-use disque::internals::COMMANDS;
+use disque::command::COMMANDS;
 use disque::resp::Value;
 
 use crate::security::acl::{WAYS, all_text, is_denied, log_in};

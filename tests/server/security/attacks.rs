@@ -50,7 +50,7 @@ fn sealed(port: u16, secret: &str, header: &Header, message: &Message<'_>) -> (E
     let mut output = FrameWriter::new();
     let secrets = ClusterSecrets::new([secret.as_bytes()]).expect("there is one");
     let mut session = Session::opening(secrets, true, [7; 23], &mut output);
-    assert!(output.push(header, message, UnixMillis(0)));
+    assert!(output.push_message(header, message, UnixMillis(0)));
     let greeting = output.bytes().to_vec();
     output.consume(greeting.len());
     link.write_all(&greeting).expect("the node reads");
@@ -98,7 +98,7 @@ fn no_frame_in_the_stolen_name_of_a_member_deletes_a_job() {
     let port = node.server.port + 10_000;
 
     let mut unsealed = FrameWriter::new();
-    assert!(unsealed.push(&header, &delete, UnixMillis(0)));
+    assert!(unsealed.push_message(&header, &delete, UnixMillis(0)));
     last_words(plain(port), unsealed.bytes());
     last_words(connect_as(port, Some("server"), ALL_VERSIONS), unsealed.bytes());
     assert_eq!(operator.info("cluster_links_cut_distrusted"), 2);

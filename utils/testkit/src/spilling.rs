@@ -4,8 +4,7 @@
 //! its bodies are read. A test calls `start` once, and `after_step` after each step of the engine.
 
 use disque::aof::{FileLayer as _, Names, SegmentReader};
-use disque::engine::spill::{self, SpillLimits};
-use disque::engine::{Control, Effects, Engine, Input, Persistence};
+use disque::engine::{Control, Effect, Effects, Engine, Input, Persistence, SpillInput, SpillLimits};
 use disque::types::{PendingBody, UnixMillis};
 
 use super::sim_disk::SimDisk;
@@ -21,7 +20,7 @@ impl Spilling {
     pub fn start(engine: &mut Engine, now: UnixMillis) -> Spilling {
         // Use `Once`, because a permanent AOF would change the reply to SYNC.
         engine.step(now, Input::Control(Control::Persist(Persistence::Once)), &mut Effects::new());
-        spill::set_limits(engine, Some(SpillLimits::everything()));
+        engine.segments_mut().set_limits(Some(SpillLimits::everything()));
         Spilling::default()
     }
 
@@ -31,21 +30,25 @@ impl Spilling {
         let mut fetches = effects.take_fetches();
         while let Some(fetch) = fetches.pop() {
             self.read(&fetch.bodies, &names);
-            spill::resume(engine, now, fetch, effects);
+            engine.step(now, Input::Spill(SpillInput::Resume(Box::new(fetch))), effects);
             fetches.append(&mut effects.take_fetches());
         }
         self.read(effects.pending_bodies(), &names);
-        while spill::next_work(engine).is_some_and(|at| at <= now) {
-            let mut own = Effects::new();
-            if let Some(segment) = spill::work(engine, now, &mut own).to_write {
-                let unmoved = segment.write(&mut self.disk, &names).expect("the disk works");
-                spill::written(engine, now, segment.number(), Some(unmoved));
+        while engine.segments().next_work().is_some_and(|at| at <= now) {
+            let mut work = Effects::new();
+            engine.step(now, Input::Spill(SpillInput::Work), &mut work);
+            for effect in work.iter() {
+                let Effect::WriteSegment(segment) = effect else {
+                    panic!("nobody notices spilling: {effect:?}")
+                };
+                let result = Some(segment.write(&mut self.disk, &names).expect("the disk works"));
+                let written = SpillInput::Written { number: segment.number(), result };
+                engine.step(now, Input::Spill(written), &mut Effects::new());
             }
-            assert!(own.is_empty(), "nobody notices spilling: {own:?}");
         }
-        for number in spill::unused(engine).collect::<Vec<_>>() {
+        for number in engine.segments().unused().collect::<Vec<_>>() {
             self.disk.remove(&names.segment(number)).expect("it exists");
-            spill::set_segment_size(engine, number, None);
+            engine.segments_mut().set_size(number, None);
         }
     }
 

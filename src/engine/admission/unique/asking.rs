@@ -9,8 +9,7 @@
 use rand::Rng as _;
 
 use super::{KeyLookups, Known, SearchStage, conflicts, find_key, is_id_used, show};
-use crate::bus::internal::Message;
-use crate::bus::{KeyAnswer, KeyStage};
+use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::RendezvousKey;

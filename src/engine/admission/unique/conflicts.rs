@@ -10,8 +10,7 @@
 
 use super::asking::YIELD_DELAY;
 use super::{KeyLookups, Known, SearchStage, find_key};
-use crate::bus::internal::Message;
-use crate::bus::{KeyAnswer, KeyStage};
+use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, Outgoing, Refusal};
 use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::local::Local;

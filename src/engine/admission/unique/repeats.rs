@@ -4,7 +4,7 @@
 //! If the key is taken, no job is added. So all nodes store the reply instead, as an outcome, which expires
 //! by itself.
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::{Effects, OnceAdded, Unique};
 use crate::engine::local::Local;
 use crate::engine::store::Store;

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{Effects, JobRow, Outgoing, RowBody};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::spill::Fetch;
 use crate::types::{JobId, PendingBody, SpilledBody};
 

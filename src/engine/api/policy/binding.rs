@@ -7,7 +7,7 @@ use crate::types::Filter;
 
 /// A queue that gets the jobs of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Binding {
+pub(crate) struct Binding {
     /// The queue's name.
     pub queue: Box<[u8]>,
     /// Selects the jobs that the queue gets. `None` selects all.

@@ -4,8 +4,6 @@
 //! through `Store::policy_of` where it applies, and regenerate the page: `UPDATE_GOLDEN=1 cargo test --test
 //! docs`.
 
-#![cfg_attr(test, allow(unreachable_pub, reason = "the facade exports the types of the values"))]
-
 pub(crate) mod binding;
 pub(crate) mod purge;
 pub(crate) mod values;

@@ -34,7 +34,7 @@ pub(crate) fn is_purge_field(field: &[u8]) -> bool {
 
 /// A QPURGE with a filter.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Purge {
+pub(crate) struct Purge {
     filter: Arc<Filter>,
     until: UnixMillis,
 }

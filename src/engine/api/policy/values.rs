@@ -5,7 +5,7 @@ use crate::types::{Millis, Span32, duration_unit};
 
 /// The order in which jobs of equal priority are delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum QueueOrder {
+pub(crate) enum QueueOrder {
     /// Oldest first.
     #[default]
     Fifo,
@@ -77,7 +77,7 @@ impl Value for Overflow {
 
 /// A limit of a number of jobs per period. Zero jobs means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rate {
+pub(crate) struct Rate {
     pub(crate) jobs: u32,
     /// The period, in seconds.
     pub(crate) per: u32,
@@ -85,7 +85,7 @@ pub struct Rate {
 
 impl Rate {
     /// No limit.
-    pub const NONE: Rate = Rate { jobs: 0, per: 1 };
+    pub(crate) const NONE: Rate = Rate { jobs: 0, per: 1 };
     const UNITS: [(&str, u32); 4] = [("s", 1), ("m", 60), ("h", 3600), ("d", 86_400)];
 
     /// Returns how many nanoseconds `jobs` jobs take at this rate, or 0 if there is no limit.
@@ -123,7 +123,7 @@ impl Value for Rate {
 
 /// A queue's backoff: the delays between the deliveries of a failing job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Backoff {
+pub(crate) enum Backoff {
     /// The first NACK requeues the job at once, and later ones back off up to the job's retry time.
     Default,
     /// Exponential backoff, in which the delay doubles after each failure.
@@ -161,7 +161,7 @@ impl Value for Backoff {
 
 /// Where the dead letters of a queue go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DeadQueue {
+pub(crate) enum DeadQueue {
     /// The queue with the same name plus `.dead`.
     Default,
     /// The queue with this name.
@@ -197,7 +197,7 @@ impl Value for DeadQueue {
 
 /// How the groups of a queue behave during a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum GroupOrder {
+pub(crate) enum GroupOrder {
     /// Each side continues with the jobs that it knows.
     Soft,
     /// Only a side with a majority of the nodes continues.

@@ -172,7 +172,6 @@ impl<'a> super::Request<'a> {
 
 /// SHOW … GLOBAL.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct ShowGlobal {
     /// The job, or `None` for a well-shaped ID that no job can have.
     pub id: Option<JobId>,

@@ -11,7 +11,6 @@ pub(crate) const PAGE_TIMEOUT: Millis = Millis(1000);
 
 /// The dashboard's request for one page from each of several nodes.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct AskPages {
     /// The request ID, which the reply repeats.
     pub(crate) ticket: u64,
@@ -21,7 +20,6 @@ pub struct AskPages {
 
 /// The answers of the nodes that have answered [`AskPages`] in time.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Answers {
     pub(crate) ticket: u64,
     /// In order of arrival.
@@ -30,7 +28,6 @@ pub struct Answers {
 
 /// The result of asking the other nodes for the queues of some jobs.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct FoundQueues {
     /// The queue of each job that was found.
     pub queues: BTreeMap<JobId, Vec<u8>>,

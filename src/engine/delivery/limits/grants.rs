@@ -5,8 +5,7 @@
 
 use super::budget::{self, Allowance, SHARE_GROWTH_DELAY};
 use super::{pace, requests};
-use crate::bus::Matching;
-use crate::bus::internal::Message;
+use crate::bus::{Matching, Message};
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;

@@ -15,7 +15,7 @@
 //!
 //! The record holds back the next permit only while `PLACE` is later than `TOKEN`.
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;

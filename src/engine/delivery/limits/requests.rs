@@ -3,8 +3,7 @@
 //! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
 
 use super::{grants, may_withdraw, pace};
-use crate::bus::Matching;
-use crate::bus::internal::Message;
+use crate::bus::{Matching, Message};
 use crate::engine::api::Effects;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;

@@ -8,7 +8,7 @@
 //! A queue's `traffic` holds its providers, its requesters and the two backoffs (`all` and `providers_asked`).
 
 use super::rules;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;

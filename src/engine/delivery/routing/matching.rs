@@ -13,8 +13,7 @@
 
 use super::MessageToSelf;
 use super::rules::{self, Call, Receiver};
-use crate::bus::Matching;
-use crate::bus::internal::Message;
+use crate::bus::{Matching, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;

@@ -10,8 +10,7 @@
 //! the end of the stall, and polls for that queue again. During a partial partition, polls bypass the coordinator too.
 
 use super::bypass;
-use crate::bus::internal::Message;
-use crate::bus::{Features, MAX_JOBS, Matching};
+use crate::bus::{Features, MAX_JOBS, Matching, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::bus::level::Level;
 use crate::bus::words::QueueReport;
 use crate::engine::api::Effects;

@@ -8,14 +8,12 @@
 //! Jobs thus stay where they are until a worker asks. If they moved ahead of the workers, they would wait at the node of a worker
 //! that has just begun a long job, or has left for good.
 
-use super::Routing;
 use super::pulling::{has_own_workers, has_workers, size_of_answer};
-use super::rules;
 use super::transfer::Transferred;
-use crate::bus::MAX_JOBS;
-use crate::bus::internal::Message;
+use super::{Routing, rules};
 use crate::bus::level::Level;
 use crate::bus::pulls::{Availability, Pull, Supply};
+use crate::bus::{MAX_JOBS, Message};
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::charges::intern_if_capacity;

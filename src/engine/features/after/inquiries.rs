@@ -14,8 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::store::dependencies::AwaitedState;

@@ -29,8 +29,7 @@ use waiters::Waiters;
 
 use super::bulk::by_state::BulkOperations;
 use super::timers;
-use crate::bus::Counts;
-use crate::bus::internal::Message;
+use crate::bus::{Counts, Message};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Order;
 use crate::engine::local::Local;

@@ -6,7 +6,7 @@
 
 use std::collections::VecDeque;
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::store::{JobScan, Phase, Store};

@@ -13,7 +13,7 @@ use super::error_group::GroupSearch;
 use super::moving::{self, MOST_IN_TRANSIT};
 use super::names::{self, KnownQueues, Meaning, NameReports};
 use super::turns::{BulkCall, Turn, Turns, UserName};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::reply::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;

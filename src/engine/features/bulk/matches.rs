@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Job, JobScan, JobTable, Phase, Store};
 use crate::types::{Ctime, Filter, JobId, Millis};

@@ -17,8 +17,7 @@
 use std::collections::BTreeSet;
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
-use crate::bus::internal::Message;
-use crate::bus::{Features, MAX_JOBS};
+use crate::bus::{Features, MAX_JOBS, Message};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::capacity;
 use crate::engine::admission::origin::Origin;

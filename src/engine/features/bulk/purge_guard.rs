@@ -11,8 +11,7 @@
 use std::collections::VecDeque;
 
 use super::purge::{self, Purges};
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::request::QConf;
 use crate::engine::api::{ClientId, Effects, PolicyField, Refusal, Reply};
 use crate::engine::features::qconf;

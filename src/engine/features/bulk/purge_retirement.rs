@@ -21,7 +21,7 @@
 use std::collections::BTreeSet;
 
 use super::purge::Purges;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::{ClientId, Effects, Hold, Reply};
 use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;

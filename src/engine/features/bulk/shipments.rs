@@ -6,7 +6,7 @@
 
 use super::matches::{Matches, SEARCH_PAUSE};
 use super::moving::TICK;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;

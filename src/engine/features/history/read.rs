@@ -10,8 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::api::spill::{Purpose, RetainedRange};
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};

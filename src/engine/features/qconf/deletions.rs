@@ -11,8 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::{Effect, Effects};
 use crate::engine::local::Local;
 use crate::engine::store::Store;

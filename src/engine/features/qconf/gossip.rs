@@ -13,8 +13,7 @@
 use super::deletions::Deletions;
 use super::publish;
 use super::transfers::Transfers;
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::policy::binding::BIND;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;

@@ -13,8 +13,7 @@
 //! For example, an operator pauses `mail.*` on all nodes, and then resumes `mail.urgent`, which delivers again.
 //! Resuming `mail.*` deletes that exemption, so the next pause of `mail.*` stops `mail.urgent` too.
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::input::UsersChange;
 use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;

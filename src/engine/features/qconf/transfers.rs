@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use super::publish::ROWS;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::Bulk;

@@ -17,7 +17,7 @@ use std::ops::Range;
 use super::matcher::JobMatcher;
 use super::scan::active_part;
 use super::{global, summaries};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::request::AskPiece;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::spill::Purpose;

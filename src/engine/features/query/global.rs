@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::reply::{GlobalAbout, GlobalFigures};
 use crate::engine::api::request::Global;
 use crate::engine::api::{ClientId, Effects, Outgoing, Reply};

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::hint::black_box;
 use std::sync::Arc;
 
-use crate::bus::internal::End;
+use crate::bus::End;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::targets;

@@ -7,8 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::bus::Matching;
-use crate::bus::internal::Message;
+use crate::bus::{Matching, Message};
 use crate::engine::api::Effects;
 use crate::engine::api::request::{Order, QConf};
 use crate::engine::features::bulk::by_state::BulkOperations;

@@ -1,7 +1,7 @@
 //! Collects the repeated polls of all WAITJOB clients, and sends them as one ASKENDS to each member.
 
 use super::{JOBS_PER_STEP, UNBATCHED_POLLS};
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;

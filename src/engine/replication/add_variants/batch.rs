@@ -13,8 +13,7 @@
 use std::collections::BTreeMap;
 
 use super::batch_parts;
-use crate::bus::Sibling;
-use crate::bus::internal::Message;
+use crate::bus::{Message, Sibling};
 use crate::engine::api::{ClientId, Effects, Hold, Outgoing, Refusal, Replication, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;

@@ -10,8 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_receiver::Confirm;

@@ -7,8 +7,7 @@
 //!
 //! The bound jobs of a fan-out have the same body. Their IDs are derived from the ID of the topic's job.
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_sender;

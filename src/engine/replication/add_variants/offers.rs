@@ -6,8 +6,7 @@
 //! `adding/replica_wait.rs` calls `flag_as_offer` before it sends the replicas, `offer_without_replica` afterwards, and
 //! `settle_offer` when the wait for them ends. The receiving node calls `treat_replica_as_offer`.
 
-use crate::bus::Matching;
-use crate::bus::internal::Message;
+use crate::bus::{Matching, Message};
 use crate::engine::api::{Effects, PauseState};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;

@@ -2,8 +2,7 @@
 //!
 //! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
 
-use crate::bus::internal::Message;
-use crate::bus::{Features, GroupWord};
+use crate::bus::{Features, GroupWord, Message};
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;

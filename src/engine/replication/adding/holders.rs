@@ -5,7 +5,7 @@
 
 use super::patience;
 use super::placement::DISK_FEATURES;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::{Effects, JobState, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;

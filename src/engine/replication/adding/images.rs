@@ -5,8 +5,7 @@
 //! - A report is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
 //!   image may.
 
-use crate::bus::Features;
-use crate::bus::internal::JobReport;
+use crate::bus::{Features, JobReport};
 use crate::engine::api::effect::{Image, ImageFields};
 use crate::engine::api::{BodyView, Effects};
 use crate::engine::local::Local;

@@ -5,7 +5,7 @@
 //! the sender keeps its own replica, and sends the job again if it still needs to.
 
 use super::replica_receiver;
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::handoff::is_known;

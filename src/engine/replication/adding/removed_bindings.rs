@@ -3,8 +3,7 @@
 //! A node that has missed a QUNBIND would otherwise conclude that the job has missed the binding, and fan it out when it
 //! imports the job or takes it over. The periodic comparison of policies may come too late to prevent that.
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;

@@ -7,8 +7,7 @@
 
 use super::holders;
 use super::images::report_of;
-use crate::bus::internal::{JobReport, Message};
-use crate::bus::{Notice, Sibling};
+use crate::bus::{JobReport, Message, Notice, Sibling};
 use crate::engine::api::{Effects, Hold, JobState};
 use crate::engine::local::Local;
 use crate::engine::replication::add_variants::{batch_parts, body_reference, offers, tentative};

@@ -9,8 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Hold};
 use crate::engine::cluster::placement::RendezvousKey;

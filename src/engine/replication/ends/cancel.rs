@@ -8,8 +8,7 @@
 
 use super::collect;
 use super::responsibility::is_counted_here;
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::{Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;

@@ -31,7 +31,7 @@ pub(super) mod receive;
 pub(crate) mod responsibility;
 mod rules;
 
-use crate::bus::internal::End;
+use crate::bus::End;
 use crate::types::EndReason;
 
 /// The digest of holders in an END whose sender does not hold the job.

@@ -15,8 +15,7 @@ use rand::Rng as _;
 
 use super::super::{Replicator, handoff};
 use super::{bare_end, collect, outcome};
-use crate::bus::Notice;
-use crate::bus::internal::{End, EndRange, Message};
+use crate::bus::{End, EndRange, Message, Notice};
 use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::send;

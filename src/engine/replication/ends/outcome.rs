@@ -3,8 +3,7 @@
 //! An outcome is a list of extras. With `RETAINED` it retains the job's body, and with `SPILLED` that body is in a file
 //! of this node, which means nothing to another node.
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::Event;

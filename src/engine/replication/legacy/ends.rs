@@ -7,8 +7,7 @@
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};
 use super::super::ends::{bare_end, collect};
-use crate::bus::Notice;
-use crate::bus::internal::{End, Message};
+use crate::bus::{End, Message, Notice};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::send;

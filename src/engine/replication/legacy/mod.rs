@@ -23,8 +23,7 @@ mod ends;
 mod outgoing;
 
 use super::Replicator;
-use crate::bus::Notice;
-use crate::bus::internal::Message;
+use crate::bus::{Message, Notice};
 use crate::engine::api::{Effects, PauseState};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;

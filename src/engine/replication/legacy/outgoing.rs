@@ -2,8 +2,7 @@
 //! them.
 
 use super::super::send;
-use crate::bus::internal::Message;
-use crate::bus::{Counts, Features, Notice, Totals};
+use crate::bus::{Counts, Features, Message, Notice, Totals};
 use crate::engine::api::{Effects, Hold, Outgoing, PauseState};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{Report, image_of};

@@ -17,7 +17,7 @@ use super::reports::{live_job, report_back};
 use super::resume::{NewDue, Resume, WonJob, resume};
 use super::rules::{self, Answer, Rank, ReceivedBid};
 use super::transfer;
-use crate::bus::internal::Bid;
+use crate::bus::Bid;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{ownership_of, report_of};

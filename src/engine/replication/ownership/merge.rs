@@ -6,8 +6,7 @@
 use super::super::{Replicator, repair, send};
 use super::reports::{live_job, report, report_back};
 use super::rules::{self, Merge, Role};
-use crate::bus::Counts;
-use crate::bus::internal::JobReport;
+use crate::bus::{Counts, JobReport};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::holders;

@@ -7,8 +7,7 @@
 
 use super::super::ends::collect;
 use super::super::{legacy, send};
-use crate::bus::Counts;
-use crate::bus::internal::{JobReport, Message};
+use crate::bus::{Counts, JobReport, Message};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{ownership_of, report_of};

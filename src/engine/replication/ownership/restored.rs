@@ -9,7 +9,7 @@ use super::super::Replicator;
 use super::merge::follow;
 use super::reports::report_back;
 use super::rules::Merge;
-use crate::bus::internal::JobReport;
+use crate::bus::JobReport;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{ownership_of, report_of};
 use crate::engine::runtime::JobIndex;

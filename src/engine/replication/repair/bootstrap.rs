@@ -11,8 +11,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::Features;
-use crate::bus::internal::{Message, ReplicaStatus};
+use crate::bus::{Features, Message, ReplicaStatus};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_receiver::has_capacity_for_replicas;

@@ -9,8 +9,7 @@
 //! A node also sends LOSTJOBS on a new link if the previous link may have lost a message that nobody confirms: DELJOB,
 //! or the answer that it lacks a job.
 
-use crate::bus::Features;
-use crate::bus::internal::Message;
+use crate::bus::{Features, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;

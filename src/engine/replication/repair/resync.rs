@@ -10,8 +10,7 @@
 //! reference to it. `lifecycle.rs` reports the changes.
 
 use super::pace::{self, Batch, Pace};
-use crate::bus::Counts;
-use crate::bus::internal::Message;
+use crate::bus::{Counts, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;

@@ -28,7 +28,6 @@ const CHECKS_PER_STEP: usize = 2000;
 
 /// The result of the last scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReplicaShortage {
     /// The number of this node's jobs with too few replicas. Each job counts at one node, so the numbers of all nodes
     /// add up.

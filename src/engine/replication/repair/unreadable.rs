@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;

@@ -3,8 +3,7 @@
 //! A node asks all members during its bootstrap (`bootstrap.rs`), and otherwise only the unverified ones
 //! (`cluster/unverified.rs`). A healthy cluster sends neither message.
 
-use crate::bus::Features;
-use crate::bus::internal::{Message, ReplicaStatus};
+use crate::bus::{Features, Message, ReplicaStatus};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::command::internal::{CommandError, Runs, lookup};
+use crate::command::{CommandError, Runs, lookup};
 use crate::engine;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::http::caller::Caller;
 use crate::net::http::request::{Method, Request};
 use crate::net::http::response::Response;
@@ -62,7 +62,7 @@ pub(super) async fn run(
 /// Parses a command of the engine, and passes the result to `read`.
 fn with_request<T>(
     mut words: Words,
-    read: impl FnOnce(Result<engine::internal::Request<'_>, CommandError>) -> Option<T>,
+    read: impl FnOnce(Result<engine::Request<'_>, CommandError>) -> Option<T>,
 ) -> Option<T> {
     let Runs::InEngine(parse) = lookup(words.first()?)?.runs else { return None };
     let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
@@ -72,7 +72,7 @@ fn with_request<T>(
 /// Whether an ADDJOB has a key, but does not ask whether that is known.
 fn lacks_state(words: Words) -> bool {
     with_request(words, |parsed| match parsed.ok()? {
-        engine::internal::Request::AddUnique(add) => Some(!add.unique.with_state),
+        engine::Request::AddUnique(add) => Some(!add.unique.with_state),
         _ => None,
     }) == Some(true)
 }
@@ -93,8 +93,8 @@ fn with_advice(error: Vec<u8>, words: Words) -> Vec<u8> {
 /// Returns how many queues get the job of an ADDJOB, if it names a topic.
 fn bound_queues_for(engine: &Engine, words: Words) -> Option<usize> {
     with_request(words, |parsed| match parsed.ok()? {
-        engine::internal::Request::AddJob(job) => engine.policies().bound_queues_for(&job),
-        engine::internal::Request::AddUnique(unique) => engine.policies().bound_queues_for(&unique.job),
+        engine::Request::AddJob(job) => engine.policies().bound_queues_for(&job),
+        engine::Request::AddUnique(unique) => engine.policies().bound_queues_for(&unique.job),
         _ => None,
     })
 }

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::json::state;
 use super::traffic::{ByNode, Counters};
 use crate::acl::User;
-use crate::engine::internal::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
+use crate::engine::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
 use crate::net::http::App;
 use crate::net::http::call::Call;
 use crate::net::http::caller::{Caller, queue_of};

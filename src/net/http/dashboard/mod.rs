@@ -49,7 +49,7 @@ use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use crate::engine::internal::is_derived_queue_hidden_from;
+use crate::engine::is_derived_queue_hidden_from;
 use crate::types::pages::Report;
 use crate::types::{EndReason, QueueFigures};
 use cluster::Queues;

@@ -8,9 +8,7 @@ use serde_json::{Value, json};
 
 use super::cluster::Queues;
 use super::json;
-use crate::engine::TopicRequest;
-use crate::engine::internal::{Binder, PolicyField, QConf, QueueRequest};
-use crate::engine::internal::{Reply, Request};
+use crate::engine::{Binder, PolicyField, QConf, QueueRequest, Reply, Request, TopicRequest};
 use crate::net::http::App;
 use crate::net::http::call::Call;
 use crate::net::http::caller::Caller;

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::json;
-use crate::admin::internal::Condition;
-use crate::bus::internal::Message;
+use crate::admin::Condition;
+use crate::bus::Message;
 use crate::config::Configuration;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::connections::{Client, Connections};
 use crate::net::http::App;
 use crate::net::http::call::Call;

@@ -11,8 +11,7 @@ use super::{AofError, Load, OpenFile, chain_and_next_number, lock, names, origin
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Marker, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
 use crate::disk::{Lock, OsFiles};
-use crate::engine::internal::Engine;
-use crate::engine::{Persistence, Walk};
+use crate::engine::{Engine, Persistence, Walk};
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
 use crate::types::{Ended, UnixMillis};

@@ -13,9 +13,8 @@
 
 use super::{Aof, OpenFile};
 use crate::aof::{Seq, SyncPolicy};
-use crate::bus::internal::Message;
-use crate::engine::SendTo;
-use crate::engine::internal::{Effect, Effects, Engine};
+use crate::bus::Message;
+use crate::engine::{Effect, Effects, Engine, SendTo};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::{OutputHold, Progress};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::aof::{FileLayer as _, Names, NewSegment};
 use crate::disk::OsFiles;
-use crate::engine::internal::{Engine, SpillLimits};
+use crate::engine::{Engine, SpillLimits};
 use crate::net::storage::reserve::Usage;
 use crate::types::{UnixMillis, size_text};
 

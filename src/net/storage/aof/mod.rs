@@ -36,10 +36,10 @@ use crate::aof::{
     Chain, Failure, FileHeader, FileLayer as _, HEADER_LEN, Journal, LoadError, Names, Origin, Ready,
     Rewriter, Seq, SyncPolicy,
 };
-use crate::command::internal::CommandSpec;
+use crate::command::CommandSpec;
 use crate::config::{Configuration, Fsync};
 use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::process::os_text;
 use crate::types::{NodeId, UnixMillis};
 use gate::HeldMessage;

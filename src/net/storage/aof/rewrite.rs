@@ -16,8 +16,7 @@ use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, Seq, SyncPolicy};
 use crate::config::Configuration;
 use crate::disk::Event;
-use crate::engine::Walk;
-use crate::engine::internal::Engine;
+use crate::engine::{Engine, Walk};
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis, size_text};
 

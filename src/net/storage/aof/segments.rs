@@ -7,7 +7,7 @@ use std::io;
 use super::AofError;
 use crate::aof::{Emptied, Names, SegmentFault, SegmentReader, emptied};
 use crate::disk::OsFiles;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::types::SegmentKey;
 
 /// Reports to the engine which segments were emptied on a full disk. Call this before loading. Returns true if a

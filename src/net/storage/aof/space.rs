@@ -14,13 +14,12 @@ use std::time::Duration;
 
 use super::OpenFile;
 use super::gauge::{self, Ballast, BallastChange, Gauge, Reading};
-use crate::admin::internal::ReserveStats;
+use crate::admin::ReserveStats;
 use crate::aof::{Failure, NewSegment, Seq, SyncPolicy};
-use crate::command::internal::DISK_LOW;
+use crate::command::DISK_LOW;
 use crate::disk::{Capacity, OsFiles};
 use crate::disk::{Lock, Wake};
-use crate::engine::internal::DiskBudget;
-use crate::engine::internal::Engine;
+use crate::engine::{DiskBudget, Engine};
 use crate::net::storage::Storage;
 use crate::net::storage::reserve::{Level, Usage};
 use crate::types::{Millis, UnixMillis, size_text};

@@ -10,7 +10,7 @@ use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
 use crate::config::Configuration;
 use crate::disk::OsFiles;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::storage::Storage;
 use crate::types::UnixMillis;
 

@@ -6,9 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::internal::Message;
-use crate::engine::internal::{Effects, Engine, Outgoing};
-use crate::engine::{LinkId, SendTo};
+use crate::bus::Message;
+use crate::engine::{Effects, Engine, LinkId, Outgoing, SendTo};
 use crate::net::peers::{LinkContext, Peers};
 use crate::net::storage::Storage;
 use crate::net::storage::hold::OutputHold;

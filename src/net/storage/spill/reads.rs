@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::internal::{Effect, Effects, Engine, Fetch};
+use crate::engine::{Effect, Effects, Engine, Fetch};
 use crate::net::log_limit::LogTopic;
 use crate::net::storage::Storage;
 use crate::types::{PendingBody, ReadFailure, SpillStats, UnixMillis};

@@ -5,7 +5,7 @@
 
 use crate::aof::Seq;
 use crate::disk::SegmentTask;
-use crate::engine::internal::Engine;
+use crate::engine::Engine;
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis};
 

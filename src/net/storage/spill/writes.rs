@@ -9,7 +9,7 @@ use std::sync::Arc;
 use crate::aof::{Failure, NewSegment, Unmoved};
 use crate::config::Configuration;
 use crate::disk::{NotWritten, SegmentTask};
-use crate::engine::internal::{Engine, SpillLimits};
+use crate::engine::{Engine, SpillLimits};
 use crate::net::log_limit::LogTopic;
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;

@@ -6,7 +6,8 @@ use std::fmt::Display;
 use std::io::{Read as _, Write as _};
 use std::process::Command;
 
-use disque::internals::{COMMANDS, CommandSpec, PolicyField};
+use disque::command::{COMMANDS, CommandSpec};
+use disque::engine::PolicyField;
 use disque::resp::Value;
 
 use super::JSON;

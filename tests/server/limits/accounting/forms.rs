@@ -1,7 +1,6 @@
 //! The forms of each command, generated from the command table: one for each subcommand, argument and choice of its value.
 
-use disque::command::{ArgDoc, ArgType, Repeats};
-use disque::internals::CommandSpec;
+use disque::command::{ArgDoc, ArgType, CommandSpec, Repeats};
 
 /// How the argument in focus is blown up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -184,7 +184,7 @@ fn the_event_loop_makes_no_call_that_can_wait_for_a_disk() {
         (0..60).for_each(|_| _ = id(&client.run(&format!("ADDJOB large {body} 0 REPLICATE 1"))));
         client.run("GETJOB COUNT 10 FROM large");
         expect_no_call("spilling bodies, and reading them");
-        for spec in disque::internals::COMMANDS.iter().filter(|spec| spec.name != "shutdown") {
+        for spec in disque::command::COMMANDS.iter().filter(|spec| spec.name != "shutdown") {
             for arguments in ["", " q", " q 1"] {
                 let mut client = connect(port);
                 client.run(&format!("{}{arguments}", spec.name));

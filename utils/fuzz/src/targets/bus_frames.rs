@@ -3,8 +3,7 @@
 //! Bytes that begin with the signature are taken as they are. Of others the first two say what frame the rest is the
 //! body of, so that the lengths in front need not be guessed.
 
-use disque::bus::{Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN};
-use disque::internals::{Message, decode};
+use disque::bus::{Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, decode};
 use disque::types::{NodeId, UnixMillis};
 
 const NOW: UnixMillis = UnixMillis(1_795_315_000_123);

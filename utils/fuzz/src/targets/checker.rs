@@ -7,8 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use disque::engine::{JobDetails, JobRow, PauseState, Rows};
-use disque::internals::Effects;
+use disque::engine::{Effects, JobDetails, JobRow, PauseState, Rows};
 use disque::types::{JobId, Millis, UnixMillis};
 
 /// What is known about a job.

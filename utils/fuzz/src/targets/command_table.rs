@@ -7,14 +7,13 @@
 //! * a request holds what its documentation promises, and written out as arguments again, it is parsed to itself.
 
 use disque::admin::trace_line;
-use disque::engine::{
-    AddJob, AddJobs, AddUnique, ClusterRequest, CronRequest, Failure, FencedAct, Global, JScan, JScanReply,
-    JobStates, KeyRequest, MoveJobs, OnceAdded, Order, QScan, ReplayJobs, Replication, ScanBudget,
-    TopicRequest, Wait,
+use disque::command::{
+    COMMANDS, CommandError, CommandTable, Runs, ShellCommand, command_reply, lookup, resolve,
 };
-use disque::internals::{
-    Attempt, COMMANDS, CommandError, CommandTable, GetJob, NackReply, QConf, Query, QueueRequest, Request,
-    Runs, ShellCommand, With, WorkerRequest, command_reply, lookup, resolve,
+use disque::engine::{
+    AddJob, AddJobs, AddUnique, Attempt, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global,
+    JScan, JScanReply, JobStates, KeyRequest, MoveJobs, NackReply, OnceAdded, Order, QConf, QScan, Query,
+    QueueRequest, ReplayJobs, Replication, Request, ScanBudget, TopicRequest, Wait, With, WorkerRequest,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -194,7 +193,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
             words.add("STATE");
             words.add(JobStates::from_bits(search.states).words().next().unwrap_or("dead"));
-            let disque::internals::Criteria { find, contains, filter, error, ids, .. } = &search.criteria;
+            let disque::bus::Criteria { find, contains, filter, error, ids, .. } = &search.criteria;
             let ids = &ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",").into_bytes();
             let conditions =
                 [("FIND", find), ("CONTAINS", contains), ("WHERE", filter), ("ERROR", error), ("IDS", ids)];

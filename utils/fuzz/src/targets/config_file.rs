@@ -110,7 +110,6 @@ fn load_args(args: Vec<OsString>, main: &[u8], included: &[u8]) -> Option<Result
             assert!(!text.is_empty());
             None
         }
-        Ok(other) => panic!("{other:?} is not covered"),
         Err(error) => {
             assert!(!error.to_string().is_empty());
             Some(Err(error))

@@ -12,11 +12,11 @@
 
 use disque::admin::{KeptArgs, Latency, LatencyEvent, Slowlog};
 use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, EngineSettings, Seed};
-use disque::internals::{
-    CommandError, CommandSpec, CommandTable, Effect, Effects, Engine, Input, Reply, Request, Runs,
-    ShellCommand, command_reply, encode_reply, integer, resolve,
+use disque::command::{
+    CommandError, CommandSpec, CommandTable, Runs, ShellCommand, command_reply, encode_reply, integer,
+    resolve,
 };
+use disque::engine::{ClientId, Effect, Effects, Engine, EngineSettings, Input, Reply, Request, Seed};
 use disque::resp::{Next, Output, Protocol, RequestReader, Value, write};
 use disque::types::{Args, JobId, Millis, NodeId, UnixMillis};
 

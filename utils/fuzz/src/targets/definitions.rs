@@ -1,8 +1,8 @@
 //! Bytes as policy values and as schedule definitions. An engine then works with whatever was accepted.
 
 use disque::bus::NodesConf;
-use disque::engine::{ClientId, EngineSettings, Seed};
-use disque::internals::{CommandTable, Effects, Engine, Input, PolicyField, Runs, resolve};
+use disque::command::{CommandTable, Runs, resolve};
+use disque::engine::{ClientId, Effects, Engine, EngineSettings, Input, PolicyField, Seed};
 use disque::types::{Args, Millis, NodeId, Span, UnixMillis};
 
 const START: UnixMillis = UnixMillis(1_800_000_000_000);

@@ -12,14 +12,12 @@ use std::collections::BTreeMap;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use arbitrary::{Result, Unstructured};
+use disque::command::encode_reply;
 use disque::command::reply::ReplyContext;
 use disque::engine::{
-    AddJob, ClientId, ClusterRequest, EngineSettings, EvictionPolicy, Failure, JScan, JScanReply, JobState,
-    JobStates, PauseState, QScan, Replication, ScanBudget, Seed, Wait,
-};
-use disque::internals::{
-    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Query, QueueRequest, Refusal, Reply, Request,
-    With, WorkerRequest, encode_reply,
+    AddJob, Attempt, ClientId, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings,
+    EvictionPolicy, Failure, GetJob, Input, JScan, JScanReply, JobState, JobStates, PauseState, QScan, Query,
+    QueueRequest, Refusal, Replication, Reply, Request, ScanBudget, Seed, Wait, With, WorkerRequest,
 };
 use disque::resp::{Output, Protocol};
 use disque::types::{Args, BodyArg, Extras, JobId, Millis, NodeId, Span, Span32, UnixMillis};

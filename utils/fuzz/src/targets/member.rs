@@ -12,14 +12,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::num::NonZeroU16;
 
 use arbitrary::{Result, Unstructured};
-use disque::bus::{Counts, Features, FrameWriter, Gossip, Header, NodeFlags, NodesConf, Notice, Totals};
-use disque::engine::{
-    AddJob, ClientId, ClusterRequest, EngineSettings, Failure, LinkId, PauseState, PeerLinkId, Persistence,
-    Replication, Seed, SendTo, Via, Wait,
+use disque::bus::{
+    Counts, Features, FrameWriter, Gossip, Header, Message, NodeFlags, NodesConf, Notice, Totals,
 };
-use disque::internals::{
-    Attempt, Control, Effect, Effects, Engine, GetJob, Input, Message, Query, QueueRequest, Reply, Request,
-    With, WorkerRequest,
+use disque::engine::{
+    AddJob, Attempt, ClientId, ClusterRequest, Control, Effect, Effects, Engine, EngineSettings, Failure,
+    GetJob, Input, LinkId, PauseState, PeerLinkId, Persistence, Query, QueueRequest, Replication, Reply,
+    Request, Seed, SendTo, Via, Wait, With, WorkerRequest,
 };
 use disque::types::extras::Tag;
 use disque::types::{Args, BodyArg, Ctime, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};

@@ -1,7 +1,7 @@
 //! Bytes as `nodes.conf`: refused with a reason, or a table that its own text gives back.
 
-use disque::bus::NodesConf;
-use disque::internals::{CHANGES_FOLLOW, Engine, apply_changes, change_lines};
+use disque::bus::{CHANGES_FOLLOW, NodesConf, apply_changes, change_lines};
+use disque::engine::Engine;
 
 pub(super) fn run(data: &[u8]) {
     let conf = match NodesConf::parse(data) {

@@ -1,7 +1,8 @@
 //! Frames of a link with a secret, changed on their way: a node believes exactly those before the first change.
 
-use disque::bus::{ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Session};
-use disque::internals::{Message, decode};
+use disque::bus::{
+    ClusterSecrets, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, Message, Session, decode,
+};
 use disque::types::{NodeId, UnixMillis};
 
 use super::tampering::{plan_and_texts, tamper, untouched};

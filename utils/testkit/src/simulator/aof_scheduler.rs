@@ -8,7 +8,8 @@
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodesConf;
-use disque::internals::{Control, Input, OutputHold};
+use disque::engine::{Control, Input};
+use disque::net::OutputHold;
 use disque::types::Millis;
 
 use super::checker::Id;

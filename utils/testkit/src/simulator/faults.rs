@@ -10,20 +10,21 @@ use std::net::SocketAddr;
 
 use disque::aof::SyncPolicy;
 use disque::bus::NodeFlags;
-use disque::engine::{JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, ScanBudget};
-use disque::internals::{Control, Effect, Effects, Input, Query, Reply, Request};
+use disque::engine::{
+    Control, Effect, Effects, Input, JScan, JScanReply, JobDetails, JobState, JobStates, Persistence, Query,
+    Reply, Request, ScanBudget,
+};
 use disque::types::{Millis, NodeId};
 
 use super::addresses::Addresses;
 use super::aof_scheduler::End;
-use super::checker;
 use super::history::Scope;
 use super::node::StartError;
 use super::plan::{Fault, Kind, MS, SECOND};
 use super::process::OPERATOR;
-use super::sim_disk;
 use super::wire::Purpose;
 use super::world::{Event, Phase, World};
+use super::{checker, sim_disk};
 
 impl World {
     /// Begins, continues or ends the planned fault with this index. Does nothing once the recovery phase has begun.
@@ -63,7 +64,7 @@ impl World {
 
     /// Records for the coverage report which job states and messages in transit the fault meets.
     fn cover(&mut self, fault: &Fault) {
-        let jobs = self.nodes[fault.a].engine.as_ref().map_or([0; 4], disque::internals::Engine::job_counts);
+        let jobs = self.nodes[fault.a].engine.as_ref().map_or([0; 4], disque::engine::Engine::job_counts);
         let mut messages = 0;
         for conn in &self.nodes[fault.a].conns {
             if let Some(conn) = self.conns.get(conn) {
@@ -614,7 +615,7 @@ impl World {
     }
 
     pub fn id_of(&self, node: usize) -> Option<NodeId> {
-        self.nodes[node].engine.as_ref().map(disque::internals::Engine::me)
+        self.nodes[node].engine.as_ref().map(disque::engine::Engine::me)
     }
 
     /// Restarts a node without its node table, so that it gets a new ID, and has `introducer` meet it. `amount`
@@ -701,7 +702,7 @@ impl World {
 
     /// Whether a node says that it is leaving.
     pub fn is_leaving(&self, node: usize) -> bool {
-        let conf = self.nodes[node].engine.as_ref().map(disque::internals::Engine::nodes_conf);
+        let conf = self.nodes[node].engine.as_ref().map(disque::engine::Engine::nodes_conf);
         conf.and_then(|conf| conf.myself().map(|me| me.flags.has(NodeFlags::LEAVING))).unwrap_or(false)
     }
 }

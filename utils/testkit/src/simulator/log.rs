@@ -12,10 +12,9 @@ use disque::aof::{
     BaseFrames, Failure, Finished, HEADER_LEN, Health, Journal, LoadError, Loader, LogFile, Names, Origin,
     Overlap, Progress, Ready, Rewriter, Seq, Step, Summary, SyncPolicy, SyncTask, Writer,
 };
-use disque::engine::{SendTo, Walk};
-use disque::internals::{
-    AofProgress, Effects, Engine, Message, OutputHold, WRITE_TIMEOUT, Watchdog, WriteClock,
-};
+use disque::bus::Message;
+use disque::engine::{Effects, Engine, SendTo, Walk};
+use disque::net::{AofProgress, OutputHold, WRITE_TIMEOUT, Watchdog, WriteClock};
 use disque::types::{Millis, NodeId, UnixMillis};
 
 use super::checker::Id;

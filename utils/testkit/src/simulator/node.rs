@@ -6,9 +6,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use disque::aof::SyncPolicy;
-use disque::bus::NodesConf;
-use disque::engine::{ClientId, EngineSettings, LinkId, PeerLinkId, Seed};
-use disque::internals::{CHANGES_FOLLOW, CRASH_LOOP_WINDOW, Control, Effects, Engine, Input, change_lines};
+use disque::bus::{CHANGES_FOLLOW, NodesConf, change_lines};
+use disque::engine::{ClientId, Control, Effects, Engine, EngineSettings, Input, LinkId, PeerLinkId, Seed};
+use disque::net::CRASH_LOOP_WINDOW;
 use disque::types::{Millis, NodeId};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

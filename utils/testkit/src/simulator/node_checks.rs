@@ -6,8 +6,7 @@
 
 use disque::aof::{JobRecord, Record};
 use disque::bus::{NodeFlags, NodeLine};
-use disque::engine::Walk;
-use disque::internals::Engine;
+use disque::engine::{Engine, Walk};
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
 

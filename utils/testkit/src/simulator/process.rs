@@ -8,13 +8,13 @@
 
 use std::net::SocketAddr;
 
-use disque::bus::{Features, FrameReader, Header, Notice};
+use disque::bus::{Features, FrameReader, Header, Message, Notice};
 use disque::command::reply::ReplyContext;
-use disque::engine::{ClientId, HandedJob, LinkId, SendTo, Via};
-use disque::internals::{
-    self, CommandError, CommandTable, Control, Effect, Effects, Engine, Input, Message, Outgoing, OutputHold,
-    Reply, Runs, encode_reply,
+use disque::command::{CommandError, CommandTable, Runs, encode_reply};
+use disque::engine::{
+    ClientId, Control, Effect, Effects, Engine, HandedJob, Input, LinkId, Outgoing, Reply, SendTo, Via,
 };
+use disque::net::OutputHold;
 use disque::resp::{Next, Output, Protocol, RequestReader, write};
 use disque::types::{Args, JobId, UnixMillis};
 
@@ -394,7 +394,7 @@ impl World {
         for id in args.iter().filter(|arg| arg.starts_with(b"D-")).filter_map(|arg| arg.try_into().ok()) {
             self.ledger.history.add_holders(id, 1 << node);
         }
-        let spec = internals::resolve(&COMMANDS, &args).expect("clients know the commands");
+        let spec = disque::command::resolve(&COMMANDS, &args).expect("clients know the commands");
         if spec.needs_working_aof()
             && let Some(failure) = self.nodes[node].log.as_ref().and_then(|log| log.failure.as_ref())
         {
@@ -492,7 +492,7 @@ impl World {
     /// Decodes a frame from `sender`, and passes its messages to the engine. Notices, the short messages about one
     /// job, are passed in batches.
     fn frame(&mut self, node: usize, sender: usize, via: Via, (frame, sent_at): (&[u8], UnixMillis)) {
-        let (mut header, messages) = match internals::decode(frame, sent_at) {
+        let (mut header, messages) = match disque::bus::decode(frame, sent_at) {
             Ok(decoded) => decoded,
             Err(error) => {
                 return self.violate("garbled", format!("node {node} got from node {sender}: {error}"));

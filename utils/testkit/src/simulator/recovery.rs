@@ -8,8 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use disque::engine::JobState;
-use disque::internals::Engine;
+use disque::engine::{Engine, JobState};
 use disque::types::NodeId;
 
 use super::checker::{self, queue_name};

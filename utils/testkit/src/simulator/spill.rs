@@ -11,8 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use disque::aof::{FileLayer as _, Names, NewSegment, SegmentReader, Seq, list_segments};
-use disque::engine::{HandedJob, LinkId};
-use disque::internals::{Effects, Engine, Fetch, Input, SpillInput, SpillLimits};
+use disque::engine::{Effects, Engine, Fetch, HandedJob, Input, LinkId, SpillInput, SpillLimits};
 use disque::types::{PendingBody, ReadFailure, SpilledBody};
 
 use super::log::NAME;

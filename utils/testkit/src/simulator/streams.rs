@@ -5,8 +5,7 @@
 //! the checker that, if it is an at-most-once job, its loss is allowed.
 
 use disque::bus::{FrameReader, FrameWriter, MAX_FRAME_LEN};
-use disque::engine::{LinkId, PeerLinkId};
-use disque::internals::Input;
+use disque::engine::{Input, LinkId, PeerLinkId};
 
 use super::checker::Id;
 use super::plan::{MS, OLDEST_BYTES, SECOND};

@@ -12,9 +12,9 @@
 
 use std::collections::VecDeque;
 
-use disque::bus::{FrameReader, FrameWriter};
+use disque::bus::{FrameReader, FrameWriter, TransitClock};
 use disque::engine::{ClientId, LinkId, PeerLinkId};
-use disque::internals::{OutputHold, TransitClock};
+use disque::net::OutputHold;
 use disque::resp::RequestReader;
 
 use super::checker::Id;

@@ -14,7 +14,7 @@ mod views;
 
 use std::collections::BTreeMap;
 
-use crate::bus::internal::Message;
+use crate::bus::Message;
 use crate::bus::level::Level;
 use crate::engine::api::request::ShowGlobal;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};

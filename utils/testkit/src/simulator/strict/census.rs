@@ -9,8 +9,7 @@
 use std::collections::BTreeSet;
 
 use disque::aof::{JobRecord, Record};
-use disque::engine::Walk;
-use disque::internals::Engine;
+use disque::engine::{Engine, Walk};
 use disque::types::extras::{ATTRIBUTES, DEAD_LETTER, GROUP, PREPARED, PRIORITY, Pairs};
 use disque::types::{BodyArg, JobId, JobImage, SpilledBody};
 use foldhash::fast::FixedState;

@@ -7,8 +7,9 @@
 
 use std::collections::BTreeMap;
 
-use disque::engine::{ClientId, HandedJob};
-use disque::internals::{self, Engine, Input, OutputHold, Runs};
+use disque::command::Runs;
+use disque::engine::{ClientId, Engine, HandedJob, Input};
+use disque::net::OutputHold;
 use disque::resp::RequestReader;
 
 use super::super::addresses::Addresses;
@@ -217,7 +218,7 @@ pub fn parse_error(args: &[&[u8]]) -> Option<String> {
     let mut reader = RequestReader::new();
     reader.next(&bytes).expect("the request is well-formed");
     let args = reader.args(&bytes);
-    match internals::resolve(&COMMANDS, &args).map(|spec| spec.runs) {
+    match disque::command::resolve(&COMMANDS, &args).map(|spec| spec.runs) {
         Ok(Runs::InEngine(parse)) => parse(args).err().map(|error| text(&error.text())),
         Ok(_) => Some("ERR the command runs outside the engine".to_owned()),
         Err(error) => Some(text(&error.text())),

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use disque::aof::SyncPolicy;
-use disque::internals::COMMANDS as COMMAND_TABLE;
+use disque::command::COMMANDS as COMMAND_TABLE;
 
 use super::super::rng::Rng;
 use super::catalog::{COMMANDS, CONFLICTS, LONG_WAIT, NEEDS, OPTIONS, PLANNED, POLICIES, Role, SINGLE_COPY};

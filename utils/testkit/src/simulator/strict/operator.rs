@@ -11,7 +11,7 @@
 
 use std::collections::VecDeque;
 
-use disque::internals::{Control, Input};
+use disque::engine::{Control, Input};
 use disque::types::NodeId;
 
 use super::super::plan::{Fault, Kind as WorldFault};

@@ -4,8 +4,7 @@
 //! model compares each success with the census.
 
 use disque::bus::NodeFlags;
-use disque::engine::MemoryLevel;
-use disque::internals::{Engine, PeerTrouble};
+use disque::engine::{Engine, MemoryLevel, PeerTrouble};
 
 use super::cluster::Cluster;
 use super::scenario::{Nodes, nodes_in};

@@ -3,8 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
-use disque::engine::ClientId;
-use disque::internals::Input;
+use disque::engine::{ClientId, Input};
 
 use super::super::plan::{MS, SECOND};
 use super::super::process::{FIRST_LOCAL_CLIENT, LocalReply};
