@@ -27,7 +27,7 @@ pub struct OwnerRecord {
     pub version: Version,
     /// The number of the job's stage or, if the job has ended, the code of the reason.
     pub stage: u8,
-    /// Whether the owner announces its leases to the other nodes. False for an unknown owner or a legacy
+    /// Whether the owner announces its leases to the other nodes. False for an unknown owner or an RC1
     /// node.
     pub announces: bool,
     /// This node has handed an at-most-once job over, and the new owner has not confirmed that.

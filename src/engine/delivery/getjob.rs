@@ -25,7 +25,7 @@ pub(super) mod waiters;
 
 use super::Delivery;
 use super::limits::awaits_permit;
-use super::routing::legacy::Need;
+use super::routing::rc1::Need;
 use crate::engine::api::request::{GetJob, Wait};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
@@ -98,7 +98,7 @@ impl Delivery {
             self.take_round_robin(local, &queues, count, Terms { lease, prefix: None }, out);
             let rows = out.rows_since(mark);
             if !local.coordinators.old_members().is_empty() {
-                self.ask_legacy_nodes_for_empty_queues(local, names(), out);
+                self.ask_rc1_nodes_for_empty_queues(local, names(), out);
             }
             if rows.is_empty()
                 && wait == Wait::No
@@ -118,8 +118,8 @@ impl Delivery {
         self.queue_buffer = queues;
     }
 
-    /// Asks the nodes that know no coordinators (`routing/legacy.rs`) for jobs of the requested queues that have none here.
-    fn ask_legacy_nodes_for_empty_queues<'a>(
+    /// Asks the nodes that know no coordinators (`routing/rc1.rs`) for jobs of the requested queues that have none here.
+    fn ask_rc1_nodes_for_empty_queues<'a>(
         &mut self,
         local: &mut Local,
         names: impl Iterator<Item = &'a [u8]>,
@@ -132,7 +132,7 @@ impl Delivery {
             }
             let Some(queue_id) = intern_if_capacity(&mut local.store, name) else { continue };
             local.store.queues.open(queue_id, local.store.now);
-            self.ask_legacy_nodes(local, queue_id, Need::Clients, out);
+            self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
         }
     }
 
@@ -225,7 +225,7 @@ impl Delivery {
             traffic.pulls.job_taken(is_empty, now)
         });
         if is_empty {
-            self.ask_legacy_nodes(local, queue_id, Need::ReachedZero, out);
+            self.ask_rc1_nodes(local, queue_id, Need::ReachedZero, out);
         }
         if is_pull_due {
             self.pull(local, queue_id, NodeSet::EMPTY, out);

@@ -165,7 +165,7 @@ pub(super) fn dead_letter_expired(
         let letter = local.make(letter);
         let holders = confirmed.intersection(local.store.jobs[letter].holders());
         local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
-        local.store.follow_legacy(letter, None, Stage::Dequeued, local.store.now + TAKEOVER_DELAY);
+        local.store.follow_rc1(letter, None, Stage::Dequeued, local.store.now + TAKEOVER_DELAY);
         local.store.wake_in_time(letter);
         replicator.watch(local, letter);
     }

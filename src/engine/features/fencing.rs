@@ -299,13 +299,13 @@ impl Forwards {
         worker.was_silent |= !silent.is_empty()
             || !peers(local).contains_all(possible_peers(local))
             || !collect::knows_all_members(local);
-        // Ask a node that has said that it holds the job. If there is none and some were silent, ask the legacy nodes.
-        let legacy = if silent.is_empty() {
+        // Ask a node that has said that it holds the job. If there is none and some were silent, ask the RC1 nodes.
+        let rc1 = if silent.is_empty() {
             silent
         } else {
             peers(local).intersection(local.nodes.without_ownership()).without(silent)
         };
-        let asked = worker.holder.map_or(legacy, NodeSet::only).intersection(peers(local));
+        let asked = worker.holder.map_or(rc1, NodeSet::only).intersection(peers(local));
         if asked.is_empty()
             || worker.command.0.get(HOLDER).is_some()
             || matches!(worker.caller, Caller::Client(client) if local.rt.blocked.waits_for(client).is_none())
@@ -420,7 +420,7 @@ impl JobCommands {
             .map(|index| &local.store.jobs[index])
             .filter(|job| job.phase != Phase::Ended);
         let runs = job.is_some_and(|job| match local.nodes.without_ownership().contains(sender) {
-            // A legacy sender also expects an answer from the holder that ranks first for this job.
+            // An RC1 sender also expects an answer from the holder that ranks first for this job.
             true => {
                 job.is_in_flight()
                     || is_first_of(
@@ -450,7 +450,7 @@ impl JobCommands {
     }
 }
 
-/// The other nodes that a legacy node has forwarded a command to.
+/// The other nodes that an RC1 node has forwarded a command to.
 fn asked_with(local: &Local, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
     let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
     let silent = silent.filter_map(|id| local.nodes.find_member(&NodeId::from_bytes(*id)));

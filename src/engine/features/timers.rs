@@ -152,7 +152,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         }
         Phase::BackingOff if retry::dead_letter_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
-        // A legacy holder may have continued the job, and objects only when it is asked.
+        // An RC1 holder may have continued the job, and objects only when it is asked.
         Phase::Standby
             if !is_at_most_once && !holders.intersection(local.nodes.without_ownership()).is_empty() =>
         {

@@ -57,7 +57,7 @@ pub(crate) fn working(
         _ => {}
     }
     let seconds = lease.unwrap_or(job.retry().millis()).secs_ceil() as i64;
-    // No worker can have a prepared job, and legacy holders would treat WORKING as its commit.
+    // No worker can have a prepared job, and RC1 holders would treat WORKING as its commit.
     if job.phase != Phase::Replicating && job.is_owned() && !local.store.jobs.is_parked_job(index) {
         if job.phase != Phase::Leased && local.store.jobs.failures(index) > 0 {
             // The same delivery may fail a second time.

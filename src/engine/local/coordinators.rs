@@ -45,7 +45,7 @@ pub(crate) struct Coordinators {
     /// The nodes in a crash loop, which may include this one. They coordinate only if no other node can.
     unstable: NodeSet,
     /// The members that are too old to support coordinators.
-    legacy: NodeSet,
+    rc1: NodeSet,
     /// Oldest first. An entry is dropped at the first change that comes a node timeout or more after it.
     former_sides: Vec<FormerSide>,
     is_partially_partitioned: bool,
@@ -116,7 +116,7 @@ impl Coordinators {
 
     /// Returns the members that are too old to support coordinators.
     pub(crate) fn old_members(&self) -> NodeSet {
-        self.legacy
+        self.rc1
     }
 }
 
@@ -131,7 +131,7 @@ impl Local {
     /// have changed. Call this after any change to the cluster.
     pub(super) fn update_coordinators(&mut self) {
         let others = self.nodes.coordinator_candidates();
-        self.coordinators.legacy = self.nodes.members_known_without(Features::MATCHES);
+        self.coordinators.rc1 = self.nodes.members_known_without(Features::MATCHES);
         // A node's other features change only together with its link, so they need not be part of the comparison.
         let active = ActiveNodes {
             peers: others.intersection(self.nodes.with_batches()),

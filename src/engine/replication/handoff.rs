@@ -166,14 +166,14 @@ pub(super) fn send_successor_ahead(
     for why in [Derivation::DeadLetter, Derivation::Move] {
         let Some(successor) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
         plan.must_keep_source = nodes;
-        let (legacy, confirmed) = (
+        let (rc1, confirmed) = (
             nodes.intersection(local.nodes.without_ownership()),
             local.store.jobs[successor].replicas().confirmed(),
         );
         // An earlier confirmation of the successor is not relied on in two cases. A repeated END goes to holders that
-        // have not confirmed the end, which they withhold while they lack the successor. And a legacy node cannot be
+        // have not confirmed the end, which they withhold while they lack the successor. And an RC1 node cannot be
         // told to keep the source. Resetting the confirmations makes `send_successor` send it again.
-        if is_repeated || !legacy.is_empty() || !confirmed.contains_all(nodes) {
+        if is_repeated || !rc1.is_empty() || !confirmed.contains_all(nodes) {
             local.store.jobs.reset_confirmation(successor, nodes);
             // This node may have learned of some holders of the source only after it created the successor.
             local.store.add_holders(successor, nodes);
@@ -181,9 +181,9 @@ pub(super) fn send_successor_ahead(
             // have that body only under the source's ID.
             unreadable::note_source(local, successor, id);
             replica_sender::send_successor(local, successor, out);
-            // A legacy node drops the source even if it has refused the successor, so it must confirm that first.
-            let unconfirmed_legacy = legacy.intersection(local.nodes.expected_targets()).without(confirmed);
-            plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_legacy);
+            // An RC1 node drops the source even if it has refused the successor, so it must confirm that first.
+            let unconfirmed_rc1 = rc1.intersection(local.nodes.expected_targets()).without(confirmed);
+            plan.postponed = nodes.without(possible_receivers(local, successor)).union(unconfirmed_rc1);
         }
         // A leaving holder drops the source without taking the successor, so that must have its replicas first.
         let leaving = nodes.intersection(local.nodes.departing_holders());
@@ -283,7 +283,7 @@ pub(super) fn is_kept_for_another(
         let job = &local.store.jobs[index];
         // An owner normally announces its changes to the holders. `keep_until_replaced` records the instructing
         // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
-        // hand-off. The instruction counts while that node is not legacy, connected and not suspected.
+        // hand-off. The instruction counts while that node is not RC1, connected and not suspected.
         let is_other = |node| {
             node != sender
                 && local.nodes.with_ownership().contains(node)

@@ -65,7 +65,7 @@ impl Replicator {
             Message::Replicas { status } => self.replicas_message(local, sender, *status),
             Message::Repaired { reached } => self.bootstrap.repaired_message(local, sender, reached),
             Message::Stopping => self.stopping_message(local, sender),
-            other => self.legacy_message(local, sender, other, out),
+            other => self.rc1_message(local, sender, other, out),
         }
     }
 }

@@ -23,7 +23,7 @@ use crate::engine::replication::adding::late_replicas;
 use crate::engine::replication::adding::replica_receiver::Confirm;
 use crate::engine::replication::drain::outcome_transfer;
 use crate::engine::replication::ends::{collect, outcome};
-use crate::engine::replication::legacy;
+use crate::engine::replication::rc1;
 use crate::engine::replication::repair::unreadable;
 use crate::engine::store::queue::allocator::Ask;
 use crate::types::pages::PageRequest;
@@ -195,7 +195,7 @@ impl Engine {
         }
     }
 
-    /// Dispatches a notice. All but the first three kinds come from legacy nodes (versions before 0.4).
+    /// Dispatches a notice. All but the first three kinds come from RC1 nodes (versions before 0.4).
     fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         match notice {
             Notice::GotJob => self.replicator.got_job(&mut self.local, sender, job, out),
@@ -205,13 +205,13 @@ impl Engine {
                 // For a topic job, SETACK reports the fan-out. This node creates its replicas of the
                 // resulting jobs before the topic job ends.
                 if let Notice::SetAck { nodes_known, done: true, .. } = notice
-                    && legacy::reason_of(&self.local.store, &job, nodes_known > 0, true)
+                    && rc1::reason_of(&self.local.store, &job, nodes_known > 0, true)
                         == Some(EndReason::Distributed)
                 {
                     let now = self.local.store.now;
                     fan_out::replicate_fan_out(&mut self.local, &mut self.replicator, sender, &job, now);
                 }
-                self.replicator.legacy_message(&mut self.local, sender, Message::Notice { job, notice }, out);
+                self.replicator.rc1_message(&mut self.local, sender, Message::Notice { job, notice }, out);
             }
         }
     }

@@ -224,7 +224,7 @@ impl JobFlags {
     /// The job was made by a fan-out, so it stays in its queue if that turns out to be a topic.
     pub(crate) const BOUND: JobFlags = JobFlags(1 << 7);
 
-    /// On an ended job: legacy nodes are notified that a worker has completed the job, or that it was fanned out.
+    /// On an ended job: RC1 nodes are notified that a worker has completed the job, or that it was fanned out.
     pub(crate) const DONE: JobFlags = JobFlags(1 << 8);
     /// An at-most-once job is on its way to another node, which has yet to confirm its replica or its term.
     pub(crate) const HANDED_ON: JobFlags = JobFlags(1 << 9);
@@ -237,7 +237,7 @@ impl JobFlags {
     /// The job has a row in the side table of extras. Only that table sets the flag.
     pub(crate) const EXTRAS: JobFlags = JobFlags(1 << 11);
 
-    /// In a message: a legacy node must send WILLQUEUE before it requeues the job.
+    /// In a message: an RC1 node must send WILLQUEUE before it requeues the job.
     pub(crate) const WARNS_ON_WIRE: u8 = 2;
     /// In the AOF: the job is in a phase that [is held](Phase::is_held). RC1 does not use the bit.
     pub(crate) const HELD_IN_FILES: u8 = 1 << 6;

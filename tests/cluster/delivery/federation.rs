@@ -161,7 +161,7 @@ fn an_at_most_once_job_can_return_to_a_former_owner() {
 }
 
 #[test]
-fn an_at_most_once_job_that_loses_its_term_at_a_legacy_node_can_return_to_a_former_owner() {
+fn an_at_most_once_job_that_loses_its_term_at_an_rc1_node_can_return_to_a_former_owner() {
     for is_upgraded in [false, true] {
         let mut net = Net::cluster(3);
         net.turn_old(2, "0.2.0");

@@ -130,7 +130,7 @@ impl Delivery {
         waiter.queues = [before, &[queue_id], after].concat().into();
         local.store.memory.extend(&mut waiter.reservation, LINE_ENTRY_BYTES);
         if !local.nodes.is_alone() {
-            self.keep_asking_legacy_nodes(local, queue_id, out);
+            self.keep_asking_rc1_nodes(local, queue_id, out);
             local.store.agenda.mark_ready(queue_id);
         }
         true
@@ -146,7 +146,7 @@ impl Delivery {
         for queue_id in queues {
             local.store.queues.open(queue_id, local.store.now).line.join(key, is_poll);
             if !local.nodes.is_alone() && !is_poll {
-                self.keep_asking_legacy_nodes(local, queue_id, out);
+                self.keep_asking_rc1_nodes(local, queue_id, out);
                 local.store.agenda.mark_ready(queue_id);
             }
         }

@@ -7,7 +7,7 @@
 //!    looks for another supplier: `Delivery::on_call`.
 //!
 //! The coordinator is not elected, so each side of a network partition has its own. Nodes repeat their reports when the
-//! coordinator changes, and periodically in any case (`reviews.rs`). Older nodes do not take part (`legacy.rs`).
+//! coordinator changes, and periodically in any case (`reviews.rs`). Older nodes do not take part (`rc1.rs`).
 //!
 //! The coordinator records demand and supply in the queue's *directory*.
 

@@ -12,7 +12,7 @@
 //! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed. `repeats.rs` batches those of limited
 //!    queues.
 //! 6. `bypass.rs`: does without a coordinator that stalls, and without any during a partial partition.
-//! 7. `legacy.rs`: the protocol of nodes that are too old to support coordinators.
+//! 7. `rc1.rs`: the protocol of nodes that are too old to support coordinators.
 //!
 //! `rules.rs` has their decisions on how many jobs to request and to send, as pure functions.
 //!
@@ -24,10 +24,10 @@
 //! * A queue has an entry in `Delivery::queue_reviews` exactly if its `Traffic::ask_at` is set, and with that time.
 
 mod bypass;
-pub(super) mod legacy;
 mod matching;
 pub(super) mod polls;
 pub(super) mod pulling;
+pub(super) mod rc1;
 mod repeats;
 mod reviews;
 mod rules;

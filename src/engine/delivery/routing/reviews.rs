@@ -52,7 +52,7 @@ impl Delivery {
             let traffic = queue.traffic.as_mut().expect("a queue with a review timer has traffic");
             traffic.ask_at = None;
             if queue.line.blocking_count() > 0 {
-                self.keep_asking_legacy_nodes(local, queue_id, out);
+                self.keep_asking_rc1_nodes(local, queue_id, out);
             }
             self.balance(local, queue_id, out);
             // The queue's limits may allow another delivery now.
@@ -110,7 +110,7 @@ impl Delivery {
         let end = (next_slot + SLOTS_PER_ROUND).min(local.store.queues.slots());
         for slot in next_slot..end {
             self.remind_coordinator(local, slot, out);
-            self.remind_legacy_nodes(local, slot, returned, out);
+            self.remind_rc1_nodes(local, slot, returned, out);
         }
         self.routing.reminder_scan =
             (end < local.store.queues.slots()).then_some(ReminderScan { returned, next_slot: end });

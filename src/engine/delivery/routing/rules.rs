@@ -1,6 +1,6 @@
 //! The decisions of routing, as pure functions.
 //!
-//! A *supplier* is a node with spare jobs. `legacy.rs` says which nodes count as legacy here.
+//! A *supplier* is a node with spare jobs. `rc1.rs` says which nodes count as RC1 here.
 
 use crate::bus::MAX_JOBS;
 use crate::bus::pulls::Pull;
@@ -75,9 +75,9 @@ pub(super) fn answer_size(pull: Pull, spare: u32, has_workers: bool) -> u32 {
     (needed + pull.extra.min(rest)).min(MAX_JOBS)
 }
 
-/// Returns how many jobs to send to a legacy node that has requested `requested`. It gets at most half of the
+/// Returns how many jobs to send to an RC1 node that has requested `requested`. It gets at most half of the
 /// `available` ones, so that one request cannot empty the queue, but at least one.
-pub(super) fn legacy_transfer_size(requested: u32, available: usize) -> usize {
+pub(super) fn rc1_transfer_size(requested: u32, available: usize) -> usize {
     let requested = requested.clamp(1, MAX_JOBS) as usize;
     if available >= 2 * requested { requested } else { (available / 2).max(1) }
 }

@@ -19,7 +19,7 @@ pub(super) struct Transferred {
 
 impl Delivery {
     /// Handles NEEDJOBS, a direct request for jobs. A node with ownership sends it to pull (`pulling.rs`), and an older node
-    /// for its blocked workers (`legacy.rs`).
+    /// for its blocked workers (`rc1.rs`).
     pub(crate) fn need_jobs(
         &mut self,
         local: &mut Local,
@@ -31,7 +31,7 @@ impl Delivery {
         if local.nodes.with_ownership().contains(sender) {
             return self.serve_pull(local, sender, name, count, out);
         }
-        self.serve_legacy(local, sender, name, count, out);
+        self.serve_rc1(local, sender, name, count, out);
     }
 
     /// Transfers up to `count` jobs from the front of a queue to another node.

@@ -19,7 +19,7 @@ use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
 use crate::engine::local::policies::{FieldValue, rows_of};
 use crate::engine::local::users::Source;
-use crate::engine::replication::legacy;
+use crate::engine::replication::rc1;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::policy::map::Resumption;
@@ -84,7 +84,7 @@ fn set_rows(local: &mut Local, name: &[u8], rows: &[PolicyRow], out: &mut Effect
     let notified = send_rows(local, rows, out);
     // Members that do not support policies get a pause as a PAUSE message, which cannot name a pattern.
     if rows.iter().any(|row| is_pause(&row.field)) && !name.ends_with(b"*") {
-        legacy::send_pause(local, local.nodes.members().without(notified), name, out);
+        rc1::send_pause(local, local.nodes.members().without(notified), name, out);
     }
     note_deletions(&mut local.store);
 }

@@ -340,11 +340,11 @@ pub(super) fn reported_state(
     job: &Job,
     reachable: NodeSet,
 ) -> Option<(JobState, Option<ActiveJob>)> {
-    let has_legacy_holders = !job.holders().intersection(local.nodes.without_ownership()).is_empty();
+    let has_rc1_holders = !job.holders().intersection(local.nodes.without_ownership()).is_empty();
     let is_reported_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
-        // On legacy nodes, the first holder is responsible for a job in backoff.
-        _ if job.is_held() && has_legacy_holders => acts_for_holders(local, job, reachable),
+        // On RC1 nodes, the first holder is responsible for a job in backoff.
+        _ if job.is_held() && has_rc1_holders => acts_for_holders(local, job, reachable),
         Some(NodeIndex::MYSELF) => true,
         owner => {
             !job.is_at_most_once()

@@ -148,7 +148,7 @@ const FIRST_SLOT: u64 = 1 << 40;
 /// replica of another node's job, unless it is known to be in backoff.
 pub(super) fn active_part(job: &Job) -> Option<ActiveJob> {
     if !job.is_owned() && job.phase != Phase::Replicating {
-        // A held job whose counters are zero is not retrying: it is a committed job whose delay a legacy node
+        // A held job whose counters are zero is not retrying: it is a committed job whose delay an RC1 node
         // announced, or a hand-off.
         return (job.is_held() && (job.nacks(), job.additional_deliveries()) != (0, 0))
             .then_some(ActiveJob::Retrying);

@@ -84,7 +84,7 @@ pub(in crate::engine::replication) fn learn_holders(
         return;
     }
     match local.store.jobs[index].state() {
-        // The owner counts a replica only when its holder has confirmed it, unless that is a legacy node. The other
+        // The owner counts a replica only when its holder has confirmed it, unless that is an RC1 node. The other
         // holders take the list on trust.
         JobState::WaitReplication => local.store.add_holders(index, new_holders),
         JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {

@@ -33,7 +33,7 @@ pub(in crate::engine::replication) fn possible_receivers(local: &Local, index: J
     }
 }
 
-/// Returns a job's ownership record as it is sent. A legacy owner issues no versions, so its record has the lowest.
+/// Returns a job's ownership record as it is sent. An RC1 owner issues no versions, so its record has the lowest.
 pub(in crate::engine::replication) fn ownership_of(local: &Local, index: JobIndex) -> Ownership {
     let job = &local.store.jobs[index];
     let (term, step) = (job.term(), job.step());
@@ -138,7 +138,7 @@ pub(super) fn image_with_reference(
     let job = &local.store.jobs[index];
     let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
     let mut flags = job.flags;
-    // A legacy node would write this bit to its AOF, where it has another meaning.
+    // An RC1 node would write this bit to its AOF, where it has another meaning.
     if flags.contains(JobFlags::GROWS) && !local.nodes.with_ownership().contains_all(local.nodes.recipients())
     {
         flags.remove(JobFlags::GROWS);

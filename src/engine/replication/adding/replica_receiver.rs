@@ -12,7 +12,7 @@ use crate::engine::api::{Effects, Hold, JobState};
 use crate::engine::local::Local;
 use crate::engine::replication::add_variants::{batch_parts, body_reference, offers, tentative};
 use crate::engine::replication::ends::{cancel, collect};
-use crate::engine::replication::{Replicator, legacy, send};
+use crate::engine::replication::{Replicator, rc1, send};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::predecessor_of;
 use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
@@ -103,7 +103,7 @@ impl Replicator {
         let ended = known
             .and_then(|_| local.store.jobs.find(&id))
             .filter(|index| local.store.jobs[*index].phase == Phase::Ended);
-        // If the job has ended here, END precedes GOTJOB, or the sender could deliver the job between the two. A legacy
+        // If the job has ended here, END precedes GOTJOB, or the sender could deliver the job between the two. An RC1
         // node expects the opposite order.
         let is_end_first = ended.is_some() && local.nodes.with_ownership().contains(sender);
         if let Some(index) = ended.filter(|_| is_end_first) {
@@ -163,7 +163,7 @@ impl Replicator {
             return;
         }
         if record.version.owner == Version::UNKNOWN_OWNER {
-            local.store.follow_legacy(index, None, record.stage, record.due);
+            local.store.follow_rc1(index, None, record.stage, record.due);
         } else {
             local.follow(index, record);
         }
@@ -198,7 +198,7 @@ impl Replicator {
     }
 
     /// Handles a job of YOURJOBS, which moves from another node's queue to this node's. Its report has the term that
-    /// makes this node the owner, unless the sender is a legacy node.
+    /// makes this node the owner, unless the sender is an RC1 node.
     pub(crate) fn import(
         &mut self,
         local: &mut Local,
@@ -206,7 +206,7 @@ impl Replicator {
         image: JobImage<'_>,
         out: &mut Effects,
     ) {
-        let (id, name, is_legacy) =
+        let (id, name, is_rc1) =
             (image.id, local.store.queues.find(&image.queue), image.extras.get(OWNERSHIP).is_none());
         if image.expires_at <= local.store.now {
             return;
@@ -237,13 +237,13 @@ impl Replicator {
                 index
             }
         };
-        // A report has already transferred the job above. Without one, `import_from_legacy` queues it.
-        if (!is_legacy || self.import_from_legacy(local, sender, index, out))
+        // A report has already transferred the job above. Without one, `import_from_rc1` queues it.
+        if (!is_rc1 || self.import_from_rc1(local, sender, index, out))
             && !local.store.jobs[index].is_at_most_once()
         {
             // Make this node known to the other holders. The sender has listed it already, unless it runs Disque
             // 1.0-rc1.
-            legacy::announce_as_holder(local, index, local.store.jobs[index].holders(), out);
+            rc1::announce_as_holder(local, index, local.store.jobs[index].holders(), out);
             let others = local.store.jobs[index].holders().without(NodeSet::only(sender));
             local.nodes.send_if_supported(
                 others,
@@ -263,7 +263,7 @@ fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
 /// Whether the replica of an at-most-once job was sent before this node last became the job's owner.
 ///
 /// The job has since ended or moved on, but the former owner may still repeat the term that it issued. With this
-/// replica, that term would queue the job a second time. A job's terms start anew at a legacy node, so
+/// replica, that term would queue the job a second time. A job's terms start anew at an RC1 node, so
 /// they are neither recorded nor compared while the cluster has one.
 #[inline(never)]
 pub(in crate::engine::replication) fn is_outdated(local: &Local, image: &JobImage<'_>) -> bool {
@@ -278,7 +278,7 @@ fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, o
     let job = &local.store.jobs[index];
     let (id, others) = (job.id, job.holders().without(NodeSet::only(sender)));
     let owner = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(others);
-    legacy::announce_as_holder(local, index, others, out);
+    rc1::announce_as_holder(local, index, others, out);
     if id.is_at_least_once() {
         send::send_notice_to_all(
             local,

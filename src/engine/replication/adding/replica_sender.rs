@@ -11,7 +11,7 @@ use super::removed_bindings;
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::add_variants::{batch_parts, body_reference};
-use crate::engine::replication::legacy;
+use crate::engine::replication::rc1;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Phase, Store};
 use crate::types::ownership::Stage;
@@ -74,7 +74,7 @@ pub(in crate::engine::replication) fn verify_and_add_replicas(
 /// RC1 compares only the number of holders when it collects acknowledgements, and not their IDs. A new holder must
 /// therefore make itself known to the RC1 holders, which an RC1 node does not do.
 fn resend_of_existing(local: &Local, index: JobIndex) -> Resend {
-    if legacy::rc1_holders(local, index).is_empty() {
+    if rc1::rc1_holders(local, index).is_empty() {
         Resend::Unconfirmed
     } else {
         Resend::UnconfirmedAddingNoRc1

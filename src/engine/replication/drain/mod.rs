@@ -20,7 +20,7 @@ use super::adding::images::report_of;
 use super::adding::{holders, placement, replica_sender};
 use super::ends::collect;
 use super::ownership::transfer;
-use super::{Replicator, legacy};
+use super::{Replicator, rc1};
 use crate::bus::{Bid, Message, Notice};
 use crate::engine::api::{Effects, JobState, Outgoing, Replication};
 use crate::engine::local::Local;
@@ -371,7 +371,7 @@ pub(super) fn target_nodes(local: &Local) -> NodeSet {
 fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     let capable = target_nodes(local);
     // A job with an RC1 holder gains no other RC1 holder: see `resend_of_existing` in `adding/replica_sender.rs`.
-    let new_holders = if legacy::rc1_holders(local, index).is_empty() {
+    let new_holders = if rc1::rc1_holders(local, index).is_empty() {
         capable
     } else {
         capable.intersection(local.nodes.with_batches())

@@ -3,12 +3,12 @@
 //!
 //! For a placeholder, this node asks all members, until a holder answers or none has the job.
 //!
-//! After an ended job is collected, a tombstone keeps a late replica from reviving it. A legacy node has its own
+//! After an ended job is collected, a tombstone keeps a late replica from reviving it. An RC1 node has its own
 //! messages for ends.
 
 use rand::Rng as _;
 
-use super::super::{handoff, legacy};
+use super::super::{handoff, rc1};
 use super::outcome::known_end;
 use super::{NOT_A_HOLDER, bare_end, outcome};
 use crate::bus::{End, Notice, holders_digest};
@@ -112,7 +112,7 @@ pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: No
         let end = End { has_successor: plan.must_keep_source.contains(node), ..end };
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    legacy::send_end(local, nodes.intersection(local.nodes.without_ownership()), index, digest, out);
+    rc1::send_end(local, nodes.intersection(local.nodes.without_ownership()), index, digest, out);
 }
 
 /// Sends END for a job that this node does not hold, to those of `nodes` that speak the ownership protocol.
@@ -136,12 +136,7 @@ pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut
     for node in local.nodes.with_ownership().iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    legacy::send_at_most_once_ack(
-        local,
-        local.nodes.members().without(local.nodes.with_ownership()),
-        id,
-        out,
-    );
+    rc1::send_at_most_once_ack(local, local.nodes.members().without(local.nodes.with_ownership()), id, out);
 }
 
 /// Whether this node knows the whole cluster, so that a job which no member has exists nowhere.
@@ -222,6 +217,6 @@ pub(crate) fn answer_for_removed_job(local: &mut Local, sender: NodeIndex, id: J
     if local.nodes.with_ownership().contains(sender) {
         send_end_as_non_holder(local, NodeSet::only(sender), id, known_end(&local.store, &id), out);
     } else {
-        legacy::send_end_of_removed_job(local, sender, id, out);
+        rc1::send_end_of_removed_job(local, sender, id, out);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A job is *shared* if another node may hold a replica of it.
 
-use super::super::{Replicator, handoff, legacy, send};
+use super::super::{Replicator, handoff, rc1, send};
 use super::outcome::known_end;
 use super::rules::SecondEnd;
 use super::{collect, receive};
@@ -128,7 +128,7 @@ impl Replicator {
                     Some(EndReason::Acknowledged),
                     out,
                 );
-                legacy::send_reason(local, local.nodes.without_ownership(), id, EndReason::Acknowledged, out);
+                rc1::send_reason(local, local.nodes.without_ownership(), id, EndReason::Acknowledged, out);
             }
             count += i64::from(found.is_some());
             match found {
@@ -173,7 +173,7 @@ impl Replicator {
                     notified
                         .intersection(local.nodes.with_ownership())
                         .iter()
-                        .for_each(|node| _ = legacy::send_no_replica(local, node, id, out));
+                        .for_each(|node| _ = rc1::send_no_replica(local, node, id, out));
                     local.store.end(index, EndReason::Deleted)
                 }
             }

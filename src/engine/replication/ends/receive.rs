@@ -48,7 +48,7 @@ impl Replicator {
         }
     }
 
-    /// Applies an end that another node reports, by END or by a legacy node's SETACK.
+    /// Applies an end that another node reports, by END or by an RC1 node's SETACK.
     pub(in crate::engine::replication) fn apply_end(
         &mut self,
         local: &mut Local,

@@ -33,13 +33,13 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     if job.is_at_most_once() {
         return job.is_owned() && !job.flags.contains(JobFlags::DELIVERED);
     }
-    let (now, legacy) = (local.store.now, job.holders().intersection(local.nodes.without_ownership()));
+    let (now, rc1) = (local.store.now, job.holders().intersection(local.nodes.without_ownership()));
     match job.owner() {
-        // Legacy nodes know no owners, so with one among the holders only the rank decides.
-        Some(NodeIndex::MYSELF) if legacy.is_empty() => true,
+        // RC1 nodes know no owners, so with one among the holders only the rank decides.
+        Some(NodeIndex::MYSELF) if rc1.is_empty() => true,
         // Another node owns the job and is running, so that node counts the end.
         Some(owner)
-            if legacy.is_empty() && job.has_announcing_owner() && !local.nodes.is_lost_owner(owner, now) =>
+            if rc1.is_empty() && job.has_announcing_owner() && !local.nodes.is_lost_owner(owner, now) =>
         {
             false
         }

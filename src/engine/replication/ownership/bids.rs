@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, VecDeque};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use super::super::{Replicator, handoff, legacy, repair};
+use super::super::{Replicator, handoff, rc1, repair};
 use super::reports::{live_job, report_back};
 use super::resume::{NewDue, Resume, WonJob, resume};
 use super::rules::{self, Answer, Rank, ReceivedBid};
@@ -130,7 +130,7 @@ impl Replicator {
         local.store.jobs[index].is_owned()
     }
 
-    /// Takes a job without a bid, for a bulk command whose job has a legacy or unreachable owner. Returns whether it
+    /// Takes a job without a bid, for a bulk command whose job has an RC1 or unreachable owner. Returns whether it
     /// did.
     pub(crate) fn seize(&mut self, local: &mut Local, index: JobIndex) -> bool {
         let job = &local.store.jobs[index];
@@ -151,7 +151,7 @@ impl Replicator {
         // Do not wait for the holders that are gone.
         awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_lost_owner(node, now)));
         if self.bids.is_wanted(&id) {
-            // Legacy nodes could only object. They are notified of the command's effect instead.
+            // RC1 nodes could only object. They are notified of the command's effect instead.
             awaited = awaited.without(local.nodes.without_ownership());
         }
         self.bids.last_number = number;
@@ -183,7 +183,7 @@ impl Replicator {
             .intersection(local.nodes.with_ownership())
             .iter()
             .for_each(|node| local.rt.outbox.bid(node, bid.clone()));
-        legacy::send_bid(local, nodes.intersection(local.nodes.without_ownership()), id, out);
+        rc1::send_bid(local, nodes.intersection(local.nodes.without_ownership()), id, out);
     }
 
     /// Sends the open bids that await a node again, because its link has just come up.
@@ -388,7 +388,7 @@ impl Replicator {
 fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSet) {
     let job = &local.store.jobs[index];
     if job.is_in_first_term() {
-        // The former owner certainly had the job, and legacy nodes answer a bid only to object.
+        // The former owner certainly had the job, and RC1 nodes answer a bid only to object.
         let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.without_ownership());
         local.store.jobs.reset_confirmation(index, silent.without(exempt));
     }

@@ -70,9 +70,9 @@ impl Replicator {
             && job.has_announcing_owner()
             && !job.is_at_most_once();
         if was_owner {
-            // Record the owner as unknown. As under a legacy owner, this node then runs its own timer for the
+            // Record the owner as unknown. As under an RC1 owner, this node then runs its own timer for the
             // job.
-            local.store.follow_legacy(
+            local.store.follow_rc1(
                 index,
                 None,
                 job.stage(),

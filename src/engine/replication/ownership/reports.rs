@@ -6,7 +6,7 @@
 //! A job is *live* until it ends.
 
 use super::super::ends::collect;
-use super::super::{legacy, send};
+use super::super::{rc1, send};
 use crate::bus::{Counts, JobReport, Message};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::local::Local;
@@ -50,7 +50,7 @@ pub(crate) fn announce(local: &mut Local, id: &JobId, counts: Counts, out: &mut 
     if let Some(index) = local.store.jobs.find_live(id) {
         let holders = local.store.jobs[index].holders();
         report(local, holders, index);
-        legacy::announce(local, holders.intersection(local.nodes.without_ownership()), index, counts, out);
+        rc1::announce(local, holders.intersection(local.nodes.without_ownership()), index, counts, out);
     }
 }
 
@@ -111,7 +111,7 @@ pub(in crate::engine::replication) fn report_no_replica(
     local.store.tombstones.disowned.insert(id, local.store.now);
     if local.nodes.with_ownership().intersection(local.nodes.recipients()).contains(node) {
         local.rt.outbox.report_missing(node, id);
-    } else if legacy::send_no_replica(local, node, id, out) {
+    } else if rc1::send_no_replica(local, node, id, out) {
         return;
     }
     // The answer is not confirmed and may be lost, so the next link asks again (`repair/recovery.rs`).

@@ -20,7 +20,7 @@ pub(super) struct WonJob {
     pub(super) is_parked: bool,
     /// Whether a client's command waits for the job at this node.
     pub(super) is_for_command: bool,
-    /// Whether the former owner announced its leases. A legacy node or an unknown owner does not.
+    /// Whether the former owner announced its leases. An RC1 node or an unknown owner does not.
     pub(super) has_announcing_owner: bool,
     /// Whether the former owner has consented to the bid, has shut down gracefully, or is this node.
     pub(super) owner_has_yielded: bool,

@@ -16,7 +16,7 @@ pub(crate) enum Role {
     Owner { defends: bool },
     /// It relies on the owner to announce changes. If it is `contested`, a transfer to it may have been outbid.
     Replica { contested: bool },
-    /// It runs its own timer, because the owner is a legacy node or unknown.
+    /// It runs its own timer, because the owner is an RC1 node or unknown.
     Timed { knows_owner: bool },
 }
 

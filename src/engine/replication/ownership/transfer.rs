@@ -10,7 +10,7 @@
 //!
 //! Routing calls `send_to_queue` for queued jobs, and `hand_over` transfers a job in any stage.
 
-use super::super::{Replicator, legacy};
+use super::super::{Replicator, rc1};
 use super::report;
 use crate::bus::Features;
 use crate::engine::api::{Effects, Outgoing, Replication};
@@ -144,9 +144,9 @@ pub(in crate::engine::replication) fn hand_over(
     }
     removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
     let knows_ownership = local.nodes.with_ownership().contains(to);
-    // A node without a link, or on a new link, is neither current nor legacy, and cannot take the job.
+    // A node without a link, or on a new link, is neither current nor RC1, and cannot take the job.
     if !(knows_ownership
-        || local.nodes.without_ownership().contains(to) && legacy::hand_over(local, index, to, &record, out))
+        || local.nodes.without_ownership().contains(to) && rc1::hand_over(local, index, to, &record, out))
     {
         return false;
     }
@@ -200,7 +200,7 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
     // The term may leave only once the AOF has it, or a restart could find the job owned here again.
     if !local.store.disk.fails {
         report(local, NodeSet::only(owner), index);
-        legacy::release(local, index, owner, out);
+        rc1::release(local, index, owner, out);
     }
 }
 
@@ -217,7 +217,7 @@ impl Replicator {
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
         let lacks_replicas = local.lacks_replicas(index);
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
-        // The new owner counts the job as imported, so this node counts it as added. A legacy owner counts it as added
+        // The new owner counts the job as imported, so this node counts it as added. An RC1 owner counts it as added
         // itself.
         let is_counted_here = job.delay().is_zero()
             && !local.store.jobs.is_parked_job(index)
@@ -232,7 +232,7 @@ impl Replicator {
         }
         if !is_at_most_once {
             if lacks_replicas {
-                legacy::ask_for_repair(local, index, out);
+                rc1::ask_for_repair(local, index, out);
             }
             holders::give_up_replica(local, index, out);
         }

@@ -140,7 +140,7 @@ fn missing_replicas(local: &Local, job: &Job) -> Option<u32> {
     if missing == 0 {
         return None;
     }
-    // Legacy nodes know no owners, and leave repair to the holder of the highest rank.
+    // RC1 nodes know no owners, and leave repair to the holder of the highest rank.
     let is_responsible = job.is_owned() || !job.has_announcing_owner() && is_first_of(local, counted, job.id);
     let is_possible = !counted.contains_all(local.nodes.expected_targets())
         && job.expires_at().since(local.store.now) > MIN_REMAINING_TTL;

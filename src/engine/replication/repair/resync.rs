@@ -14,7 +14,7 @@ use crate::bus::{Counts, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
-use crate::engine::replication::{Replicator, legacy, ownership, send};
+use crate::engine::replication::{Replicator, ownership, rc1, send};
 use crate::engine::runtime::{Bulk, Event, JobIndex, Lifecycle};
 use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -286,19 +286,19 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
             .intersection(events.back.union(events.lost))
             .union(events.holders_to_verify(job));
         ownership::report(local, peers, index);
-        remind_legacy(local, index, peers.intersection(local.nodes.without_ownership()), out);
+        remind_rc1(local, index, peers.intersection(local.nodes.without_ownership()), out);
         super::check_replicas(local, index);
     }
 }
 
-/// Sends legacy nodes the state of a job, since they may have queued or lost it meanwhile. One that gets the list of
+/// Sends RC1 nodes the state of a job, since they may have queued or lost it meanwhile. One that gets the list of
 /// holders and has no replica says so.
-fn remind_legacy(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
+fn remind_rc1(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     if nodes.is_empty() || local.store.jobs[index].is_at_most_once() {
         return;
     }
-    legacy::announce_as_holder(local, index, nodes, out);
-    legacy::announce(local, nodes, index, Counts::NONE, out);
+    rc1::announce_as_holder(local, index, nodes, out);
+    rc1::announce(local, nodes, index, Counts::NONE, out);
     let job = &local.store.jobs[index];
     if !matches!(job.phase, Phase::Queued | Phase::Leased) {
         let holders: Vec<NodeId> = job.holders().iter().map(|node| local.nodes.id(node)).collect();

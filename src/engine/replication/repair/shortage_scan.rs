@@ -125,7 +125,7 @@ impl Gaps {
             (nodes.wanted(local, job), job.replicas().confirmed().intersection(nodes.live));
         let replicas = match job.owner() {
             _ if job.is_owned() => confirmed,
-            // Legacy nodes leave repair to the holder of the highest rank.
+            // RC1 nodes leave repair to the holder of the highest rank.
             _ if !job.has_announcing_owner() && is_first_of(local, confirmed, job.id) => confirmed,
             _ if !job.has_announcing_owner() => return,
             Some(owner) if owner != NodeIndex::MYSELF && nodes.live.contains(owner) => return,

@@ -109,7 +109,7 @@ impl Store {
             self.record_outcome(index, why.unwrap_or(EndReason::Acknowledged));
         }
         why.into_iter().for_each(|why| self.note_hand_off(index, why));
-        // A legacy node would fan out a topic job that is reported as done.
+        // An RC1 node would fan out a topic job that is reported as done.
         let is_done = why == Some(EndReason::Distributed)
             || why == Some(EndReason::Acknowledged) && !self.jobs[index].phase.is_parked();
         self.take_out_of_queue(index);

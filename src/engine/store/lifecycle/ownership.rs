@@ -35,7 +35,7 @@ const STAGE: u8 = 7;
 /// Another node may be about to own the job, so this node must bid before it acts, even if the record names it as
 /// owner.
 const CONTESTED: u8 = 8;
-/// The owner announces its leases and its release of the job. If clear, the owner is a legacy node or unknown.
+/// The owner announces its leases and its release of the job. If clear, the owner is an RC1 node or unknown.
 const ANNOUNCES: u8 = 16;
 
 /// A pending action for a job.
@@ -100,7 +100,7 @@ impl Job {
         self.ownership.0 & CONTESTED != 0
     }
 
-    /// Whether the record of a replica comes from the ownership protocol, and not from a legacy node's timers.
+    /// Whether the record of a replica comes from the ownership protocol, and not from an RC1 node's timers.
     #[inline]
     pub(crate) fn has_announcing_owner(&self) -> bool {
         self.ownership.0 & ANNOUNCES != 0
@@ -152,7 +152,7 @@ impl Job {
         }
     }
 
-    /// Returns why an ended job ended. Legacy nodes do not always send the reason.
+    /// Returns why an ended job ended. RC1 nodes do not always send the reason.
     #[inline]
     pub(crate) fn end_reason(&self) -> Option<EndReason> {
         debug_assert_eq!(self.phase, Phase::Ended);
@@ -272,7 +272,7 @@ impl Store {
     }
 
     /// Advances the job's version and notifies the other holders at once, if this node owns the job and it has other
-    /// holders. `counts` is what a legacy node adds to its counters.
+    /// holders. `counts` is what an RC1 node adds to its counters.
     pub(crate) fn announce(&mut self, index: JobIndex, counts: Counts) {
         let job = self.jobs.job_mut(index);
         if job.is_shared() && job.is_owned() {
@@ -312,8 +312,8 @@ impl Store {
         job.set_counters(job.nacks().max(record.nacks), counted.max(record.additional_deliveries));
     }
 
-    /// Records that a legacy node has the job. This voids any transfer that was issued earlier.
-    pub(crate) fn follow_legacy(
+    /// Records that an RC1 node has the job. This voids any transfer that was issued earlier.
+    pub(crate) fn follow_rc1(
         &mut self,
         index: JobIndex,
         owner: Option<NodeIndex>,
@@ -322,7 +322,7 @@ impl Store {
     ) {
         let mut job = self.jobs.edit(index);
         let is_replica = job.phase == Phase::Standby && job.is_contested() && !job.has_announcing_owner();
-        // A legacy node repeats its message at each retry time. The repetition needs no AOF record.
+        // An RC1 node repeats its message at each retry time. The repetition needs no AOF record.
         if is_replica && stage == Stage::Waiting && (job.owner(), job.stage()) == (owner, stage) {
             job.set_todo(Todo::Bid, false);
             job.set_requeue_at(due);
@@ -340,7 +340,7 @@ impl Store {
     /// At `ask_at` this node bids for the source, which makes the sender offer the successor again.
     pub(crate) fn await_successor(&mut self, source: JobIndex, sender: NodeIndex, ask_at: UnixMillis) {
         debug_assert!(self.jobs[source].phase != Phase::Ended && !self.jobs[source].is_at_most_once());
-        self.follow_legacy(source, Some(sender), Stage::HandingOff, ask_at);
+        self.follow_rc1(source, Some(sender), Stage::HandingOff, ask_at);
     }
 
     /// Demotes a job to a replica, and returns `stage` corrected to agree with the job's extras. Any stage other than

@@ -18,7 +18,7 @@ pub(in crate::engine::store) enum RestoredRole {
     Owner,
     /// A replica whose owner announces its leases.
     Replica,
-    /// A replica that runs its own timer, because the owner is a legacy node or unknown.
+    /// A replica that runs its own timer, because the owner is an RC1 node or unknown.
     Timed,
 }
 

@@ -1,4 +1,4 @@
-//! Sends legacy nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
+//! Sends RC1 nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
 //! them.
 
 use super::super::send;
@@ -12,7 +12,7 @@ use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS
 use crate::types::ownership::{Ownership, Stage};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
 
-/// What the owner of a job knows when it announces the job's state to legacy nodes.
+/// What the owner of a job knows when it announces the job's state to RC1 nodes.
 #[derive(Clone, Copy, Debug)]
 struct OwnedJob {
     phase: Phase,
@@ -21,11 +21,11 @@ struct OwnedJob {
     counts_attempt: bool,
     /// Whether the job was prepared and has been committed.
     is_committed: bool,
-    /// Whether the job is due later than a legacy holder would assume from its retry time.
+    /// Whether the job is due later than an RC1 holder would assume from its retry time.
     outlasts_retry: bool,
 }
 
-/// The messages that announce a job's state to legacy nodes, in the order in which they are sent.
+/// The messages that announce a job's state to RC1 nodes, in the order in which they are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Announcement {
     /// HELDBACK, for the nodes that support it. They get none of the other messages.
@@ -127,7 +127,7 @@ pub(crate) fn send_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &
     local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
 }
 
-/// Asks a legacy holder to queue a job when it is due. Returns false if the node cannot continue the job from its
+/// Asks an RC1 holder to queue a job when it is due. Returns false if the node cannot continue the job from its
 /// stage.
 pub(in crate::engine::replication) fn hand_over(
     local: &mut Local,
@@ -171,7 +171,7 @@ pub(in crate::engine::replication) fn hand_over(
     true
 }
 
-/// Sends RELEASE, which makes a legacy node queue its replica of an at-most-once job. This node repeats it for as long
+/// Sends RELEASE, which makes an RC1 node queue its replica of an at-most-once job. This node repeats it for as long
 /// as it keeps the job's stub (`ownership/transfer.rs`).
 pub(in crate::engine::replication) fn release(
     local: &mut Local,
@@ -189,7 +189,7 @@ pub(in crate::engine::replication) fn release(
     local.nodes.send_if_supported(to, &message, out);
 }
 
-/// Notifies a job's new owner that the job has too few replicas, if that is a legacy node. Other owners see that in the
+/// Notifies a job's new owner that the job has too few replicas, if that is an RC1 node. Other owners see that in the
 /// report.
 pub(in crate::engine::replication) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
     let job = &local.store.jobs[index];
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_state_has_its_legacy_messages() {
+    fn each_state_has_its_rc1_messages() {
         let job = |phase, stage| OwnedJob {
             phase,
             stage,

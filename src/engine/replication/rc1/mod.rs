@@ -1,4 +1,4 @@
-//! The adapter for legacy nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
+//! The adapter for RC1 nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
 //! "Older nodes").
 //!
 //! Those nodes know no owners. Each holder runs its own timer, sends WILLQUEUE shortly before it queues a job, and
@@ -6,14 +6,14 @@
 //!
 //! # Invariants
 //!
-//! - A legacy node that reports having a job becomes its owner in this node's record. Such a record has no version, and
+//! - An RC1 node that reports having a job becomes its owner in this node's record. Such a record has no version, and
 //!   this node runs a timer for it.
-//! - A job that a legacy node passes to this node begins a new term, as a won bid does.
-//! - A legacy node never consents to a bid. It objects if it has the job, and is silent otherwise.
+//! - A job that an RC1 node passes to this node begins a new term, as a won bid does.
+//! - An RC1 node never consents to a bid. It objects if it has the job, and is silent otherwise.
 //!
 //! # Reading order
 //!
-//! 1. This file dispatches the messages of legacy nodes.
+//! 1. This file dispatches the messages of RC1 nodes.
 //! 2. `outgoing.rs` translates the ownership protocol for them.
 //! 3. `arbitration.rs` handles their messages about who queues a job.
 //! 4. `ends.rs` translates ends in both directions.
@@ -37,8 +37,8 @@ pub(super) use outgoing::{
 };
 
 impl Replicator {
-    /// Handles a message that only legacy nodes send.
-    pub(crate) fn legacy_message(
+    /// Handles a message that only RC1 nodes send.
+    pub(crate) fn rc1_message(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -46,7 +46,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         match message {
-            Message::Notice { job, notice } => self.legacy_notice(local, sender, job, notice, out),
+            Message::Notice { job, notice } => self.rc1_notice(local, sender, job, notice, out),
             Message::HeldBack { job, pause, totals } => {
                 self.on_backoff_message(local, sender, job, pause, totals, out)
             }
@@ -84,7 +84,7 @@ impl Replicator {
     }
 
     /// Dispatches a notice. The router has already handled GOTJOB, GOTACK and DELJOB.
-    fn legacy_notice(
+    fn rc1_notice(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -109,7 +109,7 @@ impl Replicator {
     }
 }
 
-/// Stores a worker's progress report that a legacy node has passed on. Ignores it if the next attempt has begun
+/// Stores a worker's progress report that an RC1 node has passed on. Ignores it if the next attempt has begun
 /// meanwhile.
 fn progress_message(store: &mut Store, id: JobId, attempts_before: u64, text: &[u8]) {
     let is_current = |index: &JobIndex| {

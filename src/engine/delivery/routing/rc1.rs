@@ -1,7 +1,7 @@
 //! Routes jobs to and from RC1 and version 0.1.0, which know no coordinators (`matching.rs`). In routing, only these
-//! count as legacy nodes. `replication/legacy` is the other part of the adapter for older nodes.
+//! count as RC1 nodes. `replication/rc1` is the other part of the adapter for older nodes.
 //!
-//! Legacy nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
+//! RC1 nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
 //! rarely, and asks the providers, which have recently sent jobs, often. A node of version 0.1.0 whose request found
 //! no job is remembered as a *requester*, and gets HAVEJOBS when there are jobs.
 //!
@@ -16,9 +16,9 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet};
 
-/// How many jobs a request to all legacy nodes asks for. Its purpose is only to find providers.
+/// How many jobs a request to all RC1 nodes asks for. Its purpose is only to find providers.
 const JOBS_PER_BROADCAST: u32 = 1;
-/// The time between two requests to all legacy nodes.
+/// The time between two requests to all RC1 nodes.
 const BROADCAST_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2_000), Millis(30_000));
 /// The time between two requests to the providers.
 const PROVIDER_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(25), Millis(2_000));
@@ -37,8 +37,8 @@ pub(crate) enum Need {
 }
 
 impl Delivery {
-    /// Asks the legacy nodes for jobs of a queue, as far as the backoffs allow.
-    pub(in crate::engine::delivery) fn ask_legacy_nodes(
+    /// Asks the RC1 nodes for jobs of a queue, as far as the backoffs allow.
+    pub(in crate::engine::delivery) fn ask_rc1_nodes(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
@@ -48,8 +48,8 @@ impl Delivery {
         if local.nodes.is_alone() || local.nodes.is_leaving() {
             return;
         }
-        let (now, legacy) = (local.store.now, local.coordinators.old_members());
-        if legacy.is_empty() {
+        let (now, rc1) = (local.store.now, local.coordinators.old_members());
+        if rc1.is_empty() {
             return;
         }
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
@@ -61,7 +61,7 @@ impl Delivery {
         let waiting = queue.line.len();
         let traffic = queue.traffic_mut(now);
         traffic.purge_providers(now);
-        let providers = traffic.provider_set(now).intersection(legacy);
+        let providers = traffic.provider_set(now).intersection(rc1);
         let wanted = traffic.wanted(providers.len(), waiting, now);
         let asks_all = now > traffic.all.next(BROADCAST_BACKOFF);
         if asks_all {
@@ -73,7 +73,7 @@ impl Delivery {
             traffic.providers_asked.asked(now);
         }
         if asks_all {
-            let others = if asks_providers { legacy.without(providers) } else { legacy };
+            let others = if asks_providers { rc1.without(providers) } else { rc1 };
             self.send_need_jobs(local, others, queue_id, JOBS_PER_BROADCAST, out);
         }
         if asks_providers {
@@ -98,8 +98,8 @@ impl Delivery {
         local.nodes.send_all(nodes, &Message::NeedJobs { queue, count }, out);
     }
 
-    /// Asks the legacy nodes on behalf of a queue's blocked clients, and schedules a review at which to ask again.
-    pub(in crate::engine::delivery) fn keep_asking_legacy_nodes(
+    /// Asks the RC1 nodes on behalf of a queue's blocked clients, and schedules a review at which to ask again.
+    pub(in crate::engine::delivery) fn keep_asking_rc1_nodes(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
@@ -108,7 +108,7 @@ impl Delivery {
         if local.coordinators.old_members().is_empty() {
             return;
         }
-        self.ask_legacy_nodes(local, queue_id, Need::Clients, out);
+        self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
         let now = local.store.now;
         let Some(traffic) = local.store.queues.queue_mut(queue_id).and_then(|queue| queue.traffic.as_mut())
         else {
@@ -118,12 +118,12 @@ impl Delivery {
         if !traffic.providers.is_empty() {
             at = at.min(traffic.providers_asked.next(PROVIDER_BACKOFF));
         }
-        // `ask_legacy_nodes` asks only strictly after the end of a backoff.
+        // `ask_rc1_nodes` asks only strictly after the end of a backoff.
         self.review_queue_by(&mut local.store, queue_id, at.max(now) + Millis(1));
     }
 
-    /// Asks the legacy nodes among `returned` for jobs of the queue in `slot`, if it has blocked clients.
-    pub(super) fn remind_legacy_nodes(
+    /// Asks the RC1 nodes among `returned` for jobs of the queue in `slot`, if it has blocked clients.
+    pub(super) fn remind_rc1_nodes(
         &mut self,
         local: &mut Local,
         slot: usize,
@@ -134,12 +134,12 @@ impl Delivery {
         let Some((queue_id, queue)) = local.store.queues.slot(slot) else { return };
         if !nodes.is_empty() && !local.nodes.is_leaving() && !queue.line.is_empty() {
             self.send_need_jobs(local, nodes, queue_id, JOBS_PER_BROADCAST, out);
-            self.keep_asking_legacy_nodes(local, queue_id, out);
+            self.keep_asking_rc1_nodes(local, queue_id, out);
         }
     }
 
     /// Answers NEEDJOBS from an older node with jobs. If there are none, remembers a node of version 0.1.0 as a requester.
-    pub(super) fn serve_legacy(
+    pub(super) fn serve_rc1(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -167,7 +167,7 @@ impl Delivery {
             }
             return;
         }
-        self.transfer_jobs(local, queue_id, sender, rules::legacy_transfer_size(count, transferable), out);
+        self.transfer_jobs(local, queue_id, sender, rules::rc1_transfer_size(count, transferable), out);
     }
 
     /// Sends HAVEJOBS to one requester per job, if the queue has jobs and no blocked clients.

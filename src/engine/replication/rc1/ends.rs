@@ -1,4 +1,4 @@
-//! Translates the end of a job for legacy nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
+//! Translates the end of a job for RC1 nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
 //!
 //! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
 //!

@@ -1,4 +1,4 @@
-//! Handles the messages by which legacy nodes, which know no owners, agree on who queues a job. `mod.rs` calls the
+//! Handles the messages by which RC1 nodes, which know no owners, agree on who queues a job. `mod.rs` calls the
 //! handlers.
 //!
 //! QUEUED, WORKING and HELDBACK make their sender the owner in this node's record. ENQUEUE, TAKEJOBS, RELEASE and
@@ -33,12 +33,12 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
         // would take WORKING for its commit.
         Phase::Replicating if ownership_of(local, index).stage == Stage::Prepared => {}
         Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
-        // The sender only took this node for a legacy one, because their link was new. QUEUED has no version, so it
+        // The sender only took this node for an RC1 one, because their link was new. QUEUED has no version, so it
         // could displace a newer owner.
         _ if local.nodes.with_ownership().contains(sender) => {
             ownership::report(local, NodeSet::only(sender), index)
         }
-        // Answer all legacy holders, since their timers are about to fire too.
+        // Answer all RC1 holders, since their timers are about to fire too.
         Phase::Queued => {
             let nodes =
                 job.holders().intersection(local.nodes.without_ownership()).union(NodeSet::only(sender));
@@ -81,7 +81,7 @@ fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: O
     }
 }
 
-/// Returns when this node takes over a job that a legacy node has just reported, unless it is reported again: after
+/// Returns when this node takes over a job that an RC1 node has just reported, unless it is reported again: after
 /// `span`, but never earlier than already planned.
 fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
     let job = &store.jobs[index];
@@ -92,9 +92,9 @@ fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
 }
 
 impl Replicator {
-    /// Records that the legacy node `sender` owns a job, and withdraws any bid for it. Does nothing for a job that
+    /// Records that the RC1 node `sender` owns a job, and withdraws any bid for it. Does nothing for a job that
     /// still waits for its replicas, or an at-most-once job that this node has delivered or transferred.
-    fn follow_legacy_owner(
+    fn follow_rc1_owner(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -110,7 +110,7 @@ impl Replicator {
         }
         let due = if job.is_at_most_once() { UnixMillis::NEVER } else { due };
         self.bids.withdraw(&job.id);
-        local.store.follow_legacy(index, Some(sender), stage, due);
+        local.store.follow_rc1(index, Some(sender), stage, due);
         self.watch(local, index);
     }
 
@@ -148,7 +148,7 @@ impl Replicator {
         } else {
             now + job.holder_timeout()
         };
-        self.follow_legacy_owner(local, sender, index, Stage::Waiting, due);
+        self.follow_rc1_owner(local, sender, index, Stage::Waiting, due);
         update_counters(&mut local.store, index, counts, totals);
     }
 
@@ -164,7 +164,7 @@ impl Replicator {
         if let Some(index) = job_of_holder_message(local, sender, id, out) {
             let due =
                 takeover_time(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
-            self.follow_legacy_owner(
+            self.follow_rc1_owner(
                 local,
                 sender,
                 index,
@@ -200,7 +200,7 @@ impl Replicator {
         let is_hand_off = backoff == HAND_OFF_TIMEOUT;
         if !is_known || !is_repeated || is_hand_off {
             let stage = if is_hand_off { Stage::HandingOff } else { Stage::BackingOff };
-            self.follow_legacy_owner(local, sender, index, stage, due);
+            self.follow_rc1_owner(local, sender, index, stage, due);
             update_counters(&mut local.store, index, Counts::NONE, Some(totals));
         }
     }
@@ -211,7 +211,7 @@ impl Replicator {
             && let Some(index) =
                 local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase == Phase::Standby)
         {
-            local.store.follow_legacy(
+            local.store.follow_rc1(
                 index,
                 None,
                 Stage::Waiting,
@@ -226,7 +226,7 @@ impl Replicator {
         if let Some(index) =
             local.store.jobs.find(&id).filter(|index| can_accept_transfer(&local.store, *index))
         {
-            self.take_from_legacy(local, index, delay);
+            self.take_from_rc1(local, index, delay);
         }
     }
 
@@ -239,7 +239,7 @@ impl Replicator {
             None if !local.store.was_removed(&id) => local.rt.outbox.report_missing(sender, id),
             _ => {
                 if let Some(index) = live_job(local, sender, id, out) {
-                    self.import_from_legacy(local, sender, index, out);
+                    self.import_from_rc1(local, sender, index, out);
                 }
             }
         }
@@ -265,16 +265,16 @@ impl Replicator {
         };
         match local.store.jobs.find(&id).filter(is_reserved) {
             Some(index) if delay == Millis(0) && !local.store.jobs.is_parked_job(index) => {
-                _ = self.import_from_legacy(local, sender, index, out)
+                _ = self.import_from_rc1(local, sender, index, out)
             }
-            Some(index) => self.take_from_legacy(local, index, delay),
+            Some(index) => self.take_from_rc1(local, index, delay),
             None => {}
         }
     }
 
-    /// Queues a job that comes from the queue of a legacy node. Returns false if it is already queued here, or a worker
+    /// Queues a job that comes from the queue of an RC1 node. Returns false if it is already queued here, or a worker
     /// has it.
-    pub(in crate::engine::replication) fn import_from_legacy(
+    pub(in crate::engine::replication) fn import_from_rc1(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -297,7 +297,7 @@ impl Replicator {
         if local.store.jobs[index].phase.is_uncommitted() {
             local.store.commit(index);
         }
-        self.take_from_legacy(local, index, Millis(0));
+        self.take_from_rc1(local, index, Millis(0));
         let store = &mut local.store;
         let job = &store.jobs[index];
         if job.phase == Phase::Queued {
@@ -306,8 +306,8 @@ impl Replicator {
         true
     }
 
-    /// Makes this node the owner of a job that a legacy node has passed to it, to be queued after `delay`.
-    fn take_from_legacy(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
+    /// Makes this node the owner of a job that an RC1 node has passed to it, to be queued after `delay`.
+    fn take_from_rc1(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         let job = &local.store.jobs[index];
         let (id, term) = (job.id, rules::term_after_bid(job.term()));
         let stage = match job.phase {
@@ -315,7 +315,7 @@ impl Replicator {
             _ if delay == Millis(0) => Stage::Waiting,
             _ => Stage::Delayed,
         };
-        local.store.follow_legacy(index, None, stage, local.store.now + delay);
+        local.store.follow_rc1(index, None, stage, local.store.now + delay);
         local.store.assume_ownership(index, term, stage);
         ownership::report(local, local.store.jobs[index].holders(), index);
         self.bids.settle(&mut local.store, &id);
