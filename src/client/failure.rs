@@ -4,7 +4,7 @@ use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Display;
 use std::time::Duration;
 
-use super::{Error, JobId, words};
+use super::{JobId, words};
 
 /// The most causes of an error that a reason lists.
 const MAX_CAUSES: usize = 16;
@@ -77,15 +77,8 @@ impl Failure {
         Failure { delay: Some(delay), ..self }
     }
 
-    /// Reports this failure with NACK. A `token` of 0 means no fencing token. For older servers, it tries up
-    /// to three forms: with all options, without NOCOUNT, and with the job ID alone. A server that does not
-    /// know an option answers ERR, or BADID if it reads the option as another job ID.
-    pub(super) fn nack<T>(
-        &self,
-        id: &JobId,
-        token: u64,
-        mut send: impl FnMut(&[Vec<u8>]) -> Result<T, Error>,
-    ) -> Result<T, Error> {
+    /// Returns the NACK that reports this failure. A `token` of 0 means no fencing token.
+    pub(super) fn nack(&self, id: &JobId, token: u64) -> Vec<Vec<u8>> {
         let mut command = words(&[b"NACK", &id.text()]);
         if token > 0 {
             command.extend([b"TOKEN".to_vec(), token.to_string().into_bytes()]);
@@ -97,17 +90,9 @@ impl Failure {
         if self.for_good {
             command.push(b"DEAD".to_vec());
         } else if !self.counts {
-            match send(&[&command[..], &words(&[b"NOCOUNT"])].concat()) {
-                // Falls through to the form without NOCOUNT.
-                Err(error) if matches!(error.code(), Some("ERR" | "BADID")) => {}
-                outcome => return outcome,
-            }
+            command.push(b"NOCOUNT".to_vec());
         }
-        match send(&command) {
-            // Sends only `NACK id`.
-            Err(error) if error.code() == Some("BADID") => send(&command[..2]),
-            outcome => outcome,
-        }
+        command
     }
 }
 

@@ -16,24 +16,16 @@ pub(super) enum Follow {
 pub(super) enum Answer {
     Job(Fields),
     Unknown,
-    /// This node lacks the option, or one that may know the job does. That is not remembered, since nodes get upgraded.
-    TooOld,
 }
 
 impl Client {
     pub(super) fn show_global(&mut self, id: &JobId, follow: Follow) -> Result<Answer, Error> {
         let mut command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
         command.extend((follow == Follow::Redrives).then(|| b"FOLLOW".to_vec()));
-        match self.run(&command, Resend::Safe, SERVER_WAIT).map(|reply| Fields::from_reply(&reply)) {
-            Ok(Some(shown)) => Ok(Answer::Job(shown)),
+        match Fields::from_reply(&self.run(&command, Resend::Safe, SERVER_WAIT)?) {
+            Some(shown) => Ok(Answer::Job(shown)),
             // GLOBAL hides a job that this user may not read. A plain SHOW fails with the reason.
-            Ok(None) => self.run(&command[..2], Resend::Safe, Duration::ZERO).map(|_| Answer::Unknown),
-            Err(Error::Refused { text, .. })
-                if text.contains("wrong number of arguments") || text.contains("too old") =>
-            {
-                Ok(Answer::TooOld)
-            }
-            Err(error) => Err(error),
+            None => self.run(&command[..2], Resend::Safe, Duration::ZERO).map(|_| Answer::Unknown),
         }
     }
 }

@@ -3,8 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use super::global::{Answer, Follow, is_unanswered};
-use super::jobs::unexpected;
-use super::{Client, Error, Fields, JobId, Reply, words};
+use super::{Client, Error, Fields, JobId, Reply};
 
 /// One failed delivery of a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,37 +42,9 @@ impl Client {
                 Ok(None)
             }
             Ok(Answer::Job(shown)) => Ok(history_in(&shown)),
-            Ok(Answer::TooOld) => self.search_history(id),
             Err(error) if !is_unanswered(&error) => Err(error),
             Ok(Answer::Unknown) | Err(_) => Ok(None),
         }
-    }
-
-    /// Asks every node. This is only for servers up to 0.11.0, which lack SHOW … GLOBAL.
-    fn search_history(&mut self, id: &JobId) -> Result<Option<Vec<FailedAttempt>>, Error> {
-        let command = words(&[b"SHOW", &id.text(), b"HISTORY"]);
-        self.session()?;
-        let own = self.current.as_ref().expect("`session` has connected").peer();
-        let (mut histories, mut refusal) = (Vec::new(), None);
-        for node in self.config.topology.nodes_from(&own) {
-            match self.run_at(&node, &command) {
-                Ok(shown) if shown.is_nil() => {}
-                Ok(shown) => {
-                    let history = Fields::from_reply(&shown).and_then(|shown| history_in(&shown));
-                    histories.push(history.ok_or_else(|| unexpected(&command, &shown))?);
-                }
-                // A node of an earlier release refuses HISTORY, and may hold the job.
-                Err(error) if error.code() == Some("ERR") => refusal = Some(error),
-                // Skips another node that is temporarily unavailable.
-                Err(error) if error.is_passing() && node.id != own.id => {}
-                Err(error) => return Err(error),
-            }
-        }
-        if let Some(error) = refusal.filter(|_| histories.is_empty()) {
-            return Err(error);
-        }
-        // A replica may not know of the latest failure yet.
-        Ok(histories.into_iter().max_by_key(|history| history.last().map(|failure| failure.attempt)))
     }
 }
 

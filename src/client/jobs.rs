@@ -295,10 +295,9 @@ impl Client {
         self.on_jobs("NACK", ids, Resend::Unsafe)
     }
 
-    /// NACK … REASON: returns a failed job to its queue with the reason. The reason is omitted if the server does
-    /// not support it.
+    /// NACK … REASON: returns a failed job to its queue with the reason.
     pub fn nack_because(&mut self, id: &JobId, failure: &Failure) -> Result<u64, Error> {
-        failure.nack(id, 0, |command| self.number(command, Resend::Unsafe))
+        self.number(&failure.nack(id, 0), Resend::Unsafe)
     }
 
     /// ENQUEUE: queues those of the jobs that are not queued.

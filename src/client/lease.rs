@@ -29,8 +29,6 @@ pub(super) struct Lease {
     pub(super) signal: Arc<Signal>,
     /// The handler's latest report, which every renewal carries.
     pub(super) progress: Option<String>,
-    /// Whether an older server has refused the PROGRESS option.
-    lacks_progress: bool,
     /// The node that delivered the job or last renewed its lease.
     pub(super) node: Peer,
     /// The length of the lease. Known from the first renewal on, and zero for a job that is delivered at most once.
@@ -59,7 +57,6 @@ impl Lease {
             token: job.token,
             signal: Arc::default(),
             progress: None,
-            lacks_progress: false,
             node,
             length: None,
             preferred: None,
@@ -123,15 +120,10 @@ impl Lease {
         Ok(())
     }
 
-    /// Sends WORKING, with the progress if the server knows that option.
-    fn send(&mut self, client: &mut Client, node: &Peer, command: &[Vec<u8>]) -> Result<Reply, Error> {
-        if let Some(text) = self.progress.as_ref().filter(|_| !self.lacks_progress) {
-            match client.run_at(node, &[command, &words(&[b"PROGRESS", text.as_bytes()])].concat()) {
-                Err(error) if error.code() == Some("ERR") => self.lacks_progress = true,
-                outcome => return outcome,
-            }
-        }
-        client.run_at(node, command)
+    /// Sends WORKING, with the progress if there is any.
+    fn send(&self, client: &mut Client, node: &Peer, command: &[Vec<u8>]) -> Result<Reply, Error> {
+        let progress = self.progress.iter().flat_map(|text| words(&[b"PROGRESS", text.as_bytes()]));
+        client.run_at(node, &Vec::from_iter(command.iter().cloned().chain(progress)))
     }
 
     /// Finds the length of the lease with SHOW, and updates its expiry from the reply.
@@ -171,9 +163,7 @@ impl Lease {
     /// is requeued anyway when its lease expires.
     pub(super) fn give_back(&self, client: &mut Client, failure: Option<&Failure>) -> bool {
         let outcome = match failure {
-            Some(failure) => {
-                failure.nack(&self.id, 0, |command| self.send_to_holder(client, command, Resend::Unsafe))
-            }
+            Some(failure) => self.send_to_holder(client, &failure.nack(&self.id, 0), Resend::Unsafe),
             None => self.send_to_holder(client, &words(&[b"ENQUEUE", &self.id.text()]), Resend::Safe),
         };
         // Without a token, a later NACK could take the job from its next worker.
@@ -183,7 +173,7 @@ impl Lease {
     /// Repeats an unconfirmed NACK with the fencing token, which lets any node accept it. Returns true if it must
     /// be repeated again.
     pub(super) fn report_again(&self, client: &mut Client, failure: &Failure) -> bool {
-        let outcome = failure.nack(&self.id, self.token, |command| client.number(command, Resend::Safe));
+        let outcome = client.number(&failure.nack(&self.id, self.token), Resend::Safe);
         outcome.is_err_and(|error| error.is_passing())
     }
 

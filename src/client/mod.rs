@@ -66,6 +66,7 @@ mod tls;
 mod topics;
 mod topology;
 pub(crate) mod url;
+mod version;
 mod worker;
 
 use std::sync::Arc;
@@ -339,11 +340,12 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
         ConnectError::Denied(text) | ConnectError::NoResp3(text) => AttemptError::Denied(text),
     })?;
     let greeting = greet(&mut session, config)?;
-    // A refusal does no harm: the server may be old, or the user may lack the permission.
-    if let Some(name) = &config.name
-        && let Err(lost) = session.request_within(&["CLIENT", "SETNAME", name], config.connect_timeout)
-    {
-        return Err(attempt_failed(config, session.address(), lost.to_string()));
+    // A refusal of the name does no harm: the user may lack the permission.
+    let naming = config.name.as_ref().map(|name| vec!["CLIENT", "SETNAME", name]);
+    let requests = Vec::from_iter(std::iter::once(vec!["HELLO", "2"]).chain(naming));
+    match session.request_many(&requests, config.connect_timeout) {
+        Ok(replies) => version::warn_if_old(session.address(), &replies[0]),
+        Err(lost) => return Err(attempt_failed(config, session.address(), lost.to_string())),
     }
     let mut current = Current { session, greeting, greeted: Instant::now(), registration: None };
     current.registration = config.sharing.as_ref().map(|sharing| sharing.register(current.peer()));

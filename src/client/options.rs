@@ -68,22 +68,21 @@ impl AddOptions {
         AddOptions { is_delayed: true, ..self }.option("DELAY", duration(delay))
     }
 
-    /// Sets the time of the first delivery, instead of a delay. Servers before 0.2.0 refuse it.
+    /// Sets the time of the first delivery, instead of a delay.
     #[must_use]
     pub fn at(self, time: SystemTime) -> AddOptions {
         let since_1970 = time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         AddOptions { is_delayed: true, ..self }.option("AT", since_1970.as_millis().to_string())
     }
 
-    /// Sets how long the nodes keep the job's outcome and result. Servers before 0.2.0 refuse it.
+    /// Sets how long the nodes keep the job's outcome and result.
     #[must_use]
     pub fn keep(self, keep: Duration) -> AddOptions {
         self.option("KEEP", duration(keep))
     }
 
     /// Sets a deduplication key. Until the job ends, adding another job with this key to its queue returns the
-    /// first job's ID, so the client can safely resend the job after a lost connection. Servers before 0.2.0 refuse
-    /// it.
+    /// first job's ID, so the client can safely resend the job after a lost connection.
     #[must_use]
     pub fn key(mut self, key: impl Into<Vec<u8>>) -> AddOptions {
         self.words.extend([b"DEDUP".to_vec(), key.into()]);
@@ -116,21 +115,21 @@ impl AddOptions {
         AddOptions { is_rerun: true, ..self }
     }
 
-    /// Jobs with a higher priority are delivered first; 0 if not set. Servers before 0.2.0 refuse it.
+    /// Jobs with a higher priority are delivered first; 0 if not set.
     #[must_use]
     pub fn priority(self, priority: i16) -> AddOptions {
         self.option("PRIORITY", priority.to_string())
     }
 
     /// Puts the job in an ordered group, whose jobs are processed one at a time in the order in which they were
-    /// added. Servers before 0.2.0 refuse it.
+    /// added.
     #[must_use]
     pub fn group(mut self, group: impl Into<Vec<u8>>) -> AddOptions {
         self.words.extend([b"GROUP".to_vec(), group.into()]);
         self
     }
 
-    /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended. Servers up to 0.4.0 refuse it.
+    /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended.
     #[must_use]
     pub fn barrier(mut self) -> AddOptions {
         // Insert at the front: after an attribute, BARRIER would be parsed as another attribute's name.
@@ -138,7 +137,7 @@ impl AddOptions {
         self
     }
 
-    /// The job is queued once these jobs have ended, however they end. Servers before 0.7.0 refuse it.
+    /// The job is queued once these jobs have ended, however they end.
     #[must_use]
     pub fn after(mut self, jobs: &[JobId]) -> AddOptions {
         // Insert at the front: after an attribute, an empty list would be parsed as another attribute.
@@ -153,7 +152,7 @@ impl AddOptions {
         self.option("MAXLEN", jobs.to_string())
     }
 
-    /// Adds an attribute, which travels with the job beside its body. Servers before 0.2.0 refuse it.
+    /// Adds an attribute, which travels with the job beside its body.
     #[must_use]
     pub fn attribute(mut self, name: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) -> AddOptions {
         // Repeat ATTR for each attribute, so that no name is mistaken for an option.
@@ -227,21 +226,20 @@ impl GetOptions {
         GetOptions { timeout, ..self }
     }
 
-    /// Also fetches the attributes of the jobs. Servers before 0.2.0 refuse it.
+    /// Also fetches the attributes of the jobs.
     #[must_use]
     pub fn attributes(self) -> GetOptions {
         GetOptions { attributes: true, ..self }
     }
 
-    /// Also fetches the fencing token of each delivery, for [`super::Client::ack_fenced`]. Servers before 0.2.0
-    /// refuse it.
+    /// Also fetches the fencing token of each delivery, for [`super::Client::ack_fenced`].
     #[must_use]
     pub fn tokens(self) -> GetOptions {
         GetOptions { tokens: true, ..self }
     }
 }
 
-/// Formats a duration as an argument: whole seconds without a unit, which old servers also accept, and otherwise
+/// Formats a duration as an argument: whole seconds without a unit, and otherwise
 /// milliseconds.
 pub(super) fn duration(duration: Duration) -> String {
     match millis(duration) {

@@ -139,7 +139,6 @@ impl Worker {
             client: Client::new(self.config.clone()),
             renewal: Renewal::start(self.config.clone(), self.first_renewal)?,
             unacknowledged: VecDeque::new(),
-            has_tokens: true,
             failing: Vec::new(),
             recent_failures: HashSet::new(),
             recent_since: Instant::now(),
@@ -167,8 +166,6 @@ struct Run<'a> {
     renewal: Renewal,
     /// Jobs that are done, until a node has accepted the acknowledgement.
     unacknowledged: VecDeque<Done>,
-    /// False once a server has refused WITHTOKEN.
-    has_tokens: bool,
     /// Queues whose jobs failed since the last success. They are served last, so that they cannot starve the others.
     failing: Vec<Vec<u8>>,
     /// The jobs that failed since `recent_since`.
@@ -190,15 +187,7 @@ impl Run<'_> {
         let mut queues: Vec<_> = self.worker.queues.iter().collect();
         queues.sort_by_key(|queue| self.failing.contains(queue));
         let options = GetOptions::new().count(self.worker.count).timeout(FETCH_TIMEOUT);
-        let jobs =
-            match self.client.get_jobs(&queues, if self.has_tokens { options.tokens() } else { options }) {
-                // An older server refuses WITHTOKEN.
-                Err(error) if self.has_tokens && error.code() == Some("ERR") => {
-                    self.has_tokens = false;
-                    self.client.get_jobs(&queues, options)
-                }
-                outcome => outcome,
-            }?;
+        let jobs = self.client.get_jobs(&queues, options.tokens())?;
         self.backoff = BACKOFF_MIN;
         if let Some(current) = &self.client.current {
             self.renewal.hold(jobs.iter().map(|job| Lease::new(job, current.peer())));

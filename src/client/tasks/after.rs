@@ -49,8 +49,8 @@ impl AfterSupport {
     }
 }
 
-/// Whether the error may mean that a node is too old, or that the user may not read the members' queues.
+/// Whether the error may mean that a member runs RC1, or that the user may not read the members' queues.
 fn may_refuse_after(error: &Error) -> bool {
     let Error::Refused { code, text, .. } = error else { return false };
-    code == "NOPERM" || (code == "ERR" && (text.contains("syntax error") || text.contains("AFTER")))
+    code == "NOPERM" || (code == "ERR" && text.contains("AFTER"))
 }

@@ -22,14 +22,6 @@ const DEPLOY_PAUSE_MAX: Duration = Duration::from_secs(30);
 const PLAIN_TTL: i64 = 86_400;
 const NO_LIMIT: u64 = u64::MAX;
 
-/// What follows from a failed attempt.
-pub(super) struct Verdict {
-    /// What the NACK says.
-    pub(super) failure: Failure,
-    /// Whether that NACK is expected to dead-letter the job. Servers before 0.10.0 do not report that.
-    pub(super) is_final: bool,
-}
-
 /// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
 struct Record {
     shown: Fields,
@@ -102,23 +94,24 @@ pub(super) fn risk(client: &mut Client, run: &Run, job: (&Job, usize), node: &Pe
     }
 }
 
-pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Verdict {
+/// Returns what the NACK of a failed attempt says.
+pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Failure {
     let Leased { job, task, lease } = leased;
     // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
     failure.for_good |= !job.id().is_at_least_once();
     let is_open = failure.counts && !failure.for_good;
     let Some(record) = is_open.then(|| Record::read(client, run, (job, *task), &lease.node)).flatten() else {
-        return Verdict { is_final: failure.for_good, failure };
+        return failure;
     };
     // At the server's limit, a plain NACK gives the dead letter the reason `max-deliveries`.
     if job.attempt() >= record.server_limit {
-        return Verdict { failure, is_final: true };
+        return failure;
     }
     failure.for_good = job.attempt() >= record.worker_limit;
     if record.follows_task && record.shown.get("backoff").is_none() {
         failure.delay = failure.delay.or(run.tasks[*task].declared.backoff.map(|range| backoff(range, job)));
     }
-    Verdict { is_final: failure.for_good, failure }
+    failure
 }
 
 /// Returns the delay that the server would compute, with a jitter of a tenth.

@@ -1,7 +1,7 @@
-//! Asks the cluster what has become of a job. Where the server is too old for that, `search.rs` answers.
+//! Asks the cluster what has become of a job.
 
 use super::error::is_ruled_out;
-use super::{State, Status, search, status};
+use super::{State, Status, status};
 use crate::client::global::{Answer, Follow, is_unanswered};
 use crate::client::jobs::stored_result;
 use crate::client::{Client, End, Error, Fields, JobId};
@@ -56,7 +56,6 @@ pub(super) fn find(client: &mut Client, id: &JobId) -> Result<Found, Error> {
     match client.show_global(id, Follow::Nothing) {
         Ok(Answer::Job(shown)) => Ok(Found { shown: Some(shown), has_all_answers: true }),
         Ok(Answer::Unknown) => Ok(Found { shown: None, has_all_answers: true }),
-        Ok(Answer::TooOld) => search::find(client, id),
         Err(error) if is_unanswered(&error) => Ok(Found { shown: None, has_all_answers: false }),
         Err(error) => Err(error),
     }
@@ -69,7 +68,6 @@ pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
         match answer.or_else(|error| if is_unanswered(&error) { Ok(Answer::Unknown) } else { Err(error) })? {
             Answer::Job(shown) => shown,
             Answer::Unknown => return Ok(Status::of_state(State::Unknown)),
-            Answer::TooOld => return search::status(client, id),
         };
     if status::has_ended(&shown) {
         return Ok(
@@ -86,14 +84,13 @@ pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
     Ok(status::of_unfinished(&shown, state, shown.number("attempt").map_or(0, i64::unsigned_abs)))
 }
 
-/// Follows a job through its redrives. One that this user may not read counts as unknown.
+/// Follows a job through its redrives. It counts as unknown if this user may not read it, or an RC1 member may hold it.
 pub(super) fn latest(client: &mut Client, id: &JobId) -> Result<Latest, Error> {
     match client.show_global(id, Follow::Redrives) {
         Ok(Answer::Job(shown)) => {
             let latest = shown.text("id").and_then(|id| JobId::parse(id.as_bytes()).ok());
             Ok(Latest { id: latest.unwrap_or(*id), standing: Standing::of_job(&shown) })
         }
-        Ok(Answer::TooOld) => search::latest(client, id),
         Err(error) if !is_ruled_out(&error) => Err(error),
         Ok(Answer::Unknown) | Err(_) => Ok(Latest { id: *id, standing: Standing::Unknown }),
     }

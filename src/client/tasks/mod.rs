@@ -1,4 +1,4 @@
-//! Typed, async tasks on tokio. They need the feature `tasks`, and a server of version 0.6.0 or newer.
+//! Typed, async tasks on tokio. They need the feature `tasks`, and a server of version 0.12.0 or later.
 //!
 //! A [`Task`] is a queue whose jobs have JSON as their body and result, with the format and the defaults of the Python
 //! and Node.js packages. So each language can run the tasks of the others.
@@ -77,7 +77,6 @@ mod census;
 mod error;
 mod json;
 mod lookup;
-mod search;
 mod tags;
 mod threads;
 

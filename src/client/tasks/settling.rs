@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Job;
 use super::error::is_outage;
-use super::limits::{self, Verdict};
+use super::limits::{self};
 use super::run::{Ending, Leased, Run};
 use super::threads::{Duty, Threads};
 use crate::client::{Aborted, Client, Config, Error, Failure, Reply, Resend, words};
@@ -119,19 +119,11 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     if lease.signal.reason().is_some() && !failure.for_good {
         return;
     }
-    let Verdict { failure, is_final } = limits::judge(client, run, leased, failure);
+    let failure = limits::judge(client, run, leased, failure);
     // With the token, any node accepts the NACK, and a repeated one cannot take the job from its next worker.
-    let mut send = |command: &[Vec<u8>]| {
-        match lease.send_to_holder(client, &[command, &words(&[b"WITHSTATE"])].concat(), Resend::Safe) {
-            // A server before 0.10.0 does not know the option.
-            Err(error) if matches!(error.code(), Some("ERR" | "BADID")) => {
-                lease.send_to_holder(client, command, Resend::Safe)
-            }
-            outcome => outcome,
-        }
-    };
-    match persist(run, || failure.nack(&job.id(), lease.token, &mut send)) {
-        Ok(reply) if is_dead(&reply).unwrap_or(is_final) => {
+    let command = [failure.nack(&job.id(), lease.token), words(&[b"WITHSTATE"])].concat();
+    match persist(run, || lease.send_to_holder(client, &command, Resend::Safe)) {
+        Ok(reply) if is_dead(&reply) => {
             let (queue, why) = (&run.tasks[*task].queue, failure.reason.lines().next().unwrap_or_default());
             tracing::error!("job {} of {queue} is dead-lettered: {why}", job.id());
         }
@@ -142,12 +134,9 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     }
 }
 
-/// Returns whether a NACK has dead-lettered its job, if the reply says so. The NACK may have been sent twice.
-fn is_dead(reply: &Reply) -> Option<bool> {
-    reply
-        .bytes()
-        .filter(|state| *state != b"accepted")
-        .map(|state| matches!(state, b"dead" | b"already-dead"))
+/// Whether a NACK has dead-lettered its job. The NACK may have been sent twice.
+fn is_dead(reply: &Reply) -> bool {
+    matches!(reply.bytes(), Some(b"dead" | b"already-dead"))
 }
 
 /// Repeats a command through an outage, until the worker has ended.

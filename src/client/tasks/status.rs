@@ -107,7 +107,7 @@ pub(super) fn history(shown: &Fields) -> &[Reply] {
     shown.get("history").and_then(Reply::elements).unwrap_or_default()
 }
 
-pub(super) fn is_in(shown: &Fields, state: &str) -> bool {
+fn is_in(shown: &Fields, state: &str) -> bool {
     shown.get("state").and_then(Reply::bytes) == Some(state.as_bytes())
 }
 

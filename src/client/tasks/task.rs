@@ -143,7 +143,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
     /// [`Job::batch`](super::Job::batch).
     ///
-    /// The server holds the callback until then. If it cannot, as before version 0.7.0, workers poll the batch.
+    /// The server holds the callback until then. If it cannot, as beside a member that runs Disque 1.0-rc1, workers poll the batch.
     pub async fn enqueue_after<Other>(
         self,
         disque: &Disque,
