@@ -1,5 +1,4 @@
-//! The conversions of `disque-check-aof`: to and from the format of RC1, and from files with segments to files without
-//! (`--inline`).
+//! The conversions of `disque-check-aof` to and from the format of RC1.
 //!
 //! The output has the jobs that a restart would load. The input is read twice: first for the final state of
 //! each job, then for the jobs themselves. Memory use is therefore a few hundred bytes per job, whatever the
@@ -193,25 +192,6 @@ pub(super) fn from_rc1(source: &Path, output: &Path, terminal: &mut Terminal<'_>
         return print_line(terminal, &text).map(|()| INVALID);
     }
     write_base(source, output, terminal, |terminal, write| convert(source, terminal, write))
-}
-
-/// Writes files in the format of earlier releases, with every body in its record.
-pub(super) fn inline(source: &Path, output: &Path, terminal: &mut Terminal<'_>) -> io::Result<u8> {
-    let _lock = segments::keep_segments(&split(source).0);
-    let Some(report) = files::read_with_segments(source, terminal)?.filter(|_| !files::is_single(source))
-    else {
-        return print_line(terminal, &format!("{} is no appendfilename with files", path_text(source)))
-            .map(|()| INVALID);
-    };
-    let (jobs, lost) = (report.jobs.totals(report.now).jobs(), report.segments.lost.len() as u64);
-    let mut inliner = Inliner::new(source)?;
-    write_base(source, output, terminal, |terminal, write| {
-        // Skips a record whose body cannot be read. Either a later record supersedes it, or `lost` counts it.
-        let read = files::visit_records(source, terminal, |record| {
-            inliner.inline(record).map_or(Ok(()), |record| write(&record))
-        })?;
-        Ok(read.damages(source).map(|damages| (jobs.saturating_sub(lost), damages + lost)))
-    })
 }
 
 /// The numbers of written jobs and of faults, or the reason why nothing was written.

@@ -83,7 +83,6 @@ fn act(options: &Options, terminal: &mut Terminal<'_>) -> io::Result<u8> {
         Action::VerifyBackups(dirs) => verify::verify(dirs, terminal),
         Action::Restore { backup, changes } => restore::restore(backup, &options.file, changes, terminal),
         Action::ToRc1 { output } => convert::to_rc1(&options.file, output, terminal),
-        Action::Inline { output } => convert::inline(&options.file, output, terminal),
         Action::FromRc1 { output } => convert::from_rc1(&options.file, output, terminal),
         Action::Verify if files::is_single(&options.file) && options::is_rc1(&options.file)? => {
             rc1::verify(options, terminal)

@@ -28,7 +28,6 @@ pub(super) enum Action {
     Restore { backup: PathBuf, changes: Changes },
     ToRc1 { output: PathBuf },
     FromRc1 { output: PathBuf },
-    Inline { output: PathBuf },
     Help(String),
 }
 
@@ -38,7 +37,6 @@ disque-check-aof: verifies, repairs and converts append-only files; makes and re
   disque-check-aof [--fix] [--json] FILE    verify and summarize; --fix repairs after confirmation
   disque-check-aof --to-rc1 OUT FILE        convert to the format of Disque 1.0-rc1
   disque-check-aof --from-rc1 NAME FILE     convert from that format
-  disque-check-aof --inline NAME FILE       put spilled bodies back into the file, for earlier releases
 
   disque-check-aof --backup DIR --config CONF
   disque-check-aof --backup DIR FILE [--nodes NODES] [--aclfile USERS]
@@ -82,7 +80,6 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
             Some("--extend-ttl") => changes.extends_ttl = true,
             Some("--to-rc1") => options.action = Action::ToRc1 { output: next_path()? },
             Some("--from-rc1") => options.action = Action::FromRc1 { output: next_path()? },
-            Some("--inline") => options.action = Action::Inline { output: next_path()? },
             Some("--help" | "-h") => options.action = Action::Help(HELP.to_owned()),
             Some("--version" | "-V") => {
                 options.action = Action::Help(format!("disque-check-aof {}", env!("CARGO_PKG_VERSION")));

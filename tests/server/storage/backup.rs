@@ -399,11 +399,8 @@ fn a_relative_dir_is_explained_and_a_conversion_makes_its_directory() {
     let backup = format!("--backup copy --config {}", config.display());
     assert_fails(elsewhere.path(), &backup, "run this in the server's working directory");
     succeed(home.path(), &backup);
-    for option in ["--inline", "--to-rc1"] {
-        let output = format!("new/{option}/disque.aof");
-        assert!(succeed(home.path(), &format!("{option} {output} disque.aof")).contains("1 jobs written"));
-        succeed(home.path(), &output);
-    }
+    assert!(succeed(home.path(), "--to-rc1 new/disque.aof disque.aof").contains("1 jobs written"));
+    succeed(home.path(), "new/disque.aof");
 }
 
 #[test]

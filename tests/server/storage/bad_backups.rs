@@ -96,7 +96,6 @@ fn commands_that_meet_a_full_disk_give_its_space_back() {
         format!("--backup {small} disque.aof"),
         format!("--restore whole {small}"),
         format!("--to-rc1 {small}/old.aof disque.aof"),
-        format!("--inline {small}/inlined.aof disque.aof"),
     ] {
         assert_fails(dir.path(), &args, "No space left");
         let left = names_in(disk.path());

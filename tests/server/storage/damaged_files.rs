@@ -138,7 +138,7 @@ fn files_that_root_creates_belong_to_the_owner_of_the_directory() {
     succeed(dir.path(), &format!("--restore copy {}", restored.path().display()));
     overwrite(&restored.path().join(LOG), 10, 0);
     fix(restored.path(), "disque.aof");
-    succeed(dir.path(), &format!("--inline {}/disque.aof disque.aof", converted.path().display()));
+    succeed(dir.path(), &format!("--to-rc1 {}/disque.aof disque.aof", converted.path().display()));
     for file in [&restored, &converted].iter().flat_map(|dir| fs::read_dir(dir.path()).unwrap().flatten()) {
         assert_eq!(file.metadata().unwrap().uid(), USER, "{file:?}");
     }

@@ -55,9 +55,7 @@ fn a_backup_fails_until_the_first_rewrite_has_succeeded() {
     let (server, mut client) = start_in_memory(dir.path());
     block_rewrites(&server);
     fail_rewrite(&mut client, "CONFIG SET appendonly yes");
-    for args in
-        [BACKUP, "disque.aof", "--json disque.aof", "--to-rc1 old disque.aof", "--inline new disque.aof"]
-    {
+    for args in [BACKUP, "disque.aof", "--json disque.aof", "--to-rc1 old disque.aof"] {
         assert_fails(dir.path(), args, INCOMPLETE);
     }
     assert_fails(dir.path(), "--verify copy", "Backup is not valid");

@@ -171,13 +171,11 @@ fn backups_and_conversions_have_the_spilled_bodies() {
         "--backup backup node/disque.aof",
         "--verify backup",
         "--restore backup restored",
-        "--inline inlined/disque.aof backup/disque.aof",
         "--to-rc1 rc1/disque.aof backup/disque.aof",
     ] {
         let outcome = tool(root.path(), line, "");
         assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
     }
-    assert_eq!(fs::read(root.path().join("inlined/disque.aof.1.base")).expect("it exists")[8], 1);
     for directory in ["restored", "inlined", "rc1"] {
         let (_server, mut client) = start(&root.path().join(directory), "--aof-enqueue-jobs-once yes");
         assert_eq!(take(&mut client, "q", 3000), Vec::from_iter(1000..4000), "{directory}");

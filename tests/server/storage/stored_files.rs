@@ -46,9 +46,9 @@ fn new_files_of_an_aof_have_the_mode_of_the_old_ones() {
         rewrite(&mut client);
         client.run("CONFIG SET spill-max-bytes 0");
         kill(server);
-        let inlined =
-            tool(dir.path(), &format!("--inline {}/disque.aof disque.aof", copy.path().display()), "");
-        assert!(inlined.code == Some(0) && !segments(dir.path()).is_empty(), "{inlined:?}");
+        let converted =
+            tool(dir.path(), &format!("--to-rc1 {}/disque.aof disque.aof", copy.path().display()), "");
+        assert!(converted.code == Some(0) && !segments(dir.path()).is_empty(), "{converted:?}");
         for dir in [dir.path(), copy.path()] {
             // A file that was being created at the kill may be more private.
             let written = |name: &String| fs::metadata(dir.join(name)).is_ok_and(|file| file.len() > 0);
@@ -188,8 +188,9 @@ fn the_bodies_of_a_topic_are_stored_once() {
     // The bodies alone would take 8 MB.
     assert!(info_number(&mut client, "aof_current_size") < 2 << 20);
     kill(server);
-    let inlined = tool(dir.path(), &format!("--inline {}/disque.aof disque.aof", copy.path().display()), "");
-    assert_eq!((inlined.code, major_version(copy.path())), (Some(0), 1), "{inlined:?}");
+    let converted =
+        tool(dir.path(), &format!("--to-rc1 {}/disque.aof disque.aof", copy.path().display()), "");
+    assert_eq!(converted.code, Some(0), "{converted:?}");
     for dir in [dir.path(), copy.path()] {
         let (_server, mut client) = start(dir, "--maxmemory 100mb");
         for queue in 0..20 {
