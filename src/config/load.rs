@@ -9,6 +9,7 @@ use super::error::{ConfigError, Place, Problem, Source, Warning};
 use super::kinds::Directory;
 use super::reference;
 use super::retired;
+use super::table::SettingSet;
 use super::value_warnings;
 use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
@@ -167,6 +168,8 @@ fn option_line(directive: &[u8]) -> Vec<u8> {
 struct Loader<'a, 'r> {
     loaded: Startup,
     included_files: usize,
+    /// The parameters to which a line has given a value other than the empty one.
+    given: SettingSet,
     read: &'a mut ReadSource<'r>,
 }
 
@@ -180,7 +183,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             value_warnings: Vec::new(),
             renamed_commands: Vec::new(),
         };
-        Loader { loaded, included_files: 0, read }
+        Loader { loaded, included_files: 0, given: SettingSet::default(), read }
     }
 
     fn read_source(&mut self, source: &Source, included_at: Option<&Place>) -> Result<Vec<u8>, ConfigError> {
@@ -245,6 +248,13 @@ impl<'a, 'r> Loader<'a, 'r> {
                 Ok(())
             }
             (b"rename-command", _) => Err(bad_line(place, Problem::WrongWords(retired::RENAME_USAGE))),
+            // The container image's entry point appends its defaults in this form, so that any configuration overrides them.
+            (b"fallback", [name, values @ ..]) if place.source == Source::CommandLine => {
+                if Setting::named(name).is_some_and(|parameter| self.given.contains(parameter)) {
+                    return Ok(());
+                }
+                self.parameter(name, values, depth).map_err(|problem| bad_line(place, problem))
+            }
             _ => self.parameter(name, values, depth).map_err(|problem| bad_line(place, problem)),
         }
     }
@@ -266,6 +276,9 @@ impl<'a, 'r> Loader<'a, 'r> {
             let bad_value = |error| Problem::BadValue { name: parameter.name(), error };
             config.assign(parameter, values).map_err(bad_value)?;
             self.loaded.value_warnings.extend(value_warnings::unexpanded_variable(parameter, values));
+            if values.iter().any(|value| !value.is_empty()) {
+                self.given.insert(parameter);
+            }
             // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {
                 config.set_by_includes.insert(parameter);
