@@ -1,60 +1,55 @@
-//! Commands on standard input, in any encoding and with any line ending.
+//! Commands on standard input, in UTF-8 or UTF-16, and with any line ending.
 
 use std::io::{self, BufRead as _, BufReader, Read};
 
+use encoding_rs_io::DecodeReaderBytes;
+
 use crate::resp::command_lines;
-use crate::types::text::Decoder;
+use crate::types::text;
 
 /// How much is read at a time.
 const CHUNK: usize = 64 * 1024;
 
-/// A reader that converts its source to UTF-8 and strips the byte order mark.
-struct Decoded<R> {
-    source: R,
-    decoder: Decoder,
-    /// The converted bytes that have not been read yet.
-    text: io::Cursor<Vec<u8>>,
-    has_ended: bool,
-}
-
-impl<R: Read> Read for Decoded<R> {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.text.fill_buf()?.is_empty() && !self.has_ended && !into.is_empty() {
-            // Uses `into` as scratch space for the unconverted bytes.
-            let len = self.source.read(into)?;
-            let mut text = Vec::new();
-            self.decoder.push(&into[..len], &mut text)?;
-            (self.text, self.has_ended) = (io::Cursor::new(text), len == 0);
-        }
-        self.text.read(into)
-    }
-}
-
 /// Reads commands as text lines or as RESP requests.
 pub(super) struct Input<R> {
-    reader: BufReader<Decoded<R>>,
+    reader: BufReader<DecodeReaderBytes<R, Vec<u8>>>,
+    /// Whether the start of the input was checked.
+    has_begun: bool,
     /// Whether a RESP request has been seen. RESP arguments are binary, so all later input is passed on unchanged.
     is_protocol: bool,
 }
 
 impl<R: Read> Input<R> {
     pub(super) fn new(source: R) -> Input<R> {
-        let decoded =
-            Decoded { source, decoder: Decoder::default(), text: io::Cursor::default(), has_ended: false };
-        Input { reader: BufReader::with_capacity(CHUNK, decoded), is_protocol: false }
+        Input {
+            reader: BufReader::with_capacity(CHUNK, text::decoded(source)),
+            has_begun: false,
+            is_protocol: false,
+        }
+    }
+
+    /// Waits for input, and returns false at its end.
+    fn has_more(&mut self) -> io::Result<bool> {
+        let available = self.reader.fill_buf()?;
+        if !std::mem::replace(&mut self.has_begun, true) {
+            text::check_start(available)?;
+        }
+        Ok(!available.is_empty())
     }
 
     /// Reads up to the next LF, and splits that into command lines. Returns none at the end of the input.
     pub(super) fn lines(&mut self) -> io::Result<Vec<Vec<u8>>> {
         let mut text = Vec::new();
-        self.reader.read_until(b'\n', &mut text)?;
+        if self.has_more()? {
+            self.reader.read_until(b'\n', &mut text)?;
+        }
         Ok(command_lines(&text).map(<[u8]>::to_vec).collect())
     }
 
     /// Returns the available input, ready to send to the server. Returns nothing at the end of the input.
     pub(super) fn requests(&mut self) -> io::Result<Vec<u8>> {
         let mut requests = Vec::new();
-        while !self.reader.fill_buf()?.is_empty() {
+        while self.has_more()? {
             self.is_protocol |= self.reader.buffer().starts_with(b"*");
             if self.is_protocol {
                 requests.extend_from_slice(self.reader.buffer());

@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
+
 use super::connection::{Address, DEFAULT_PORT};
 use super::session::Credentials;
 
@@ -26,7 +28,6 @@ pub(crate) enum UrlError {
     Options,
     /// The part before the @ has no colon, so it could be either a user or a password.
     NoColon,
-    Escape,
 }
 
 impl fmt::Display for UrlError {
@@ -42,7 +43,6 @@ impl fmt::Display for UrlError {
                 "the URL takes no options such as ?ssl=true; for TLS, begin it with disques:// (percent-encode ? in a password)"
             }
             UrlError::NoColon => "what stands before the @ must be user:password or :password",
-            UrlError::Escape => "the user or password has a % without two hexadecimal digits after it",
         })
     }
 }
@@ -107,9 +107,9 @@ impl clap::builder::TypedValueParser for UrlParser {
 
 fn parse_credentials(user_info: &str) -> Result<Credentials, UrlError> {
     let (user, password) = user_info.split_once(':').ok_or(UrlError::NoColon)?;
-    let user = percent_decoded(user)?;
+    let user = Vec::from_iter(percent_decode_str(user));
     let user = if user.is_empty() { None } else { Some(user) };
-    Ok(Credentials { user, password: percent_decoded(password)? })
+    Ok(Credentials { user, password: percent_decode_str(password).collect() })
 }
 
 fn parse_host_port(host_port: &str) -> Result<(String, u16), UrlError> {
@@ -131,29 +131,6 @@ fn parse_host_port(host_port: &str) -> Result<(String, u16), UrlError> {
         },
     };
     Ok((host.to_string(), port))
-}
-
-fn percent_decoded(part: &str) -> Result<Vec<u8>, UrlError> {
-    let mut decoded = Vec::with_capacity(part.len());
-    let mut rest = part.as_bytes();
-    loop {
-        rest = match rest {
-            [] => return Ok(decoded),
-            [b'%', after @ ..] => {
-                let digits = after.get(..2).and_then(|digits| std::str::from_utf8(digits).ok());
-                let byte = digits
-                    .filter(|digits| digits.bytes().all(|digit| digit.is_ascii_hexdigit()))
-                    .and_then(|digits| u8::from_str_radix(digits, 16).ok())
-                    .ok_or(UrlError::Escape)?;
-                decoded.push(byte);
-                &after[2..]
-            }
-            [byte, after @ ..] => {
-                decoded.push(*byte);
-                after
-            }
-        };
-    }
 }
 
 #[cfg(test)]
@@ -213,7 +190,5 @@ mod tests {
         assert_eq!(fault("redis://:p@h/0?ssl=true"), UrlError::Options);
         assert_eq!(fault("redis://h,ssl=true"), UrlError::Options);
         assert_eq!(fault("disque://secret@h"), UrlError::NoColon);
-        assert_eq!(fault("disque://u:%2@h"), UrlError::Escape);
-        assert_eq!(fault("disque://u:%+1@h"), UrlError::Escape);
     }
 }

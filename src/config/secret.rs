@@ -27,7 +27,8 @@ impl ClusterSecret {
 
     /// Parses a secret file: one secret, or two separated by a comma or a newline.
     pub fn of_file(text: &[u8]) -> Result<ClusterSecret, ValueError> {
-        let text = normalize(text).map_err(|_| ValueError::Expected("text in UTF-8 or UTF-16"))?;
+        let text = normalize(text)
+            .map_err(|_| ValueError::Expected("text in UTF-8, or in UTF-16 with a byte order mark"))?;
         let text = with_plain_spaces(&text);
         let words: Vec<&[u8]> = text
             .split(|byte| byte.is_ascii_whitespace() || *byte == b',')

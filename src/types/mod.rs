@@ -43,14 +43,15 @@ mod node;
 pub(crate) mod ownership;
 #[cfg(feature = "server")]
 pub(crate) mod pages;
-#[cfg(feature = "server")]
 #[cfg(feature = "tls")]
 pub(crate) mod pem;
 pub(crate) mod policy;
 #[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) mod quoting;
+#[cfg(feature = "server")]
 mod retained_job;
 pub(crate) mod search;
+#[cfg(any(feature = "server", feature = "tools"))]
 mod spelling;
 mod spilled;
 pub(crate) mod text;
@@ -87,7 +88,10 @@ pub use policy::{HybridClock, PolicyRow, Stamp};
 #[cfg(feature = "server")]
 pub(crate) use retained_job::{RetainedJob, inline_retained_body, spill_retained_body};
 pub use search::{FoundJob, JobSearch, Piece, Place};
+#[cfg(any(feature = "server", feature = "tools"))]
 pub(crate) use spelling::nearest;
 pub use spilled::{PendingBody, ReadFailure, SpilledBody};
 pub(crate) use spilled::{SegmentKey, SpillState, SpillStats};
-pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis, parse_instant};
+#[cfg(feature = "server")]
+pub use time::parse_instant;
+pub use time::{Ctime, DurationError, Millis, Span32, UnixMillis};

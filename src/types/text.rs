@@ -1,28 +1,23 @@
 //! Decoding of text that people write: configuration, ACL, secret and PEM files, and commands on standard input.
 //!
-//! The result is UTF-8, or the original bytes if they were not UTF-16. A byte order mark and the kind of line ending make
-//! no difference. Job bodies never pass through here.
+//! The result is UTF-8, or the original bytes unless they were UTF-16 with a byte order mark. The kind of line
+//! ending makes no difference. Job bodies never pass through here.
 
 use std::borrow::Cow;
 use std::{fmt, io};
 
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-/// How many bytes identify the encoding.
-const SIGNATURE_LEN: usize = 4;
+#[cfg(feature = "tls")]
+use encoding_rs_io::{DecodeReaderBytes, DecodeReaderBytesBuilder};
 
-/// Why bytes cannot be read as text.
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+
+/// The text has NUL bytes between its characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TextError {
-    Utf32,
-    InvalidUtf16,
-}
+pub(crate) struct TextError;
 
 impl fmt::Display for TextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            TextError::Utf32 => "the text is in UTF-32; save it as UTF-8",
-            TextError::InvalidUtf16 => "the text begins as UTF-16 but is not valid UTF-16; save it as UTF-8",
-        })
+        f.write_str("the text is in UTF-16 without a byte order mark, or in UTF-32; save it as UTF-8")
     }
 }
 
@@ -34,78 +29,27 @@ impl From<TextError> for io::Error {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Encoding {
-    Bytes,
-    Utf16Le,
-    Utf16Be,
+/// Returns a reader that strips a byte order mark, and converts the UTF-16 after one. Other bytes pass unchanged.
+#[cfg(feature = "tls")]
+pub(crate) fn decoded<R: io::Read>(source: R) -> DecodeReaderBytes<R, Vec<u8>> {
+    DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(source)
 }
 
-/// Returns the encoding and the length of its byte order mark. Without a mark, two ASCII characters identify
-/// UTF-16.
-fn detect(start: &[u8]) -> Result<(Encoding, usize), TextError> {
-    Ok(match start {
-        [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
-        [1..0x80, 0, 0, 0, ..] | [0, 0, 0, 1..0x80, ..] => return Err(TextError::Utf32),
-        [0xef, 0xbb, 0xbf, ..] => (Encoding::Bytes, UTF8_BOM.len()),
-        [0xff, 0xfe, ..] => (Encoding::Utf16Le, 2),
-        [0xfe, 0xff, ..] => (Encoding::Utf16Be, 2),
-        [1..0x80, 0, 1..0x80, 0, ..] => (Encoding::Utf16Le, 0),
-        [0, 1..0x80, 0, 1..0x80, ..] => (Encoding::Utf16Be, 0),
-        _ => (Encoding::Bytes, 0),
-    })
-}
-
-/// Decodes a stream chunk by chunk. Line endings stay as they are.
-#[derive(Debug, Default)]
-pub(crate) struct Decoder {
-    encoding: Option<Encoding>,
-    /// The start of the stream while the encoding is unknown, then an incomplete character.
-    pending: Vec<u8>,
-}
-
-impl Decoder {
-    /// Appends the text of `chunk` to `out`. An empty chunk marks the end of the stream.
-    pub(crate) fn push(&mut self, chunk: &[u8], out: &mut Vec<u8>) -> Result<(), TextError> {
-        self.pending.extend_from_slice(chunk);
-        let encoding = match self.encoding {
-            Some(encoding) => encoding,
-            None if self.pending.len() < SIGNATURE_LEN && !chunk.is_empty() => return Ok(()),
-            None => {
-                let (encoding, mark_len) = detect(&self.pending)?;
-                self.pending.drain(..mark_len);
-                *self.encoding.insert(encoding)
-            }
-        };
-        match encoding {
-            Encoding::Bytes => out.append(&mut self.pending),
-            Encoding::Utf16Le => self.take_utf16(u16::from_le_bytes, out)?,
-            Encoding::Utf16Be => self.take_utf16(u16::from_be_bytes, out)?,
-        }
-        if chunk.is_empty() && !self.pending.is_empty() { Err(TextError::InvalidUtf16) } else { Ok(()) }
-    }
-
-    /// Moves the complete characters of `pending` to `out`, as UTF-8. `unit` decodes two bytes in the stream's byte
-    /// order.
-    fn take_utf16(&mut self, unit: fn([u8; 2]) -> u16, out: &mut Vec<u8>) -> Result<(), TextError> {
-        let mut units: Vec<u16> = self.pending.as_chunks().0.iter().map(|pair| unit(*pair)).collect();
-        // Keep a trailing high surrogate until its low surrogate arrives.
-        units.pop_if(|last| (0xd800..0xdc00).contains(last));
-        out.extend(String::from_utf16(&units).map_err(|_| TextError::InvalidUtf16)?.bytes());
-        self.pending.drain(..2 * units.len());
-        Ok(())
-    }
+/// Checks the start of what [`decoded`] has read. A single NUL passes, since a secret may be binary.
+pub(crate) fn check_start(text: &[u8]) -> Result<(), TextError> {
+    if text.iter().take(4).filter(|byte| **byte == 0).count() > 1 { Err(TextError) } else { Ok(()) }
 }
 
 /// Decodes a whole file. Line endings stay as they are.
+#[cfg(feature = "tls")]
 pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
-    let (mut decoder, mut text) = (Decoder::default(), Vec::new());
-    decoder.push(bytes, &mut text)?;
-    decoder.push(&[], &mut text)?;
-    Ok(text)
+    let mut text = Vec::with_capacity(bytes.len());
+    io::Read::read_to_end(&mut decoded(bytes), &mut text).expect("reading from memory cannot fail");
+    check_start(&text).map(|()| text)
 }
 
 /// Decodes a whole file and ends each line with LF.
+#[cfg(feature = "tls")]
 pub(crate) fn normalize(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     Ok(lines(&decode(bytes)?).flat_map(|line| [line, b"\n"]).flatten().copied().collect())
 }
@@ -172,13 +116,13 @@ mod tests {
 
     const TEXT: &str = "user größe 🦀\n\nlast\n";
 
-    fn encodings(text: &str) -> Vec<Vec<u8>> {
+    fn utf16(text: &str) -> [Vec<u8>; 2] {
+        [u16::to_le_bytes, u16::to_be_bytes].map(|unit| text.encode_utf16().flat_map(unit).collect())
+    }
+
+    fn encodings(text: &str) -> impl Iterator<Item = Vec<u8>> {
         let marked = format!("\u{feff}{text}");
-        let forms = |text: &str| {
-            let utf16 = |unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect();
-            [text.as_bytes().to_vec(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)]
-        };
-        [forms(text), forms(&marked)].concat()
+        utf16(&marked).into_iter().chain([text.into(), marked.into()])
     }
 
     #[test]
@@ -194,20 +138,15 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_may_be_split_anywhere() {
-        for bytes in encodings(TEXT) {
-            let (mut decoder, mut text) = (Decoder::default(), Vec::new());
-            bytes.chunks(1).chain([&[][..]]).for_each(|chunk| decoder.push(chunk, &mut text).unwrap());
-            assert_eq!(text, TEXT.as_bytes());
+    fn other_encodings_are_refused_and_binary_secrets_pass() {
+        let utf32 = [&b"\xff\xfe\0\0a\0\0\0"[..], b"\0\0\xfe\xff", b"\0\0\0a"].map(<[u8]>::to_vec);
+        utf16(TEXT)
+            .iter()
+            .chain(&utf32)
+            .for_each(|bytes| assert_eq!(decode(bytes), Err(TextError), "{bytes:?}"));
+        for same in [&b""[..], b"a", b"ab", b"a\0\xe9\xff\0\0"] {
+            assert_eq!(decode(same).as_deref(), Ok(same));
         }
-    }
-
-    #[test]
-    fn other_encodings_are_named() {
-        assert_eq!(decode(b"\xff\xfe\0\0a\0\0\0"), Err(TextError::Utf32));
-        assert_eq!(decode(b"\0\0\0a"), Err(TextError::Utf32));
-        assert_eq!(decode(b"\xff\xfea\0b"), Err(TextError::InvalidUtf16));
-        assert_eq!(decode(b"\xff\xfe\x00\xd8a\0"), Err(TextError::InvalidUtf16));
     }
 
     #[test]

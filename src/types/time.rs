@@ -169,23 +169,15 @@ impl fmt::Display for DurationError {
 ///
 /// A Unix time is in milliseconds, unless it has the magnitude of a present-day time in another unit: 10 or 11 digits are
 /// seconds, and may have a fraction; 16 are microseconds; 19 are nanoseconds.
+#[cfg(feature = "server")]
 pub fn parse_instant(text: &[u8]) -> Option<UnixMillis> {
     let text = std::str::from_utf8(text).ok()?;
     if text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
         return unix_time(text).map(UnixMillis);
     }
-    let (date, rest) = text.split_at_checked(10)?;
-    let rest = rest.strip_prefix(['T', 't', ' '])?;
-    let (clock, offset) = rest.split_at(rest.find(['Z', 'z', 'U', '+', '-'])?);
-    let clock = clock.strip_suffix(' ').unwrap_or(clock);
-    let days = match date.split('-').collect::<Vec<_>>()[..] {
-        [year, month, day] => days_since_epoch(digits(year, 4)?, digits(month, 2)?, digits(day, 2)?)?,
-        _ => return None,
-    };
-    let (clock, fraction) = clock.split_once(['.', ',']).unwrap_or((clock, "0"));
-    // A date east of Greenwich is ahead of UTC.
-    let seconds = days * 86_400 + seconds_since_midnight(clock)? - offset_seconds(offset)?;
-    let at = seconds * 1000 + i64::from(fraction_millis(fraction)?);
+    // `date` and databases write `UTC`, and a space before the offset.
+    let text = text.replace("UTC", "Z").replace(" Z", "Z").replace(" +", "+").replace(" -", "-");
+    let at = text.parse::<jiff::Timestamp>().ok()?.as_millisecond();
     Some(UnixMillis(u64::try_from(at).unwrap_or(0)))
 }
 
@@ -208,49 +200,6 @@ fn fraction_millis(places: &str) -> Option<u32> {
     let is_number = !places.is_empty() && places.bytes().all(|byte| byte.is_ascii_digit());
     let first = places.bytes().chain([b'0'; 3]).take(3);
     is_number.then(|| first.fold(0, |ms, digit| ms * 10 + u32::from(digit - b'0')))
-}
-
-/// Parses an offset from UTC into seconds, which are positive east of Greenwich.
-fn offset_seconds(offset: &str) -> Option<i64> {
-    if matches!(offset, "Z" | "z" | "UTC") {
-        return Some(0);
-    }
-    let size = offset.strip_prefix(['+', '-'])?;
-    let (hours, minutes) = size.split_at_checked(2)?;
-    let minutes = if minutes.is_empty() { "00" } else { minutes.strip_prefix(':').unwrap_or(minutes) };
-    let (hours, minutes) = (digits(hours, 2)?, digits(minutes, 2)?);
-    let sign = if offset.starts_with('-') { -1 } else { 1 };
-    (hours < 24 && minutes < 60).then_some(sign * (hours * 3600 + minutes * 60))
-}
-
-/// Parses a number of exactly `len` digits.
-fn digits(text: &str, len: usize) -> Option<i64> {
-    let is_number = text.len() == len && text.bytes().all(|byte| byte.is_ascii_digit());
-    if is_number { text.parse().ok() } else { None }
-}
-
-/// Parses `09:00` or `09:00:30` into seconds since midnight. A leap second counts as the next second.
-fn seconds_since_midnight(clock: &str) -> Option<i64> {
-    let mut parts = clock.split(':');
-    let hours = digits(parts.next()?, 2).filter(|hours| *hours < 24)?;
-    let minutes = digits(parts.next()?, 2).filter(|minutes| *minutes < 60)?;
-    let seconds = parts.next().map_or(Some(0), |text| digits(text, 2).filter(|seconds| *seconds <= 60))?;
-    parts.next().is_none().then_some(hours * 3600 + minutes * 60 + seconds)
-}
-
-/// Returns the days from 1970-01-01 to a date, or `None` if the date does not exist.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
-    // The days before each month of a common year, and then the length of that year.
-    const BEFORE: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
-    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let month = usize::try_from(month).ok().filter(|month| (1..=12).contains(month))?;
-    let len = BEFORE[month] - BEFORE[month - 1] + i64::from(is_leap && month == 2);
-    if !(1..=len).contains(&day) {
-        return None;
-    }
-    let leap_days = |year: i64| year / 4 - year / 100 + year / 400;
-    let years = (year - 1970) * 365 + leap_days(year - 1) - leap_days(1969);
-    Some(years + BEFORE[month - 1] + i64::from(is_leap && month > 2) + day - 1)
 }
 
 #[cfg(test)]

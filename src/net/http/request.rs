@@ -1,7 +1,5 @@
 //! A request with its complete body, and the decoding of its path and query.
 
-use std::borrow::Cow;
-
 use hyper::header::HeaderValue;
 use hyper::http::request::Parts;
 use percent_encoding::percent_decode_str;
@@ -63,7 +61,7 @@ impl Request {
             .is_some_and(|kind| kind.to_ascii_lowercase().starts_with(b"application/json"))
     }
 
-    pub(super) fn json_text(&self) -> Result<Cow<'_, [u8]>, String> {
+    pub(super) fn json_text(&self) -> Result<Vec<u8>, String> {
         json_text(&self.body)
     }
 
@@ -110,12 +108,8 @@ impl Request {
 }
 
 /// Converts a body to UTF-8 without a byte order mark. Windows tools often write such a mark, or UTF-16.
-pub(super) fn json_text(body: &[u8]) -> Result<Cow<'_, [u8]>, String> {
-    // JSON that begins with two ASCII characters has no mark and is not UTF-16.
-    if matches!(body, [b'[' | b'{', 1..=0x7f, ..]) {
-        return Ok(body.into());
-    }
-    text::decode(body).map(Cow::from).map_err(|error| format!("ERR cannot read the body: {error}"))
+pub(super) fn json_text(body: &[u8]) -> Result<Vec<u8>, String> {
+    text::decode(body).map_err(|error| format!("ERR cannot read the body: {error}"))
 }
 
 fn decode(text: &str) -> Vec<u8> {

@@ -118,7 +118,7 @@ fn json_may_begin_with_a_byte_order_mark() {
     assert!(http.post("/", JSON, r#"["PING",]"#).body.contains("trailing comma at line 1 column 9"));
     let padded =
         |nuls: usize| r#"["PING"]"#.chars().map(|c| format!("{c}{}", "\0".repeat(nuls))).collect::<String>();
-    assert_eq!(http.post("/", JSON, &padded(1)).json()["result"], "PONG", "UTF-16");
+    assert!(http.post("/", JSON, &padded(1)).body.contains("UTF-16 without a byte order mark"));
     assert!(http.post("/", JSON, &padded(3)).body.contains("UTF-32"));
 }
 

@@ -18,7 +18,7 @@ const VARIANTS: [fn(&str) -> Vec<u8>; 6] = [
     |text| {
         format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
     },
-    |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    |text| format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
 ];
 
 #[test]
@@ -109,4 +109,27 @@ fn a_user_defined_twice_is_logged_and_a_secret_from_a_file_cannot_be_set() {
         );
     }
     assert_eq!(server.connect().run("AUTH old"), Value::ok());
+}
+
+#[test]
+fn utf_16_without_a_byte_order_mark_is_named_in_every_file() {
+    let dir = Scratch::new();
+    let text = Vec::from_iter("loglevel notice\n".encode_utf16().flat_map(u16::to_le_bytes));
+    std::fs::write(dir.path().join("file"), text).unwrap();
+    for args in [
+        &["file"][..],
+        &["--aclfile", "file"],
+        &["--requirepass-file", "file"],
+        &["--cluster-secret-file", "file"],
+    ] {
+        let outcome = crate::tools::run_to_end(
+            dir.path(),
+            &[args, &["--port", "0", "--unixsocket", "s"]].concat(),
+            b"",
+        );
+        assert!(
+            outcome.code == Some(1) && outcome.stderr.contains("byte order mark"),
+            "{args:?}: {outcome:?}"
+        );
+    }
 }
