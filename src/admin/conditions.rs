@@ -29,10 +29,11 @@ pub(crate) enum ConditionCode {
     NotJoined,
     AofDamaged,
     DuplicateId,
+    PeerTooOld,
 }
 
 impl ConditionCode {
-    pub(crate) const ALL: [ConditionCode; 19] = [
+    pub(crate) const ALL: [ConditionCode; 20] = [
         ConditionCode::Removed,
         ConditionCode::MemoryFull,
         ConditionCode::RefusingReplicas,
@@ -52,6 +53,7 @@ impl ConditionCode {
         ConditionCode::NotJoined,
         ConditionCode::AofDamaged,
         ConditionCode::DuplicateId,
+        ConditionCode::PeerTooOld,
     ];
 
     /// The name that operators and scripts see.
@@ -76,6 +78,7 @@ impl ConditionCode {
             ConditionCode::NotJoined => "not-joined",
             ConditionCode::AofDamaged => "aof-damaged",
             ConditionCode::DuplicateId => "duplicate-id",
+            ConditionCode::PeerTooOld => "peer-too-old",
         }
     }
 }

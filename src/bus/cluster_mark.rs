@@ -2,7 +2,7 @@
 //! clusters from joining each other. It guards against mistakes, not against attacks.
 //!
 //! The mark occupies the last six bytes of the header's address field. A node writes addresses of at most 39
-//! characters, and readers stop at the first zero byte, so older nodes ignore the mark.
+//! characters, and readers stop at the first zero byte, so RC1 ignores the mark.
 //!
 //! A node without a cluster name accepts nodes of any name, unless that name is exclusive. A cluster that was
 //! restored beside its original has an exclusive name, because the original may have no name.

@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::types::{JobId, NodeId};
 
-/// Compares two nodes for a job; the greater one keeps it (docs/internals/protocol/jobs.md, "Older nodes").
+/// Compares two nodes for a job; the greater one keeps it (docs/internals/protocol/jobs.md, "RC1 nodes").
 ///
 /// The textual node IDs are compared after each character is XORed with one of the job ID's random
 /// characters. Otherwise the node with the greatest ID would win every job.

@@ -17,8 +17,8 @@
 use super::level::Level;
 use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
 use super::replica_status::ReplicaStatus;
-use crate::types::extras::{BATCH_PART, ENDED, ENDED_IN, PROGRESS, Tag};
-use crate::types::{EndReason, Extras, HybridClock, JobId, Millis, NodeId, UnixMillis};
+use crate::types::extras::{BATCH_PART, ENDED_IN, Tag};
+use crate::types::{Extras, HybridClock, JobId, Millis, NodeId, UnixMillis};
 
 /// The request ID of a KEPT message that carries other messages.
 pub(crate) const CARRIER: u64 = 0;
@@ -55,38 +55,26 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
     let with = |number: u64, tag: Tag, value: &[u8]| row(number, &Extras::NONE.with(tag, value));
     let ids = |jobs: &[JobId]| jobs.iter().flat_map(|id| *id.bytes()).collect::<Vec<_>>();
     Some(match *message {
-        Message::Failures { job, ref extras } => (job, row(0, extras)),
-        Message::Lease { job, left } => (job, plain(left.0)),
-        Message::Ended { job, reason } => (job, with(0, ENDED, reason.word().as_bytes())),
         Message::Outcome { job, left, ref extras } => (job, row(left.0, extras)),
         Message::OutcomeStored { job, is_new } => (job, plain(is_new.into())),
         Message::Forward { job, request, ref command } => (job, row(request, command)),
         Message::Forwarded { job, request, ref result } => (job, row(request, result)),
         Message::PermitsExhausted { ref queue, request } => (NO_JOB, with(request, ENDED_IN, queue)),
-        Message::InTransit { job } => (job, plain(0)),
         Message::PermitUnused { ref queue } => (NO_JOB, with(0, ENDED_IN, queue)),
         Message::Probe { follows_policies } => (NO_JOB, plain(follows_policies.into())),
         Message::ProbeReply { follows_policies, reached } => {
             (NO_JOB, plain(u64::from(reached) << 1 | u64::from(follows_policies)))
         }
-        Message::Release { job, delay } => (job, plain(delay.0)),
-        Message::Released { job } => (job, plain(0)),
         Message::Withdrawn { job, ref others } => (job, with(0, BATCH_PART, &ids(others))),
         Message::Shipped { ref queue, is_partial } => (NO_JOB, with(is_partial.into(), ENDED_IN, queue)),
         Message::OrderIncomplete { request, cause } => (NO_JOB, with(request, CAUSE, &cause.to_le_bytes())),
-        Message::Progress { job, earlier_attempts, ref text } => {
-            (job, with(earlier_attempts, PROGRESS, text))
-        }
         Message::NeedBody { job, lacking: None } => (job, plain(0)),
         Message::NeedBody { job, lacking: Some(other) } => (job, with(0, OTHER_JOB, other.bytes())),
-        Message::LacksReplicas { job } => (job, plain(0)),
         Message::AskForgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::Forgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::Silent { ref nodes } => (NO_JOB, with(0, NODE, &node_bytes(nodes))),
         Message::DeletionsStored { until, digest } => (NO_JOB, with(until.0, DIGEST, &digest.to_le_bytes())),
         Message::PollMany { ref queue, jobs } => (NO_JOB, with(jobs.into(), ENDED_IN, queue)),
-        Message::AskRepaired => (NO_JOB, plain(0)),
-        Message::Repaired { reached } => (NO_JOB, plain(reached.into())),
         Message::AskReplicas { round, has_lost_jobs } => {
             (NO_JOB, plain(u64::from(has_lost_jobs) << 32 | u64::from(round)))
         }
@@ -132,38 +120,25 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
     let node = || Some(NodeId::from_bytes(extras.get(NODE)?.try_into().ok()?));
     let queue = || Some(extras.get(ENDED_IN)?.to_vec().into());
     Some(match u16::from(kind) {
-        extensions::FAILURES => Message::Failures { job, extras },
-        extensions::LEASE => Message::Lease { job, left: span },
-        extensions::ENDED => {
-            let word = extras.get(ENDED)?;
-            Message::Ended { job, reason: *EndReason::ALL.iter().find(|why| why.word().as_bytes() == word)? }
-        }
         extensions::OUTCOME => Message::Outcome { job, left: span, extras },
         extensions::OUTCOMESTORED => Message::OutcomeStored { job, is_new: number != 0 },
         extensions::FORWARD => Message::Forward { job, request: number, command: extras },
         extensions::FORWARDED => Message::Forwarded { job, request: number, result: extras },
         extensions::PERMITSEXHAUSTED => Message::PermitsExhausted { queue: queue()?, request: number },
-        extensions::INTRANSIT => Message::InTransit { job },
         extensions::PERMITUNUSED => Message::PermitUnused { queue: queue()? },
         extensions::PROBE => Message::Probe { follows_policies: number != 0 },
         extensions::PROBEREPLY => {
             Message::ProbeReply { follows_policies: number & 1 != 0, reached: (number >> 1) as u32 }
         }
-        extensions::RELEASE => Message::Release { job, delay: span },
-        extensions::RELEASED => Message::Released { job },
         extensions::WITHDRAWN => Message::Withdrawn { job, others: job_ids(&extras, BATCH_PART)? },
         extensions::SHIPPED => Message::Shipped { queue: queue()?, is_partial: number != 0 },
         extensions::ORDERINCOMPLETE => {
             Message::OrderIncomplete { request: number, cause: extras.number(CAUSE)? }
         }
-        extensions::PROGRESS => {
-            Message::Progress { job, earlier_attempts: number, text: extras.get(PROGRESS)?.to_vec() }
-        }
         extensions::NEEDBODY => {
             let lacking = extras.get(OTHER_JOB).map(|id| id.try_into().map(JobId::from_bytes));
             Message::NeedBody { job, lacking: lacking.transpose().ok()? }
         }
-        extensions::LACKSREPLICAS => Message::LacksReplicas { job },
         extensions::ASKFORGOTTEN => Message::AskForgotten { node: node()? },
         extensions::FORGOTTEN => Message::Forgotten { node: node()? },
         extensions::SILENT => Message::Silent { nodes: node_ids(&extras, NODE)? },
@@ -171,8 +146,6 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
             Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? }
         }
         extensions::POLLMANY => Message::PollMany { queue: queue()?, jobs: number.try_into().ok()? },
-        extensions::ASKREPAIRED => Message::AskRepaired,
-        extensions::REPAIRED => Message::Repaired { reached: number.try_into().ok()? },
         extensions::ASKREPLICAS => ask_replicas(number),
         extensions::REPLICAS => Message::Replicas { status: replica_status(number, &extras)? },
         extensions::BANS => Message::Bans { bans: bans(&extras)? },
@@ -240,15 +213,10 @@ mod tests {
 
     fn all_kinds() -> Vec<Message<'static>> {
         let (job, other, node) = (JOB, JobId::from_bytes([2; 24]), NodeId::from_bytes([7; 20]));
-        let extras = Extras::NONE.with(ENDED, b"dropped");
+        let extras = Extras::NONE.with(ENDED_IN, b"q");
         vec![
-            Message::Failures { job, extras: extras.clone() },
-            Message::Lease { job, left: Millis(3_600_000) },
             Message::Probe { follows_policies: true },
             Message::ProbeReply { follows_policies: true, reached: 63 },
-            Message::Release { job, delay: Millis(7) },
-            Message::Released { job },
-            Message::AskRepaired,
             Message::AskJobs { round: 1 << 52, jobs: vec![job, other] },
             Message::JobStates { round: 0, unfinished: Vec::new(), ended: vec![other] },
             Message::JobLeft { job },
@@ -257,7 +225,6 @@ mod tests {
             Message::Heard { node: NodeId::from_bytes([7; 20]) },
             Message::AskPurged { digests: vec![1, u64::MAX] },
             Message::Purged { digests: Vec::new() },
-            Message::Repaired { reached: 2 },
             Message::AskReplicas { round: u32::MAX, has_lost_jobs: true },
             Message::Replicas { status: Box::new(ReplicaStatus::from_wire(5 << 32 | 7, vec![node], vec![])) },
             Message::Replicas { status: Box::new(ReplicaStatus::from_wire(10 << 32, vec![], vec![node])) },
@@ -265,16 +232,12 @@ mod tests {
             Message::Shipped { queue: b"q".into(), is_partial: true },
             Message::OrderIncomplete { request: 7, cause: 2 },
             Message::Withdrawn { job, others: vec![other, JobId::from_bytes([3; 24])] },
-            Message::InTransit { job },
-            Message::Progress { job, earlier_attempts: 2, text: b"half".to_vec() },
-            Message::LacksReplicas { job },
             Message::NeedBody { job, lacking: None },
             Message::NeedBody { job, lacking: Some(NO_JOB) },
             Message::AskForgotten { node },
             Message::Forgotten { node },
             Message::Silent { nodes: vec![node, NodeId::from_bytes([8; 20])] },
             Message::Silent { nodes: vec![] },
-            Message::Ended { job, reason: EndReason::Unanswered },
             Message::Outcome { job, left: Millis(5), extras: extras.clone() },
             Message::OutcomeStored { job, is_new: true },
             Message::Forward { job, request: 7, command: extras },
@@ -308,7 +271,11 @@ mod tests {
                 panic!("{message:?} has no carrier")
             };
             for row in jobs {
-                rows.extend([row, (JOB, vec![200, 0, 0, 0, 0, 0, 0, 0, 0]), (JOB, vec![2, 0])]);
+                // An unknown kind, the retired LEASE of 0.12.0, and a short row.
+                let skipped =
+                    [vec![200, 0, 0, 0, 0, 0, 0, 0, 0], vec![2, 9, 0, 0, 0, 0, 0, 0, 0], vec![4, 0]];
+                rows.push(row);
+                rows.extend(skipped.map(|row| (JOB, row)));
             }
         }
         let carrier = Message::Kept { request_id: CARRIER, whole: false, jobs: rows };

@@ -69,14 +69,10 @@ pub struct Header {
     pub features: Option<Features>,
 }
 
-/// The protocol extensions that a node supports, as a bit set. A feature is used on a link only after the
-/// peer has announced it. Unknown bits are preserved and ignored.
+/// What a node announces beyond the protocol of RC1, as a bit set: [`Features::OURS`], and its state. Unknown bits are
+/// preserved and ignored.
 ///
-/// Only bits 8, 9, 13 and 27 are free, and they are kept for state. Bits 11 and 22 are retired: 0.2 and 0.3 used the first
-/// for claims, and 0.5 the second for another encoding of body references.
-///
-/// Later capabilities therefore belong to a protocol level (`level.rs`), and take no bit. The released bits must still be
-/// announced. `feature_aliases.rs` names the earlier capabilities that share a bit.
+/// Only bits 8, 9, 13 and 27 are free, and they are kept for state. A new capability gets a protocol level (`level.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 
@@ -84,50 +80,8 @@ impl Features {
     /// An announcement without any feature.
     pub const NONE: Features = Features(0);
 
-    // Capabilities, which depend on the release.
-
-    /// Verifies the checksum in a frame's header.
-    pub const CHECKSUM: Features = Features(1 << 0);
-    /// Accepts batch frames, which hold many messages in a compact form, including kinds that RC1 does not
-    /// know.
-    pub const BATCH: Features = Features(1 << 1);
-    /// Answers [`Message::LostJobs`](super::Message::LostJobs), with which a node that has lost records asks
-    /// which jobs it should hold.
-    pub const LOSSES: Features = Features(1 << 2);
-    /// Skips unknown length-prefixed messages in a batch.
-    pub const SKIPS: Features = Features(1 << 4);
-    /// Reads jobs with [`Extras`](crate::types::Extras), the optional fields of a job.
-    pub const EXTRAS: Features = Features(1 << 5);
-    /// Takes part in routing jobs to workers ([`Message::Match`](super::Message::Match)).
-    pub const MATCHES: Features = Features(1 << 6);
-    /// Answers which job has a unique key ([`Message::AskKey`](super::Message::AskKey)).
-    pub const KEYS: Features = Features(1 << 7);
-    /// Understands the messages about failures, long leases, end reasons, outcomes and forwarded commands.
-    pub const EXTENSIONS: Features = Features(1 << 10);
-    /// Gives each job one owner, and sends the reason when a job ends.
-    pub(crate) const OWNERSHIP: Features = Features(1 << 12);
-    /// Answers SENTINEL and ROLE, so that libraries in Sentinel mode can be sent to it.
-    pub(crate) const SENTINEL: Features = Features(1 << 14);
-    /// Answers ASKUNWRITTEN.
-    pub(crate) const UNWRITTEN: Features = Features(1 << 15);
-    /// Reads extras beyond 256 KiB, and agrees on dropping the tombstones of policies.
-    pub(crate) const LARGE_POLICIES: Features = Features(1 << 16);
-    /// Answers ASKREPLICAS.
-    pub(crate) const REPLICA_STATUS: Features = Features(1 << 19);
-    /// Knows barriers, timed pauses, `overflow drop-expiring`, and filters with OR, parentheses or BODY.
-    pub(crate) const QUEUE_CONTROLS: Features = Features(1 << 20);
-    /// Reads replicas that name another job in place of their body.
-    pub(crate) const BODY_REFERENCES: Features = Features(1 << 23);
-    /// Reports silent members, and moves their coordinators before the node timeout.
-    pub(crate) const SILENCE: Features = Features(1 << 24);
-    /// Evaluates the extended criteria of job searches, and reports failure groups and the activity of queues.
-    pub(crate) const CRITERIA: Features = Features(1 << 28);
-    /// Sends several jobs for one `GETJOB NOHANG COUNT`.
-    pub(crate) const BATCH_POLLS: Features = Features(1 << 29);
-    /// Holds jobs that wait for other jobs, and answers ASKJOBS.
-    pub(crate) const DEPENDENCIES: Features = Features(1 << 30);
-    /// Evaluates a list of job IDs in a bulk operation.
-    pub(crate) const ID_LISTS: Features = Features(1 << 31);
+    /// The twenty bits that every release since 0.9.0 announces. A peer that lacks one is refused.
+    pub const OURS: Features = Features(0xf199_d4f7);
 
     // State, which changes while a node runs.
 
@@ -145,27 +99,6 @@ impl Features {
     /// Coordinates no queues for now, because it has restarted with many jobs and is learning which have ended.
     pub(crate) const CATCHING_UP: Features = Features(1 << 26);
 
-    /// The features that this version always announces.
-    pub const OURS: Features = Features::CHECKSUM
-        .union(Features::BATCH)
-        .union(Features::LOSSES)
-        .union(Features::SKIPS)
-        .union(Features::EXTRAS)
-        .union(Features::MATCHES)
-        .union(Features::KEYS)
-        .union(Features::EXTENSIONS)
-        .union(Features::OWNERSHIP)
-        .union(Features::LARGE_POLICIES)
-        .union(Features::QUEUE_CONTROLS)
-        .union(Features::BODY_REFERENCES)
-        .union(Features::SILENCE)
-        .union(Features::ID_LISTS)
-        .union(Features::SENTINEL)
-        .union(Features::REPLICA_STATUS)
-        .union(Features::CRITERIA)
-        .union(Features::BATCH_POLLS)
-        .union(Features::DEPENDENCIES)
-        .union(Features::UNWRITTEN);
     /// The features of a node that has an append-only file: [`Features::OURS`] and [`Features::DISK`].
     pub const ALL: Features = Features::OURS.union(Features::DISK);
 
@@ -182,11 +115,6 @@ impl Features {
     /// Returns whether this set includes all of `features`.
     pub const fn contains(self, features: Features) -> bool {
         self.0 & features.0 == features.0
-    }
-
-    /// Returns the union of both sets: the features of this set and those of `features`.
-    pub const fn and(self, features: Features) -> Features {
-        self.union(features)
     }
 
     pub(crate) const fn union(self, features: Features) -> Features {

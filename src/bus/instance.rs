@@ -1,7 +1,7 @@
 //! The instance ID in PING, PONG and MEET, which tells two processes with the same node ID apart.
 //!
 //! The ID occupies unused bytes of the header's address field, before the cluster mark. Readers stop at the
-//! first zero byte of the address, so older nodes ignore it. It is omitted if an announced IPv6 address has
+//! first zero byte of the address, so RC1 ignores it. It is omitted if an announced IPv6 address has
 //! more than 30 characters.
 
 use std::num::NonZeroU64;

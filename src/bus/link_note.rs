@@ -1,7 +1,7 @@
 //! Messages between the two ends of a link that do not concern the engine.
 //!
 //! The node that accepted the link sends them. Each note is a batch of its own with one length-prefixed
-//! entry, so older nodes skip it.
+//! entry, which the decoder of messages skips.
 
 use super::batch::put_with_length;
 use super::header::{HEADER_LEN, message_type};
@@ -64,7 +64,7 @@ mod tests {
     use crate::types::{NodeId, UnixMillis};
 
     #[test]
-    fn notes_go_only_to_peers_that_can_skip_them() {
+    fn notes_go_only_to_peers_that_have_announced_features() {
         let (sender, features) = (NodeId::from_bytes([1; 20]), Some(Features::OURS));
         let header = Header { sender, ip: None, port: 1, bus_port: None, leaving: false, features };
         for note in [
@@ -75,10 +75,7 @@ mod tests {
             LinkNote::Uninvited,
         ] {
             let mut writer = FrameWriter::new();
-            for peer in [None, Some(Features::BATCH)] {
-                writer.set_features(peer);
-                assert!(!writer.push_note(&header, note) && writer.bytes().is_empty());
-            }
+            assert!(!writer.push_note(&header, note) && writer.bytes().is_empty());
             writer.set_features(features);
             assert!(writer.push_note(&header, note));
             assert_eq!(LinkNote::of(writer.bytes()), Some(note));

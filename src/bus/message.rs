@@ -7,7 +7,6 @@ mod bodies;
 mod carried_rows;
 mod generate;
 pub(super) mod kind;
-mod needs;
 mod notice;
 #[cfg(test)]
 mod sample;
@@ -16,6 +15,7 @@ mod to_static;
 
 use std::net::IpAddr;
 
+use super::header::Features;
 use super::nodes_conf::NodeFlags;
 use crate::types::{NodeId, Span32};
 pub use table::Message;
@@ -25,6 +25,28 @@ pub(crate) use table::{extensions, frames, long_entries, short_entries};
 ///
 /// An RC1 node that is asked for more writes past the end of an array.
 pub const MAX_JOBS: u32 = 100;
+
+/// The peers that understand a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Audience {
+    /// All, including those that run Disque 1.0-rc1.
+    All,
+    /// Those that have announced their features.
+    Current,
+    /// Those that have announced an AOF.
+    WithAof,
+}
+
+impl Audience {
+    /// Whether a peer that has announced these features, or none, is among them.
+    pub fn includes(self, peer: Option<Features>) -> bool {
+        match self {
+            Audience::All => true,
+            Audience::Current => peer.is_some(),
+            Audience::WithAof => peer.is_some_and(|features| features.contains(Features::DISK)),
+        }
+    }
+}
 
 /// What the sender must have stored before it sends a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +74,7 @@ pub enum Notice {
     Queued {
         /// The counters that the receiver must increment.
         counts: Counts,
-        /// The sender's counters after the increment. Sent only to peers with
-        /// [`Features::BATCH`](super::Features::BATCH).
+        /// The sender's counters after the increment. RC1 gets none.
         totals: Option<Totals>,
     },
     /// The job has been acknowledged.
@@ -62,7 +83,7 @@ pub enum Notice {
         nodes_known: u32,
         /// The [`holders_digest`] of those nodes, or 0 if the peer does not send one.
         digest: u32,
-        /// Whether a worker completed the job. RC1 and version 0.1.0 do not send this.
+        /// Whether a worker completed the job. RC1 does not send this.
         done: bool,
     },
     /// The sender is about to queue the job.

@@ -1,13 +1,13 @@
 //! Converts searches and pages (`types/pages.rs`) from and to the fields of ASKPIECE, PIECE and ORDER.
 //!
-//! Those messages have only a cursor, a [`JobSearch`] and a [`Piece`], whose formats are released. What was added later
-//! is packed into their fields, in ways that make an older node answer with an empty page:
+//! Those messages have only a cursor, a [`JobSearch`] and a [`Piece`], as in the wire format of 0.12.0. Everything else
+//! is packed into their fields:
 //!
 //! | Data | On the wire |
 //! | --- | --- |
 //! | kind of page | the range of the cursor; a next cursor of 0 ends the listing |
 //! | criteria other than FIND, job IDs | the search text: [`MARK`], then six fields, each after its length in four bytes |
-//! | the mode of a search, which older nodes ignore | the upper half of `most` |
+//! | the mode of a search | the upper half of `most` |
 //! | failure group | a queue row, whose name is a list of extras: texts with the tags 0 to 3, numbers with 4 to 8 |
 //! | activity | the first five numbers of a queue row |
 //! | fingerprints, report | the name of the only queue row |
@@ -30,10 +30,10 @@ const NODE_REPORT: u64 = u64::MAX;
 
 /// With a search, cursors from this value on hold a position among the completion records, without its lowest two bits.
 const FIRST_OUTCOME: u64 = 1 << 62;
-/// A cursor past the last job of any node. It makes an older node skip the search for a list of IDs as text.
+/// A cursor past the last job of any node. It marks a search for a list of IDs.
 const BEYOND_ALL_JOBS: u64 = (1 << 32) - 1;
 
-/// The upper 16 bits of a search's `most` for each mode. Older nodes limit `most` to one page, and ignore it in ORDER.
+/// The upper 16 bits of a search's `most` for each mode.
 const MODES: [(Mode, u32); 3] =
     [(Mode::ByPriority, 0xd101), (Mode::ReportsUnknownName, 0xd102), (Mode::Prefix, 0xd103)];
 
@@ -183,7 +183,7 @@ impl Search {
 }
 
 impl Criteria {
-    /// Returns whether nodes without [`Features::CRITERIA`](super::Features::CRITERIA) cannot evaluate these criteria.
+    /// Returns whether these criteria go beyond the plain text search.
     pub(crate) fn is_extended(&self) -> bool {
         self.len() > self.find.len() || self.find.starts_with(MARK)
     }

@@ -51,9 +51,9 @@ const _: () = assert!(
 /// If either side has announced no features, each message becomes the frame that a Disque 1.0-rc1 (RC1) node
 /// would send. Otherwise:
 ///
-/// * with [`Features::BATCH`], all messages except PING, PONG and MEET go into batches, in order. A batch is
+/// * all messages except PING, PONG and MEET go into batches, in order. A batch is
 ///   closed by [`FrameWriter::bytes`], by one of those three messages, or when it is long enough;
-/// * with [`Features::CHECKSUM`], every frame of an unencrypted link has a checksum.
+/// * every frame of an unencrypted link has a checksum.
 ///
 /// Once the buffer has grown to what the link needs, the writer allocates no more. Only an unusually large
 /// buffer is shrunk again.
@@ -99,9 +99,9 @@ impl FrameWriter {
         self.instance = Some(instance);
     }
 
-    /// Appends a note. Returns false, and appends nothing, if the peer cannot skip unknown messages.
+    /// Appends a note. Returns false, and appends nothing, if the peer has announced no features.
     pub(crate) fn push_note(&mut self, header: &Header, note: LinkNote<'_>) -> bool {
-        let is_understood = self.both_have(header, Features::BATCH.union(Features::SKIPS));
+        let is_understood = self.is_extended(header);
         if is_understood {
             self.close_batch();
             // A note has no durations, so its batch needs no send time. 0 means none.
@@ -125,17 +125,11 @@ impl FrameWriter {
     ///
     /// `now` is the send time, against which deadlines are converted to durations. A YOURJOBS must have at
     /// least one job, and is split if its jobs are too many or too large for one message.
-    #[doc(hidden)]
     pub fn push_message(&mut self, header: &Header, message: &Message<'_>, now: UnixMillis) -> bool {
         // The fast path: most messages are of these kinds, and find a batch open from the same event-loop
         // iteration.
-        let is_frequent = match message {
-            Message::Notice { .. } => true,
-            // An empty body may stand for a reference to another job's, which `push_any` must check.
-            Message::ReplJob { job, .. } => !job.body.bytes().is_empty(),
-            Message::End { .. } => self.peer_has(Features::OWNERSHIP),
-            _ => false,
-        };
+        let is_frequent =
+            matches!(message, Message::Notice { .. } | Message::ReplJob { .. } | Message::End { .. });
         if self.batch.is_some() && is_frequent {
             return self.push_to_batch(message, now);
         }
@@ -145,7 +139,7 @@ impl FrameWriter {
     /// Appends a message to the batch, which must be open. Always returns true.
     #[inline(always)]
     fn push_to_batch(&mut self, message: &Message<'_>, now: UnixMillis) -> bool {
-        batch::encode(message, self.peer.unwrap_or_default(), now, &mut self.buffer);
+        batch::encode(message, now, &mut self.buffer);
         self.close_long_batch();
         true
     }
@@ -162,8 +156,8 @@ impl FrameWriter {
                 self.push_jobs(header, jobs, now);
                 true
             }
-            // An older peer gets one REPLJOB for each job.
-            Message::ReplJobs { first, others } if !self.peer_has(Features::BATCH.union(Features::SKIPS)) => {
+            // RC1 gets one REPLJOB for each job.
+            Message::ReplJobs { first, others } if self.peer.is_none() => {
                 self.push_message(header, &Message::ReplJob { job: (**first).clone(), no_reply: false }, now);
                 for job in others {
                     self.push_message(
@@ -174,15 +168,15 @@ impl FrameWriter {
                 }
                 true
             }
-            _ if message.needs().is_some_and(|feature| !self.peer_has(feature)) => false,
+            _ if !message.audience().includes(self.peer) => false,
             // The link may have been replaced since the replica was built, and this peer would read the body
             // as empty.
             Message::ReplJob { job, .. } | Message::SyncJob { job }
-                if job.extras.body_reference().is_some() && !self.peer_has(Features::BODY_REFERENCES) =>
+                if job.extras.body_reference().is_some() && self.peer.is_none() =>
             {
                 false
             }
-            _ if self.batch.is_some() || self.both_have(header, Features::BATCH) => {
+            _ if self.batch.is_some() || self.is_extended(header) => {
                 self.open_batch(header, now);
                 self.push_to_batch(message, now)
             }
@@ -269,16 +263,12 @@ impl FrameWriter {
 
     /// Returns whether frames get a checksum. Encrypted frames need none, because they are authenticated.
     fn uses_checksums(&self, header: &Header) -> bool {
-        self.protection.is_none() && self.both_have(header, Features::CHECKSUM)
+        self.protection.is_none() && self.is_extended(header)
     }
 
-    /// Returns whether both sides announce a feature.
-    fn both_have(&self, header: &Header, feature: Features) -> bool {
-        self.peer_has(feature) && header.features.is_some_and(|features| features.contains(feature))
-    }
-
-    fn peer_has(&self, feature: Features) -> bool {
-        self.peer.is_some_and(|features| features.contains(feature))
+    /// Returns whether both sides announce features, so that the link has batches and checksums.
+    fn is_extended(&self, header: &Header) -> bool {
+        self.peer.is_some() && header.features.is_some()
     }
 
     /// Appends a message as a frame of its own. Returns false if it has no such form.
@@ -304,9 +294,9 @@ impl FrameWriter {
         let mut rest = jobs;
         loop {
             let (part, others) = rest.split_at(fitting(rest));
-            if self.both_have(header, Features::BATCH) {
+            if self.is_extended(header) {
                 self.open_batch(header, now);
-                batch::encode_your_jobs(part, self.peer.unwrap_or_default(), now, &mut self.buffer);
+                batch::encode_your_jobs(part, now, &mut self.buffer);
                 self.close_long_batch();
             } else {
                 let start = self.buffer.len();
@@ -325,9 +315,7 @@ impl FrameWriter {
         if self.batch.is_none() {
             let envelope = Envelope { message_type: kind::BATCH, count: 0, message_flags: 0 };
             let start = header.encode(envelope, &mut self.buffer);
-            if self.both_have(header, Features::OWNERSHIP) {
-                transit::stamp(&mut self.buffer[start..], now);
-            }
+            transit::stamp(&mut self.buffer[start..], now);
             self.frames += 1;
             self.batch = Some(Batch { start, has_checksum: self.uses_checksums(header), messages: 0 });
         }

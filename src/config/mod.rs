@@ -2,7 +2,6 @@
 //!
 //! `parameters.rs` declares every parameter once, with its type, default, limits and explanation. The struct
 //! [`Configuration`], which the rest of the server reads, and all texts that list parameters are generated from it.
-//! [`Config`], [`Parameter`] and [`load`] are the interface of release 0.2, which cannot gain members.
 //!
 //! This module applies no settings: it does not change to `dir`, open `logfile`, raise the descriptor limit or rename
 //! commands. Its only I/O is [`read_source`], which the caller passes to [`parse`]. A rewrite turns the old text into

@@ -9,14 +9,13 @@ use super::local::Local;
 use super::replication::Replicator;
 use super::replication::repair::bootstrap::Bootstrap;
 use super::replication::repair::shortage_scan::ReplicaShortage;
-use crate::bus::Features;
 use crate::types::{JobDurations, MemoryParts, NodeId, UnixMillis};
 
 /// A view of the engine for monitoring.
 #[derive(Clone, Copy)]
 pub struct Monitoring<'a>(pub(super) &'a Local, pub(super) &'a Replicator);
 
-/// A member that has failed, was replaced, is lagging or is in a crash loop.
+/// A member that has failed, was replaced, is refused, is lagging or is in a crash loop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TroubledPeer {
     /// Its identity.
@@ -36,6 +35,8 @@ pub enum PeerTrouble {
     Failed,
     /// Another node has its address now.
     Replaced,
+    /// It runs a release before 0.12.0, and is refused.
+    TooOld,
     /// It answers too late, or confirms replicas too late.
     Lagging,
     /// It has crashed repeatedly, and has not stayed up for long yet.
@@ -80,14 +81,14 @@ impl Monitoring<'_> {
         self.0.nodes.are_seeds_down(self.0.rt.settings.node_timeout, now)
     }
 
-    /// Returns whether some member is of a release that has only the plain text search, and no failure groups.
-    pub(crate) fn has_member_without_criteria(self) -> bool {
-        self.0.nodes.has_member_without(Features::CRITERIA)
+    /// Whether some member runs Disque 1.0-rc1, or did when it last answered.
+    pub(crate) fn has_rc1_member(self) -> bool {
+        self.0.nodes.has_rc1_member()
     }
 
-    /// Returns whether some member is of a release whose bulk operations lack the option IDS.
-    pub(crate) fn has_member_without_id_lists(self) -> bool {
-        self.0.nodes.has_member_without(Features::ID_LISTS)
+    /// Whether this node has yet to meet a member of its cluster whose release it supports.
+    pub(crate) fn awaits_supported_member(self) -> bool {
+        self.0.nodes.awaits_supported_member()
     }
 
     /// Returns the IDs of the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.
@@ -194,10 +195,11 @@ impl Monitoring<'_> {
     pub fn troubled_peers(self) -> Vec<TroubledPeer> {
         let nodes = &self.0.nodes;
         let failed = nodes.members().without(nodes.reported_holders(self.0.store.now));
-        let unstable = nodes.with(Process::InCrashLoop);
+        let (unstable, too_old) = (nodes.with(Process::InCrashLoop), nodes.members_of_old_releases());
         let describe = |node| {
             let trouble = match failed.contains(node) {
                 true if nodes.with(Process::Replaced).contains(node) => PeerTrouble::Replaced,
+                _ if too_old.contains(node) => PeerTrouble::TooOld,
                 true => PeerTrouble::Failed,
                 false if unstable.contains(node) => PeerTrouble::Unstable,
                 false => PeerTrouble::Lagging,
@@ -209,7 +211,7 @@ impl Monitoring<'_> {
                 replacement: nodes.address_of_replacement(node),
             }
         };
-        failed.union(nodes.with(Pace::Slow)).union(unstable).iter().map(describe).collect()
+        failed.union(nodes.with(Pace::Slow)).union(unstable).union(too_old).iter().map(describe).collect()
     }
 
     /// Returns each purpose of docs/internals/health.md, and whether it includes this member.

@@ -136,8 +136,7 @@ impl<'a> Extras<'a> {
     /// No extras.
     pub const NONE: Extras<'static> = Extras(Cow::Borrowed(&[]));
 
-    /// The maximum total length of a job's extras: 4 MiB. Earlier releases read at most 256 KiB, which only
-    /// the target lists of a topic exceed.
+    /// The maximum total length of a job's extras: 4 MiB. Only the target lists of a topic exceed 256 KiB.
     pub const MAX_LEN: usize = 4 * 1024 * 1024;
 
     /// Validates an encoded list. Returns `None` if the lengths do not add up or exceed [`Extras::MAX_LEN`].

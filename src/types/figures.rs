@@ -84,8 +84,7 @@ impl QueueFigures {
         numbers
     }
 
-    /// Builds the statistics from the values of [`QueueFigures::numbers`]. Values that an older node omits
-    /// are 0.
+    /// Builds the statistics from the values of [`QueueFigures::numbers`]. Missing values are 0.
     pub fn new(name: Box<[u8]>, numbers: [u64; QueueFigures::NUMBERS]) -> QueueFigures {
         let [len, blocked, jobs_in, jobs_out, in_flight, oldest, paused_in, paused_out, rest @ ..] = numbers;
         let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ ..] = rest;

@@ -51,14 +51,14 @@ pub(crate) enum Report {
 pub(crate) enum Page {
     Jobs(Matches),
     /// Every holder of a job has its record, so the page also has a fingerprint of each match, by which the requester
-    /// counts it once. Older releases send none.
+    /// counts it once.
     Outcomes(Matches, Vec<u64>),
     /// A queue may appear several times, each time for different jobs, so its entries must be summed.
     Queues(Vec<QueueFigures>),
     Failures(Vec<(FailureKey, FailureGroup)>),
     /// Each queue's name with its counters.
     Activity(Vec<(Box<[u8]>, Activity)>),
-    /// JSON text. It is `None` from the engine, and from a node of an older release.
+    /// JSON text. It is `None` from the engine.
     Report(Option<Box<[u8]>>),
 }
 

@@ -33,7 +33,7 @@ pub struct Search {
     pub(crate) mode: Mode,
 }
 
-/// What a search asks of a node in addition. Nodes before 0.11.0 ignore it.
+/// What a search asks of a node in addition.
 #[cfg(feature = "server")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {

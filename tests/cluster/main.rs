@@ -7,7 +7,6 @@ use testkit::{budget, rng};
 mod clients;
 mod crew;
 mod net;
-mod releases;
 mod support;
 
 mod cross_feature;

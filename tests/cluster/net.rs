@@ -51,8 +51,6 @@ pub struct Node {
     pub features: Vec<(LinkId, bool)>,
     /// It speaks and understands only what Disque 1.0-rc1 does.
     pub rc1: bool,
-    /// It is of an older release, which announces and reads only these features.
-    pub knows: Option<Features>,
     /// Whether each step is audited, which takes time in proportion to the jobs and queues.
     pub is_audited: bool,
     steps: u64,
@@ -77,12 +75,6 @@ pub struct Node {
 }
 
 impl Node {
-    fn drop_unknown_features(&self, header: &mut Header) {
-        if let (Some(features), Some(known)) = (&mut header.features, self.knows) {
-            *features = Features::from_bits(features.bits() & known.bits());
-        }
-    }
-
     /// Tells the engine that its records are written, unless the disk is in trouble.
     pub fn report_writes(&mut self, now: UnixMillis) {
         if !self.disk_hangs && !self.disk_fails {
@@ -203,7 +195,6 @@ impl Net {
             opened: Vec::new(),
             features: Vec::new(),
             rc1: false,
-            knows: None,
             is_audited: true,
             steps: 0,
             peers: BTreeMap::new(),
@@ -282,12 +273,6 @@ impl Net {
     /// A node speaks and understands only what Disque 1.0-rc1 does, from now on; the others notice.
     pub fn turn_rc1(&mut self, place: NodeNumber, rc1: bool) {
         self.nodes[place].rc1 = rc1;
-        self.run(Millis(16_000));
-    }
-
-    /// A node is of an older release from now on; the others notice.
-    pub fn turn_old(&mut self, place: NodeNumber, release: &str) {
-        self.nodes[place].knows = Some(crate::releases::features_of(release));
         self.run(Millis(16_000));
     }
 
@@ -397,17 +382,9 @@ impl Net {
         if self.nodes[to].rc1 {
             header.features = None;
         }
-        self.nodes[to].drop_unknown_features(&mut header);
         let mut notices = Vec::new();
         for message in messages {
-            let mut message = message.expect("nodes send messages that can be read");
-            // A node that plays a release neither announces nor reads a protocol level.
-            let is_release = |node: &Node| node.knows.is_some() && node.engine.me() == header.sender;
-            if let Message::About { level, .. } = &mut message
-                && (self.nodes[to].knows.is_some() || self.nodes.iter().any(is_release))
-            {
-                *level = Default::default();
-            }
+            let message = message.expect("nodes send messages that can be read");
             *self.delivered.entry(message.name()).or_default() += 1;
             if let Message::Notice { job, notice } = message {
                 notices.push((job, notice));
@@ -573,12 +550,11 @@ impl Net {
                 .find(|wire| wire.to == sender && wire.peer_link == link)
                 .map(|wire| &self.nodes[wire.from])
                 .filter(|node| !node.rc1)
-                .and_then(|node| node.knows.or(node.engine.header().features)),
+                .and_then(|node| node.engine.header().features),
         });
         if self.nodes[sender].rc1 {
             header = Header { features: None, ip: None, bus_port: None, ..header };
         }
-        self.nodes[sender].drop_unknown_features(&mut header);
         let now = self.now + self.nodes[sender].skew;
         if !writer.push_message(&header, &message, now) {
             return assert!(self.drops_unknown, "the peer knows {}", message.name());

@@ -73,7 +73,7 @@ fn every_alert_says_what_is_wrong_and_what_to_do() {
 }
 
 /// The conditions that no alert selects by their code, each with the alert that covers it by another metric.
-const WITHOUT_OWN_ALERT: [(&str, &str); 9] = [
+const WITHOUT_OWN_ALERT: [(&str, &str); 10] = [
     ("memory-full", "DisqueMemoryCritical"),
     ("refusing-replicas", "DisqueMemoryHigh"),
     ("disk-full", "DisqueDiskLow"),
@@ -82,6 +82,7 @@ const WITHOUT_OWN_ALERT: [(&str, &str); 9] = [
     ("peer-failed", "DisqueNodeFailing"),
     // The member that was replaced counts as down until it is removed.
     ("peer-replaced", "DisqueNodeFailing"),
+    ("peer-too-old", "DisqueNodeFailing"),
     ("under-replicated", "DisqueJobsUnderReplicated"),
     ("certificate-expired", "DisqueCertificateExpiring"),
 ];

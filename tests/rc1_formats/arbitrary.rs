@@ -55,17 +55,9 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
     let job = exact_job_image(now).boxed();
     let holders = (job_id(), vec(node_id(), 0..6))
         .prop_map(|(job, nodes)| Message::Holders { job, nodes: Cow::Owned(nodes) });
-    let have_jobs = bytes().prop_map(|queue| Message::HaveJobs { queue: Cow::Owned(queue) });
     let matches =
         (bytes(), matching()).prop_map(|(queue, word)| Message::Match { queue: Cow::Owned(queue), word });
     let sync_job = job.clone().prop_map(|job| Message::SyncJob { job });
-    let held_back = (job_id(), any::<u64>(), any::<u16>(), any::<u16>()).prop_map(
-        |(job, pause, nacks, additional_deliveries)| Message::HeldBack {
-            job,
-            pause: Millis(pause),
-            totals: Totals { nacks, additional_deliveries },
-        },
-    );
     let trace = (job_id(), any::<u64>(), extras()).prop_map(|(job, left, extras)| Message::Trace {
         job,
         left: Millis(left),
@@ -109,11 +101,9 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         5 => about_one_job(any_span()),
         8 => about_jobs(job),
         1 => holders,
-        1 => have_jobs,
         3 => matches,
         1 => sync_job,
         1 => Just(Message::LostJobs),
-        1 => held_back,
         1 => vec(any::<u64>(), 0..9).prop_map(|digests| Message::PolicyDigests { digests }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Cancelled { jobs }),
         1 => (any::<(u64, u64, u32)>(), proptest::option::of(bytes())).prop_map(|((request_id, after, count), queue)| {
@@ -151,7 +141,6 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
             .prop_map(|((request_id, whole), jobs)| Message::Kept { request_id, whole, jobs }),
         1 => repl_jobs,
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::Commit { jobs }),
-        1 => vec(job_id(), 0..5).prop_map(|jobs| Message::TakeJobs { jobs }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::LackJobs { jobs }),
         1 => vec(job_id(), 0..5).prop_map(|jobs| Message::GotJobs { jobs }),
     ]

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use disque::bus::{
     BatchFault, BusError, Features, FrameReader, FrameWriter, Header, MAX_FRAME_LEN, MAX_JOBS, Message,
-    Notice, Totals, decode,
+    Notice, decode,
 };
 use disque::types::{BodyArg, Extras, JobId, JobImage, Millis, NodeId, Span32, UnixMillis};
 use proptest::collection::vec;
@@ -193,44 +193,22 @@ fn a_feature_change_affects_only_later_messages() {
 #[test]
 fn messages_that_rc1_does_not_know_are_not_sent_to_it() {
     let holders = Message::Holders { job: job_id(1), nodes: Cow::Borrowed(&[]) };
-    let have_jobs = Message::HaveJobs { queue: Cow::Borrowed(b"q") };
     let policies = Message::Policies { rows: Vec::new() };
-    for peer in [None, Some(Features::NONE), Some(Features::CHECKSUM)] {
-        let mut writer = FrameWriter::new();
-        writer.set_features(peer);
-        let sync_job = Message::SyncJob { job: image(b"x") };
-        for message in [&holders, &have_jobs, &sync_job, &Message::LostJobs, &policies] {
-            assert!(!writer.push_message(&header_of_ours(), message, NOW));
-        }
-        assert_eq!((writer.pending(), writer.bytes().len()), (0, 0));
+    let sync_job = Message::SyncJob { job: image(b"x") };
+    let mut writer = FrameWriter::new();
+    for message in [&holders, &sync_job, &Message::LostJobs, &policies] {
+        assert!(!writer.push_message(&header_of_ours(), message, NOW));
     }
+    assert_eq!((writer.pending(), writer.bytes().len()), (0, 0));
 }
 
 #[test]
-fn extensions_go_only_to_peers_that_announced_them() {
+fn only_a_peer_with_an_aof_is_asked_for_a_replica_on_disk() {
     let sync_job = Message::SyncJob { job: image(b"x") };
-    let totals = Totals { nacks: 2, additional_deliveries: 0 };
-    let held_back = Message::HeldBack { job: job_id(1), pause: Millis(1000), totals };
-    let ours =
-        [(sync_job, Features::DISK), (Message::LostJobs, Features::LOSSES), (held_back, Features::SKIPS)];
-    for (message, feature) in ours {
-        for (peer, knows) in [
-            (Features::BATCH, false),
-            (feature, false),
-            (Features::from_bits(Features::ALL.bits() & !feature.bits()), false),
-            (Features::BATCH.and(feature), true),
-            (Features::ALL, true),
-        ] {
-            let mut writer = FrameWriter::new();
-            writer.set_features(Some(peer));
-            assert_eq!(
-                writer.push_message(&header_of_ours(), &message, NOW),
-                knows,
-                "{} {peer:?}",
-                message.name()
-            );
-            assert_eq!(messages(writer.bytes(), NOW), if knows { vec![message.clone()] } else { vec![] });
-        }
+    for (peer, is_sent) in [(Features::OURS, false), (Features::ALL, true)] {
+        let mut writer = FrameWriter::new();
+        writer.set_features(Some(peer));
+        assert_eq!(writer.push_message(&header_of_ours(), &sync_job, NOW), is_sent);
     }
 }
 
@@ -273,10 +251,19 @@ fn more_jobs_than_one_message_takes_go_in_several() {
     assert!(frames.iter().all(|frame| frame.len() < 16 << 20));
 }
 
+/// A batch without a checksum, as on an encrypted link, so that a test can change its bytes.
+fn unchecked_batch(message: &Message<'_>, now: UnixMillis) -> Vec<u8> {
+    without_checksum(frame_for(Some(Features::OURS), &header_of_ours(), message, now))
+}
+
+fn without_checksum(mut frame: Vec<u8>) -> Vec<u8> {
+    [10, 11, 134, 135, 140].into_iter().for_each(|at| frame[at] = 0);
+    frame
+}
+
 /// A batch of one notice, whose body is replaced by `body`.
 fn batch(body: &[u8]) -> Vec<u8> {
-    let peer = Some(Features::BATCH);
-    let mut bytes = frame_for(peer, &header_of_ours(), &notice(1), NOW);
+    let mut bytes = unchecked_batch(&notice(1), NOW);
     bytes.truncate(BODY);
     bytes.extend_from_slice(body);
     let len = bytes.len() as u32;
@@ -286,7 +273,7 @@ fn batch(body: &[u8]) -> Vec<u8> {
 
 #[test]
 fn a_message_that_cannot_be_read_ends_its_batch_but_not_the_link() {
-    let good = batch(&frame_for(Some(Features::BATCH), &header_of_ours(), &notice(1), NOW)[BODY..]);
+    let good = batch(&unchecked_batch(&notice(1), NOW)[BODY..]);
     let entry = &good[BODY..];
     let with_id = |head: u8, behind: &[u8]| [&[head], &entry[1..], behind].concat();
     for (kind, bad, fault) in [
@@ -325,7 +312,7 @@ fn a_message_that_cannot_be_read_ends_its_batch_but_not_the_link() {
 
 #[test]
 fn an_unknown_message_with_its_length_in_front_is_skipped() {
-    let good = frame_for(Some(Features::BATCH), &header_of_ours(), &notice(1), NOW);
+    let good = unchecked_batch(&notice(1), NOW);
     let entry = &good[BODY..];
     let unknown = [&[31, 0xe8, 0x07, 3, 0, 0, 0][..], &[0xff; 3]].concat(); // kind 1000
     let empty = [31, 0xe9, 0x07, 0, 0, 0, 0];
@@ -336,7 +323,7 @@ fn an_unknown_message_with_its_length_in_front_is_skipped() {
 
 #[test]
 fn a_batch_without_the_marker_is_an_unknown_message() {
-    let mut frame = frame_for(Some(Features::BATCH), &header_of_ours(), &notice(1), NOW);
+    let mut frame = unchecked_batch(&notice(1), NOW);
     assert!(only(&frame, NOW).is_ok());
     frame[102] = 0;
     assert_eq!(only(&frame, NOW), Err(BusError::UnknownType(16)));
@@ -345,8 +332,7 @@ fn a_batch_without_the_marker_is_an_unknown_message() {
 #[test]
 fn a_batched_job_omits_local_flags() {
     let job = JobImage { flags: 0xff, ..image(b"body") };
-    let frame =
-        frame_for(Some(Features::BATCH), &header_of_ours(), &Message::ReplJob { job, no_reply: true }, NOW);
+    let frame = unchecked_batch(&Message::ReplJob { job, no_reply: true }, NOW);
     assert_eq!(frame[BODY + 1 + 25], 0xfb, "that its holder delivered it is for the holder");
     let mut believed = frame.clone();
     believed[BODY + 1 + 25] = 0xff;
@@ -359,7 +345,7 @@ fn a_batched_job_omits_local_flags() {
 fn a_batch_is_laid_out_as_documented() {
     let job = JobImage { nodes: Cow::Owned(vec![NodeId::from_bytes([7; 20])]), nacks: 300, ..image(b"body") };
     let said = Message::ReplJob { job, no_reply: true };
-    let frame = frame_for(Some(Features::BATCH), &header_of_ours(), &said, NOW);
+    let frame = unchecked_batch(&said, NOW);
     let mut expected = vec![4 | 1 << 5];
     expected.extend_from_slice(job_id(2).bytes());
     expected.extend_from_slice(&[1, 0, 3, 0]);
@@ -379,8 +365,8 @@ fn sealed_frames() -> Vec<Vec<u8>> {
     let gossip = Message::Pong { gossip: Vec::new() };
     let job = Message::ReplJob { job: image(b"Hello, world"), no_reply: false };
     vec![
-        frame_for(Some(Features::CHECKSUM), &header_of_ours(), &gossip, NOW),
-        frame_for(Some(Features::CHECKSUM), &header_of_ours(), &notice(1), NOW),
+        frame_for(Some(Features::OURS), &header_of_ours(), &gossip, NOW),
+        frame_for(Some(Features::OURS), &header_of_ours(), &notice(1), NOW),
         frame_for(Some(Features::OURS), &header_of_ours(), &job, NOW),
     ]
 }
@@ -551,10 +537,10 @@ proptest! {
         for message in &said {
             writer.push_message(&header, message, now);
         }
-        let both = |feature| [peer, header.features].iter().all(|side| side.is_some_and(|f| f.contains(feature)));
+        let both = peer.is_some() && header.features.is_some();
         for frame in frames(writer.bytes()) {
-            prop_assert_eq!(frame[140] == 0xc5, both(Features::CHECKSUM));
-            prop_assert_eq!(message_type(&frame) == 16, both(Features::BATCH) && !is_heartbeat(&frame));
+            prop_assert_eq!(frame[140] == 0xc5, both);
+            prop_assert_eq!(message_type(&frame) == 16, both && !is_heartbeat(&frame));
         }
     }
 
@@ -590,13 +576,11 @@ proptest! {
         (now, header, said) in rich_talk(),
         flips in vec(any::<prop::sample::Index>(), 1..6),
     ) {
-        let without_checksum =
-            Some(Features::from_bits(Features::ALL.bits() & !Features::CHECKSUM.bits()));
-        let header = Header { features: without_checksum, ..header };
+        let header = Header { features: Some(Features::ALL), ..header };
         let mut writer = FrameWriter::new();
-        writer.set_features(without_checksum);
+        writer.set_features(header.features);
         said.iter().for_each(|message| assert!(writer.push_message(&header, message, now)));
-        let mut stream = writer.bytes().to_vec();
+        let mut stream: Vec<u8> = frames(writer.bytes()).into_iter().flat_map(without_checksum).collect();
         let body = BODY..stream.len();
         for flip in flips.iter().filter(|_| !body.is_empty()) {
             let bit = flip.index(body.len() * 8);

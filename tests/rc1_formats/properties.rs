@@ -67,10 +67,8 @@ pub fn assert_sound(frame_bytes: &[u8]) {
         let is_ours = matches!(
             message,
             Message::Holders { .. }
-                | Message::HaveJobs { .. }
                 | Message::SyncJob { .. }
                 | Message::LostJobs
-                | Message::HeldBack { .. }
                 | Message::PolicyDigests { .. }
                 | Message::Policies { .. }
                 | Message::Cancelled { .. }
@@ -93,7 +91,6 @@ pub fn assert_sound(frame_bytes: &[u8]) {
                 | Message::OrderDone { .. }
                 | Message::Group(_)
                 | Message::Commit { .. }
-                | Message::TakeJobs { .. }
                 | Message::LackJobs { .. }
                 | Message::NeedMatches { .. }
         );

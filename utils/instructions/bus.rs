@@ -31,12 +31,7 @@ fn main() {
     let bench = Bench { header, nodes: &nodes };
     println!("{:<26} {:>8} {:>10} {:>10}", "per message", "bytes", "write ns", "read ns");
     let mut sums = Vec::new();
-    for (dialect, peer) in [
-        ("RC1", None),
-        ("RC1 + checksum", Some(Features::CHECKSUM)),
-        ("batch", Some(Features::BATCH)),
-        ("batch + checksum", Some(Features::OURS)),
-    ] {
+    for (dialect, peer) in [("RC1", None), ("batch", Some(Features::OURS))] {
         let job = bench.measure(dialect, peer, "REPLJOB", |number| bench.repl_job(number));
         let mut sum = job;
         for (name, notice) in bench.notices() {
@@ -54,13 +49,12 @@ fn main() {
         println!("{dialect:<26} {bytes:>8.0} {write:>10.0} {read:>10.0} {:>10.0}", write + read);
     }
     println!();
-    println!("{:<26} {:>10} {:>10} {:>10}", "per frame, both ends", "bare ns", "checksum", "sealed");
+    println!("{:<26} {:>11} {:>10}", "per frame, both ends", "checksum ns", "sealed");
     for jobs in [1, WINDOW] {
         let messages: Vec<Message<'_>> = (0..jobs as u64).map(|number| bench.repl_job(number)).collect();
-        let [bare, checksum, sealed] =
-            [(Features::BATCH, None), (Features::OURS, None), (Features::OURS, Some(&b"secret"[..]))]
-                .map(|(peer, secret)| frame_nanos(&header, &messages, peer, secret));
-        println!("{:<26} {bare:>10.0} {checksum:>10.0} {sealed:>10.0}", format!("{jobs} REPLJOB"));
+        let [checksum, sealed] = [(Features::OURS, None), (Features::OURS, Some(&b"secret"[..]))]
+            .map(|(peer, secret)| frame_nanos(&header, &messages, peer, secret));
+        println!("{:<26} {checksum:>11.0} {sealed:>10.0}", format!("{jobs} REPLJOB"));
     }
 }
 

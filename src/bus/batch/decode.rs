@@ -49,7 +49,6 @@ impl<'a> Input<'a> {
                 output: flags & PAUSE_OUTPUT as u8 != 0,
             },
             kind::HOLDERS => Message::Holders { job: self.job_id()?, nodes: Cow::Owned(self.nodes()?) },
-            kind::HAVEJOBS => Message::HaveJobs { queue: Cow::Borrowed(self.name("queue name")?) },
             kind::SYNCJOB => Message::SyncJob { job: self.job()? },
             kind::LOSTJOBS => Message::LostJobs,
             _ => return Err(BatchFault::Kind),
@@ -67,11 +66,6 @@ impl<'a> Input<'a> {
     /// are fields of a newer version, and are ignored.
     pub(super) fn message_with_length(&mut self, message_kind: u16) -> Decoded<Option<Message<'a>>> {
         Ok(Some(match message_kind {
-            kind::HELDBACK => Message::HeldBack {
-                job: self.job_id()?,
-                pause: Millis(self.number(u64::MAX)?),
-                totals: self.totals()?,
-            },
             kind::POLICYDIGESTS => {
                 let digests = self.rest.as_chunks().0.iter().map(|digest| u64::from_le_bytes(*digest));
                 Message::PolicyDigests { digests: digests.collect() }
@@ -92,7 +86,6 @@ impl<'a> Input<'a> {
             kind::FIGURES => self.statistics_reply()?,
             kind::CANCELLED => Message::Cancelled { jobs: self.job_ids() },
             kind::COMMIT => Message::Commit { jobs: self.job_ids() },
-            kind::TAKEJOBS => Message::TakeJobs { jobs: self.job_ids() },
             kind::LACKJOBS => Message::LackJobs { jobs: self.job_ids() },
             kind::REPLJOBS => Message::ReplJobs { first: Box::new(self.job()?), others: self.siblings()? },
             kind::ASKKEPT => self.ask_kept()?,
@@ -328,7 +321,7 @@ impl<'a> Input<'a> {
     /// Decodes the statistics of one queue: its name, the number of values, and the values.
     fn queue_statistics(&mut self) -> Decoded<QueueFigures> {
         let (name, mut numbers) = (self.name("queue name")?.into(), [0; QueueFigures::NUMBERS]);
-        // A newer node may send more statistics than this version knows, and an older node fewer.
+        // A newer node may send more statistics than this version knows.
         for at in 0..self.number(u64::from(u8::MAX))? as usize {
             let number = self.number(u64::MAX)?;
             if let Some(known) = numbers.get_mut(at) {

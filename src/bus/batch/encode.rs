@@ -7,7 +7,6 @@
 
 use super::super::encode::{count_flags, pause_bits};
 use super::super::extension;
-use super::super::header::Features;
 use super::super::message::{
     MAX_JOBS, Message, Notice, Totals, extensions, flag as frame_flag, kind, long_entries,
 };
@@ -15,29 +14,27 @@ use super::{FLAG_SHIFT, HAS_EXTRAS, JOB_FIXED_LEN, KIND_MASK, flag, ownership, p
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{Form, JobId, JobImage, NodeId, UnixMillis};
 
-/// Appends a message for a peer with these features. Panics for PING, PONG and MEET, which need their own
+/// Appends a message. Panics for PING, PONG and MEET, which need their own
 /// frames.
 #[inline]
-pub(crate) fn encode(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+pub(crate) fn encode(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
         Message::Notice { job, notice } => encode_notice(*job, *notice, out),
         Message::ReplJob { job, no_reply } => {
             out.push(head(kind::REPLJOB, u8::from(*no_reply) * frame_flag::NOREPLY));
-            encode_job(job, peer, now, out);
+            encode_job(job, now, out);
         }
         Message::End { job, end } => ownership::encode_end(job, end, out),
-        _ => encode_rare(message, peer, now, out),
+        _ => encode_rare(message, now, out),
     }
 }
 
 /// Encodes the infrequent messages. It is a separate function so that the hot path in `encode` stays small.
 #[inline(never)]
-fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
+fn encode_rare(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
     match message {
-        Message::Notice { .. } | Message::ReplJob { .. } | Message::End { .. } => {
-            encode(message, peer, now, out)
-        }
-        Message::YourJobs { jobs } => encode_your_jobs(jobs, peer, now, out),
+        Message::Notice { .. } | Message::ReplJob { .. } | Message::End { .. } => encode(message, now, out),
+        Message::YourJobs { jobs } => encode_your_jobs(jobs, now, out),
         Message::Fail { node } => {
             out.push(head(kind::FAIL, 0));
             out.extend_from_slice(node.bytes());
@@ -55,24 +52,18 @@ fn encode_rare(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut
             put_job_id(kind::HOLDERS, 0, *job, out);
             put_nodes(nodes, out);
         }
-        Message::HaveJobs { queue } => {
-            out.push(head(kind::HAVEJOBS, 0));
-            put_name(queue, out);
-        }
         Message::SyncJob { job } => {
             out.push(head(kind::SYNCJOB, 0));
-            encode_job(job, peer, now, out);
+            encode_job(job, now, out);
         }
         Message::LostJobs => out.push(head(kind::LOSTJOBS, 0)),
         Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {
             unreachable!("{} is not for batches", message.name())
         }
-        long_entries::any!() => {
-            put_with_length(message.kind(), out, |out| payload::put(message, peer, now, out))
-        }
+        long_entries::any!() => put_with_length(message.kind(), out, |out| payload::put(message, now, out)),
         extensions::any!() => {
             let carrier = extension::pack(message).expect("every extension has a row");
-            encode_rare(&carrier, peer, now, out)
+            encode_rare(&carrier, now, out)
         }
     }
 }
@@ -91,17 +82,12 @@ pub(in crate::bus) fn put_with_length(kind: u16, out: &mut Vec<u8>, put: impl Fn
 }
 
 /// Appends a YOURJOBS message with 1 to `MAX_JOBS` jobs.
-pub(in crate::bus) fn encode_your_jobs(
-    jobs: &[JobImage<'_>],
-    peer: Features,
-    now: UnixMillis,
-    out: &mut Vec<u8>,
-) {
+pub(in crate::bus) fn encode_your_jobs(jobs: &[JobImage<'_>], now: UnixMillis, out: &mut Vec<u8>) {
     let count = jobs.len() as u32;
     assert!((1..=MAX_JOBS).contains(&count), "{count} jobs in one message");
     out.push(head(kind::YOURJOBS, 0));
     put_number(u64::from(count), out);
-    jobs.iter().for_each(|job| encode_job(job, peer, now, out));
+    jobs.iter().for_each(|job| encode_job(job, now, out));
 }
 
 /// Appends a notice: a short message about one job.
@@ -126,14 +112,14 @@ fn encode_notice(job: JobId, notice: Notice, out: &mut Vec<u8>) {
     }
 }
 
-pub(super) fn put_totals(totals: Totals, out: &mut Vec<u8>) {
+fn put_totals(totals: Totals, out: &mut Vec<u8>) {
     out.extend_from_slice(&totals.nacks.to_le_bytes());
     out.extend_from_slice(&totals.additional_deliveries.to_le_bytes());
 }
 
-/// Appends a job. Its extras (optional fields) are left out for a peer that cannot read them.
-pub(super) fn encode_job(job: &JobImage<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
-    let has_extras = !job.extras.is_empty() && peer.contains(Features::EXTRAS);
+/// Appends a job.
+pub(super) fn encode_job(job: &JobImage<'_>, now: UnixMillis, out: &mut Vec<u8>) {
+    let has_extras = !job.extras.is_empty();
     assert!(job.state < 16, "a state of four bits, not {}", job.state);
     let mut fixed = [0; JOB_FIXED_LEN];
     fixed[..24].copy_from_slice(job.id.bytes());

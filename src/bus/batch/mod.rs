@@ -1,5 +1,5 @@
 //! The batch frame (type 16), which packs any sequence of messages except PING, PONG and MEET in a compact
-//! form. It is sent only to peers that announced [`Features::BATCH`](super::Features::BATCH).
+//! form. It is sent only to peers that have announced their features.
 //!
 //! The header is followed by one or more messages, without padding. Fixed-size integers are little-endian. A
 //! *number* is a LEB128 varint: seven bits per byte, lowest first, with the top bit set in all bytes but the
@@ -26,7 +26,6 @@
 //! | 14 WORKING   |                              | job ID                                                |
 //! | 15 PAUSE     | 1 input, 2 output            | queue: name                                           |
 //! | 17 HOLDERS   |                              | job ID, number of nodes, their IDs                    |
-//! | 18 HAVEJOBS  |                              | queue: name                                           |
 //! | 19 SYNCJOB   |                              | job                                                   |
 //! | 20 LOSTJOBS  |                              |                                                       |
 //! | 31           |                              | kind: number, 4 bytes length, as many bytes           |
@@ -34,7 +33,6 @@
 //! | 33 POLICIES  |                              | for each row: 8 bytes clock, node ID, 1 byte: 1 if it has a value; queue, field and value: names |
 //! | 34 CANCELLED |                              | job IDs                                               |
 //! | 35 ASKFIGURES |                              | request ID, scan position, count: numbers; an optional queue: name |
-//! | 36 HELDBACK  |                              | job ID, backoff: span, totals as in QUEUED            |
 //! | 37 FIGURES   |                              | request ID: number, 1 byte: 1 if there are no more; for each queue its name, the number of its statistics, and those: numbers |
 //! | 40 TRACE     |                              | job ID, time left: span, extras: as a name            |
 //! | 41 ASKEND    |                              | job ID                                                |
@@ -49,7 +47,6 @@
 //! | 50 GROUP     |                              | 1 byte: subtype, then the fields in the table below   |
 //! | 51 NEEDMATCHES |                            | queue and filter: names                               |
 //! | 52 COMMIT    |                              | job IDs                                               |
-//! | 53 TAKEJOBS  |                              | job IDs                                               |
 //! | 54 LACKJOBS  |                              | job IDs                                               |
 //! | 64 ASKPIECE  |                              | request ID: number, cursor: number, an optional search |
 //! | 65 PIECE     |                              | request ID, next cursor, jobs found: numbers; number of queues, their statistics; number of jobs, each with the time by which it is sorted, the length of its body, and the job |
@@ -89,9 +86,8 @@
 //! | 3 TURN        | token, clock: numbers; 1 byte: [`Verdict`](super::Verdict); the IDs of the jobs ahead |
 //! | 4 ASKAGAIN    | token: number |
 //!
-//! All kinds from 32 on are length-prefixed, in the form of kind 31, and are sent only to peers that
-//! announced [`Features::SKIPS`](super::Features::SKIPS). Such a peer skips unknown kinds and unknown
-//! trailing bytes. New kinds and new trailing fields therefore need no feature bit.
+//! All kinds from 32 on are length-prefixed, in the form of kind 31. A peer skips unknown kinds and unknown trailing
+//! bytes, so new kinds and new trailing fields need no negotiation.
 //!
 //! A job:
 //!
@@ -108,8 +104,6 @@
 //! |        | …    | queue and body: names                                         |
 //! |        | …    | number of nodes that may hold the job, their IDs              |
 //! |        | …    | extras, if there are any: as a name                           |
-//!
-//! Extras are sent only to peers that announced [`Features::EXTRAS`](super::Features::EXTRAS).
 //!
 //! Unknown flags are ignored. A malformed message ends the batch, because the start of the next one is
 //! unknown. If the malformed message has a length prefix, decoding continues after it.

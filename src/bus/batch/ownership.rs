@@ -14,8 +14,7 @@
 //! | 59 SETTLED  |                                     | the same                                              |
 //! | 60 STOPPING |                                     |                                                       |
 //!
-//! An END without a number carries the age of its fan-out in that field. Releases before 0.5.3 ignore the
-//! age.
+//! An END without a number carries the age of its fan-out in that field.
 //!
 //! A report: job ID; 4 bytes term, 2 bytes step, the owner's ID; 1 byte stage; due time: a span plus one, or 0 for never; nacks and
 //! additional deliveries: numbers; number of holders, their IDs, 1 byte: how many have confirmed; extras: as a name.

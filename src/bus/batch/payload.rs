@@ -1,17 +1,16 @@
 //! Encodes the payloads of the entries that have a length. `mod.rs` and `ownership.rs` specify their formats.
 
-use super::super::header::Features;
 use super::super::message::{Message, extensions, frames, short_entries};
 use super::super::ownership::{Bid, JobReport};
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
-use super::encode::{encode_job, put_name, put_number, put_totals};
+use super::encode::{encode_job, put_name, put_number};
 use super::ownership::put_report;
 use crate::types::job_view::JobView;
 use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
 
 /// Appends the payload of a message from the section `long_entries`.
-pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &mut Vec<u8>) {
-    let to = Payload { peer, now, out };
+pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
+    let to = Payload { now, out };
     match message {
         Message::PolicyDigests { digests } => to.each(digests, |to, digest| to.bytes(&digest.to_le_bytes())),
         Message::Policies { rows } => to.each(rows, |to, row| to.with(row, put_policy)),
@@ -20,12 +19,10 @@ pub(super) fn put(message: &Message<'_>, peer: Features, now: UnixMillis, out: &
         | Message::Commit { jobs }
         | Message::AskEnds { jobs }
         | Message::OpenJobs { jobs }
-        | Message::TakeJobs { jobs }
         | Message::LackJobs { jobs } => to.each(jobs, Payload::id),
         Message::AskFigures { request_id, queue, after, count } => {
             to.numbers(&[*request_id, *after, u64::from(*count)]).each(queue.as_deref(), Payload::name)
         }
-        Message::HeldBack { job, pause, totals } => to.id(job).numbers(&[pause.0]).with(*totals, put_totals),
         Message::Figures { request_id, whole, queues } => {
             to.numbers(&[*request_id]).flag(*whole).each(queues, Payload::statistics)
         }
@@ -103,7 +100,6 @@ fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
 
 /// Appends the fields of one payload. Each method appends a field, and returns the writer.
 struct Payload<'o> {
-    peer: Features,
     now: UnixMillis,
     out: &'o mut Vec<u8>,
 }
@@ -146,7 +142,7 @@ impl Payload<'_> {
     }
 
     fn job(self, job: &JobImage<'_>) -> Self {
-        encode_job(job, self.peer, self.now, self.out);
+        encode_job(job, self.now, self.out);
         self
     }
 

@@ -10,7 +10,7 @@ macro_rules! messages {
         $(#[$doc:meta])* $variant:ident
         $(($value:ident: $value_type:ty))?
         $({ $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })?
-        = $kind:ident($number:literal) $(| $other_kind:ident($other_number:literal))*, $needs:expr, $durability:expr;
+        = $kind:ident($number:literal) $(| $other_kind:ident($other_number:literal))*, $audience:expr, $durability:expr;
     )+)+) => {
         /// A message between two nodes.
         #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,9 +59,9 @@ macro_rules! messages {
                 match self { $($(Message::$variant { .. } => $number,)+)+ }
             }
 
-            /// Returns the features that a peer needs to understand the message, or `None` if RC1 understands it.
-            pub const fn needs(&self) -> Option<Features> {
-                match self { $($(Message::$variant { .. } => $needs,)+)+ }
+            /// Returns the peers that understand the message.
+            pub const fn audience(&self) -> Audience {
+                match self { $($(Message::$variant { .. } => $audience,)+)+ }
             }
 
             /// Returns what must be stored before the message is sent.

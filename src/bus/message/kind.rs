@@ -18,11 +18,17 @@ pub(in crate::bus) const UNCONFIRMED: u16 = 123;
 pub(in crate::bus) const UNINVITED: u16 = 124;
 const LINK_NOTES: &[u16] = &[HOSTNAME, DUPLICATEID, TLSPORT, UNCONFIRMED, UNINVITED];
 
+// The numbers of messages that releases up to 0.12.0 had. 0.12.0 can still send the extensions 1, 2 and 30, which
+// are skipped.
+const RETIRED_SHORT_ENTRIES: &[u16] = &[18];
+const RETIRED_LONG_ENTRIES: &[u16] = &[36, 53];
+const RETIRED_EXTENSIONS: &[u16] = &[1, 2, 3, 9, 22, 23, 30, 35, 51, 52];
+
 const _: () = {
     check(&[frames::NUMBERS], 0, BATCH - 1);
-    check(&[short_entries::NUMBERS], BATCH + 1, WITH_LENGTH - 1);
-    check(&[long_entries::NUMBERS, LINK_NOTES], WITH_LENGTH + 1, u8::MAX as u16);
-    check(&[extensions::NUMBERS], 1, u8::MAX as u16);
+    check(&[short_entries::NUMBERS, RETIRED_SHORT_ENTRIES], BATCH + 1, WITH_LENGTH - 1);
+    check(&[long_entries::NUMBERS, LINK_NOTES, RETIRED_LONG_ENTRIES], WITH_LENGTH + 1, u8::MAX as u16);
+    check(&[extensions::NUMBERS, RETIRED_EXTENSIONS], 1, u8::MAX as u16);
 };
 
 /// Asserts that the numbers are unique, and between `min` and `max`.

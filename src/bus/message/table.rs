@@ -1,18 +1,19 @@
 //! The table of all cluster bus messages, from which a macro generates [`Message`] and its methods.
 //!
 //! The table has a section for each encoding. Each row gives a variant and its fields. After `=` follow its name and
-//! number in the protocol, the features that a peer needs to receive it, and what must be stored before it is sent. A
+//! number in the protocol, the peers that understand it, and what must be stored before it is sent. A
 //! reply repeats the `request_id` of its request. The last section is in `carried_rows.rs`.
+//!
+//! `kind.rs` lists the retired numbers, which no new row may take.
 
 use std::borrow::Cow;
 
+use super::Audience::{self, All, Current, WithAof};
 use super::Durability::{self, AfterLog, AfterLogAndNodeTable, Immediate};
 use super::carried_rows::with_carried_rows;
 use super::generate::messages;
-use super::needs::*;
 use super::to_static::ToStatic;
-use super::{Gossip, Notice, Totals};
-use crate::bus::header::Features;
+use super::{Gossip, Notice};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::pulls::{Pull, Supply};
@@ -20,8 +21,8 @@ use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::job_view::JobView;
 use crate::types::{
-    Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece,
-    PolicyRow, QueueFigures, UnixMillis,
+    Ctime, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece, PolicyRow,
+    QueueFigures, UnixMillis,
 };
 
 with_carried_rows! {
@@ -32,29 +33,29 @@ with_carried_rows! {
     Ping {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = PING(0), RC1, Immediate;
+    } = PING(0), All, Immediate;
     /// Answers PING or MEET. It is the only message that is sent on a link that the peer opened.
     Pong {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = PONG(1), RC1, Immediate;
+    } = PONG(1), All, Immediate;
     /// A PING from a node that wants to be a member.
     Meet {
         /// The sender's view of other nodes.
         gossip: Vec<Gossip>,
-    } = MEET(2), RC1, Immediate;
+    } = MEET(2), All, Immediate;
     /// A majority considers a node failed.
     Fail {
         /// The node.
         node: NodeId,
-    } = FAIL(3), RC1, Immediate;
+    } = FAIL(3), All, Immediate;
     /// Asks the receiver to store a replica.
     ReplJob {
         /// The job.
         job: JobImage<'a>,
         /// Whether the receiver must skip the confirmation.
         no_reply: bool,
-    } = REPLJOB(4), RC1, Immediate;
+    } = REPLJOB(4), All, Immediate;
     /// A message that refers to a job only by its ID.
     Notice {
         /// The job.
@@ -62,19 +63,19 @@ with_carried_rows! {
         /// The kind of notice.
         notice: Notice,
     } = GOTJOB(5) | ENQUEUE(6) | QUEUED(7) | SETACK(8) | WILLQUEUE(9) | GOTACK(10) | DELJOB(11) | WORKING(14),
-        RC1, notice.durability(job);
+        All, notice.durability(job);
     /// Requests jobs for the sender's waiting workers.
     NeedJobs {
         /// Their queue.
         queue: Cow<'a, [u8]>,
         /// The number of jobs wanted. It is clamped to between 1 and [`MAX_JOBS`] on the wire.
         count: u32,
-    } = NEEDJOBS(12), RC1, Immediate;
+    } = NEEDJOBS(12), All, Immediate;
     /// Transfers jobs to the receiver's queue, for its workers.
     YourJobs {
         /// At least one job. More than [`MAX_JOBS`] are split over several messages.
         jobs: Vec<JobImage<'a>>,
-    } = YOURJOBS(13), RC1, AfterLog;
+    } = YOURJOBS(13), All, AfterLog;
     /// Pauses or resumes a queue.
     Pause {
         /// The queue.
@@ -83,7 +84,7 @@ with_carried_rows! {
         input: bool,
         /// Whether delivery is suspended.
         output: bool,
-    } = PAUSE(15), RC1, Immediate;
+    } = PAUSE(15), All, Immediate;
 
     // Entries of a batch without a length, which a peer cannot skip (`batch/encode.rs`). Their numbers are at most 30.
     [short_entries]
@@ -93,26 +94,21 @@ with_carried_rows! {
         job: JobId,
         /// The nodes, which may or may not include the sender.
         nodes: Cow<'a, [NodeId]>,
-    } = HOLDERS(17), BATCH, Immediate;
-    /// The sender now has jobs in a queue for which the receiver had asked without success.
-    HaveJobs {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-    } = HAVEJOBS(18), BATCH, Immediate;
+    } = HOLDERS(17), Current, Immediate;
     /// Asks the receiver to store a replica, and to confirm it once it is on disk.
     SyncJob {
         /// The job.
         job: JobImage<'a>,
-    } = SYNCJOB(19), DISK, Immediate;
+    } = SYNCJOB(19), WithAof, Immediate;
     /// The sender has lost records, and asks which jobs it should hold.
-    LostJobs = LOSTJOBS(20), LOSSES, Immediate;
+    LostJobs = LOSTJOBS(20), Current, Immediate;
     /// A job has ended.
     End {
         /// The job.
         job: JobId,
         /// How.
         end: End,
-    } = END(21), OWNERSHIP, Immediate;
+    } = END(21), Current, Immediate;
 
     // Entries of a batch with a length (`batch/payload.rs`). Their numbers are at least 32. A new message belongs here.
     [long_entries]
@@ -121,18 +117,18 @@ with_carried_rows! {
     PolicyDigests {
         /// The digests.
         digests: Vec<u64>,
-    } = POLICYDIGESTS(32), SKIPS, Immediate;
+    } = POLICYDIGESTS(32), Current, Immediate;
     /// Policies of queues.
     Policies {
         /// One value per row. The receiver keeps those that are newer than its own.
         rows: Vec<PolicyRow>,
-    } = POLICIES(33), SKIPS, Immediate;
+    } = POLICIES(33), Current, Immediate;
     /// An operator has ended these jobs. This only informs workers that ask; the acknowledgement is sent
     /// separately.
     Cancelled {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = CANCELLED(34), SKIPS, Immediate;
+    } = CANCELLED(34), Current, Immediate;
     /// Requests the statistics of one queue, or of the next page of queues in an order that all nodes share.
     AskFigures {
         /// The request ID.
@@ -143,16 +139,7 @@ with_carried_rows! {
         after: u64,
         /// The number of queues to return.
         count: u32,
-    } = ASKFIGURES(35), SKIPS, Immediate;
-    /// A worker has failed a job, which must not be queued before its backoff has passed.
-    HeldBack {
-        /// The job.
-        job: JobId,
-        /// The backoff, counted from reception.
-        pause: Millis,
-        /// The sender's counters.
-        totals: Totals,
-    } = HELDBACK(36), SKIPS, Immediate;
+    } = ASKFIGURES(35), Current, Immediate;
     /// Answers ASKFIGURES.
     Figures {
         /// The request ID.
@@ -161,14 +148,14 @@ with_carried_rows! {
         whole: bool,
         /// The queues, in order.
         queues: Vec<QueueFigures>,
-    } = FIGURES(37), SKIPS, Immediate;
+    } = FIGURES(37), Current, Immediate;
     /// A message between a queue's coordinator and another node, about supply, demand or permits.
     Match {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// The content of the message.
         word: Matching,
-    } = MATCH(38), MATCHES, Immediate;
+    } = MATCH(38), Current, Immediate;
     /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
     /// ended.
     Trace {
@@ -178,12 +165,12 @@ with_carried_rows! {
         left: Millis,
         /// Reason, time and result.
         extras: Extras<'a>,
-    } = TRACE(40), SKIPS, Immediate;
+    } = TRACE(40), Current, Immediate;
     /// Asks how a job ended.
     AskEnd {
         /// The job.
         job: JobId,
-    } = ASKEND(41), SKIPS, Immediate;
+    } = ASKEND(41), Current, Immediate;
     /// Asks which job has a unique key.
     AskKey {
         /// The key.
@@ -194,7 +181,7 @@ with_carried_rows! {
         job: JobId,
         /// True if the sender is about to add the job, false for a lookup.
         adds: bool,
-    } = ASKKEY(42), KEYS, Immediate;
+    } = ASKKEY(42), Current, Immediate;
     /// Answers ASKKEY.
     KeyIs {
         /// The key.
@@ -205,19 +192,19 @@ with_carried_rows! {
         answer: KeyAnswer,
         /// The job, in reply to a lookup.
         job: Option<Box<JobImage<'a>>>,
-    } = KEYIS(43), KEYS, AfterLog;
-    /// Asks the receiver to store replicas of all these jobs, or of none. Older peers get a REPLJOB for each.
+    } = KEYIS(43), Current, AfterLog;
+    /// Asks the receiver to store replicas of all these jobs, or of none. RC1 gets a REPLJOB for each.
     ReplJobs {
         /// The first of them.
         first: Box<JobImage<'a>>,
         /// The others.
         others: Vec<Sibling<'a>>,
-    } = REPLJOBS(44), SKIPS, Immediate;
+    } = REPLJOBS(44), Current, Immediate;
     /// Confirms the replicas that arrived in one message.
     GotJobs {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = GOTJOBS(45), SKIPS, AfterLog;
+    } = GOTJOBS(45), Current, AfterLog;
     /// Requests the ended jobs of a queue that the receiver has retained.
     AskKept {
         /// The request ID.
@@ -232,7 +219,7 @@ with_carried_rows! {
         count: u32,
         /// A filter on the jobs' attributes, or empty for all jobs.
         filter: Cow<'a, [u8]>,
-    } = ASKKEPT(46), SKIPS, Immediate;
+    } = ASKKEPT(46), Current, Immediate;
     /// Answers ASKKEPT. With the request ID 0, it carries extension messages instead (`extension.rs`).
     Kept {
         /// The request ID.
@@ -241,72 +228,66 @@ with_carried_rows! {
         whole: bool,
         /// The jobs in order of creation, each with its retained data.
         jobs: Vec<(JobId, Vec<u8>)>,
-    } = KEPT(47), SKIPS, Immediate;
+    } = KEPT(47), Current, Immediate;
     /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if none
     /// has.
     AskNames {
         /// The prefix of the names.
         prefix: Cow<'a, [u8]>,
-    } = ASKNAMES(48), SKIPS, Immediate;
+    } = ASKNAMES(48), Current, Immediate;
     /// Answers ASKNAMES, or follows the answer when a limited queue gets a job.
     Names {
         /// The prefix from the request.
         prefix: Cow<'a, [u8]>,
         /// The queues.
         names: Vec<Box<[u8]>>,
-    } = NAMES(49), SKIPS, Immediate;
+    } = NAMES(49), Current, Immediate;
     /// A request or reply about the delivery order of a job group.
-    Group(word: Box<GroupWord>) = GROUP(50), KEYS, AfterLog;
+    Group(word: Box<GroupWord>) = GROUP(50), Current, AfterLog;
     /// Requests the waiting jobs that match a filter, for MOVE.
     NeedMatches {
         /// Their queue.
         queue: Box<[u8]>,
         /// The text of the filter; empty for all jobs.
         filter: Box<[u8]>,
-    } = NEEDMATCHES(51), SKIPS, Immediate;
+    } = NEEDMATCHES(51), Current, Immediate;
     /// Asks the receiver to queue those of these jobs that are prepared. The sender holds none of them.
     Commit {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = COMMIT(52), SKIPS, Immediate;
-    /// Like YOURJOBS, but sends only the IDs, because the receiver has replicas.
-    TakeJobs {
-        /// The jobs, in the order of their queue.
-        jobs: Vec<JobId>,
-    } = TAKEJOBS(53), SKIPS, Immediate;
-    /// The sender has no replicas of these jobs. A node of 0.2 or 0.3 that has sent TAKEJOBS then sends them
-    /// in full.
+    } = COMMIT(52), Current, Immediate;
+    /// The sender has no replicas of these jobs.
     LackJobs {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = LACKJOBS(54), SKIPS, Immediate;
+    } = LACKJOBS(54), Current, Immediate;
     /// The sender's ownership records of jobs. The receiver adopts a newer record, and answers an older one.
     State {
         /// The jobs.
         jobs: Vec<JobReport>,
-    } = STATE(55), OWNERSHIP, if jobs.iter().all(|report| report.job.is_at_least_once()) { Immediate } else { AfterLogAndNodeTable };
+    } = STATE(55), Current, if jobs.iter().all(|report| report.job.is_at_least_once()) { Immediate } else { AfterLogAndNodeTable };
     /// The sender wants to own these jobs.
     Bids {
         /// One for each job.
         bids: Vec<Bid>,
-    } = BID(56), OWNERSHIP, Immediate;
+    } = BID(56), Current, Immediate;
     /// The sender has no objection to these bids.
     Consent {
         /// The jobs, and the numbers of the bids.
         bids: Vec<(JobId, u32)>,
-    } = CONSENT(57), OWNERSHIP, Immediate;
+    } = CONSENT(57), Current, Immediate;
     /// The sender has stored these ends.
     Stored {
         /// The sequence numbers of the END messages.
         ends: EndRange,
-    } = STORED(58), OWNERSHIP, AfterLog;
+    } = STORED(58), Current, AfterLog;
     /// All holders have stored these ends, so the receiver may forget the jobs.
     Settled {
         /// The sequence numbers of the END messages.
         ends: EndRange,
-    } = SETTLED(59), OWNERSHIP, AfterLog;
+    } = SETTLED(59), Current, AfterLog;
     /// The sender has announced all its leases, and delivers nothing more.
-    Stopping = STOPPING(60), OWNERSHIP, Immediate;
+    Stopping = STOPPING(60), Current, Immediate;
     /// Requests one page of jobs or queues for a cluster-wide listing.
     AskPiece {
         /// The request ID.
@@ -315,14 +296,14 @@ with_carried_rows! {
         cursor: u64,
         /// The jobs to search for, or `None` to list all queues.
         search: Option<Box<JobSearch<'a>>>,
-    } = ASKPIECE(64), SKIPS, Immediate;
+    } = ASKPIECE(64), Current, Immediate;
     /// Answers ASKPIECE.
     Piece {
         /// The request ID.
         request_id: u64,
         /// The page of results.
         piece: Box<Piece<'a>>,
-    } = PIECE(65), SKIPS, Immediate;
+    } = PIECE(65), Current, Immediate;
     /// Runs a bulk operation on the receiver's jobs that match a search, on behalf of a client of the sender.
     Order {
         /// The ID of the bulk operation.
@@ -331,14 +312,14 @@ with_carried_rows! {
         ends: bool,
         /// Which jobs.
         search: Box<JobSearch<'a>>,
-    } = ORDER(66), SKIPS, Immediate;
+    } = ORDER(66), Current, Immediate;
     /// Answers ORDER when the bulk operation has finished.
     OrderDone {
         /// The ID of the bulk operation.
         number: u64,
         /// How many jobs there were.
         jobs: u64,
-    } = ORDERDONE(67), SKIPS, Immediate;
+    } = ORDERDONE(67), Current, Immediate;
     /// Asks, before a purge, whether the AOF lacks the records of jobs that have left a queue for others.
     AskUnwritten {
         /// The request ID.
@@ -347,7 +328,7 @@ with_carried_rows! {
         queue: Cow<'a, [u8]>,
         /// How long ago the purge was requested.
         age: Millis,
-    } = ASKUNWRITTEN(68), SKIPS, Immediate;
+    } = ASKUNWRITTEN(68), Current, Immediate;
     /// Answers ASKUNWRITTEN.
     Unwritten {
         /// The request ID.
@@ -356,29 +337,29 @@ with_carried_rows! {
         is_writing: bool,
         /// Whether such records cannot be written.
         is_failing: bool,
-    } = UNWRITTEN(69), SKIPS, Immediate;
+    } = UNWRITTEN(69), Current, Immediate;
     /// Repeats SEEK and OFFER for several queues. Needs protocol level 1.
     Reports {
         /// One for each queue.
         reports: Vec<QueueReport>,
-    } = REPORTS(80), SKIPS, Immediate;
+    } = REPORTS(80), Current, Immediate;
     /// Like ASKEND, for several jobs. Needs protocol level 1.
     AskEnds {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = ASKENDS(81), SKIPS, Immediate;
+    } = ASKENDS(81), Current, Immediate;
     /// Answers ASKENDS for the jobs that the sender holds, and that have not ended. Each ended job gets a TRACE.
     OpenJobs {
         /// The jobs.
         jobs: Vec<JobId>,
-    } = OPENJOBS(82), SKIPS, Immediate;
+    } = OPENJOBS(82), Current, Immediate;
     /// Requests jobs for busy workers, and subscribes to the receiver's supply. Needs protocol level 2.
     Pull {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// The request.
         pull: Pull,
-    } = PULL(83), SKIPS, Immediate;
+    } = PULL(83), Current, Immediate;
     /// Answers PULL, or tells a subscriber that the sender's supply has changed.
     Supply {
         /// The queue.
@@ -389,7 +370,7 @@ with_carried_rows! {
         is_answer: bool,
         /// How many of the jobs for that PULL arrive later, because at-most-once jobs move in two phases.
         following: u32,
-    } = SUPPLY(84), SKIPS, Immediate;
+    } = SUPPLY(84), Current, Immediate;
     /// Asks what the receiver knows about a job and its dead letter. Needs protocol level 2.
     AskShow {
         /// The request ID.
@@ -398,14 +379,14 @@ with_carried_rows! {
         job: JobId,
         /// Whether the jobs and dead letters of three redrives are wanted too.
         follows: bool,
-    } = ASKSHOW(85), SKIPS, Immediate;
+    } = ASKSHOW(85), Current, Immediate;
     /// Answers ASKSHOW.
     Shown {
         /// The request ID.
         request_id: u64,
         /// The jobs that the sender knows. Only the last can be unfinished.
         views: Vec<JobView<'a>>,
-    } = SHOWN(86), SKIPS, Immediate;
+    } = SHOWN(86), Current, Immediate;
     /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once. Needs protocol level 2.
     TryPermits {
         /// The queue.
@@ -418,5 +399,5 @@ with_carried_rows! {
         used: u32,
         /// How many more permits it could use now.
         wanted: u32,
-    } = TRYPERMITS(87), SKIPS, Immediate;
+    } = TRYPERMITS(87), Current, Immediate;
 }

@@ -73,7 +73,7 @@ impl Condition<'_> {
 }
 
 impl Node {
-    /// False for a node before 0.6, which lists no conditions and counts no replicas.
+    /// False for RC1, which lists no conditions and counts no replicas.
     pub(super) fn reports_health(&self) -> bool {
         self.field("health_conditions").is_some()
     }
@@ -97,7 +97,7 @@ impl Node {
         self.number("under_replicated_jobs")
     }
 
-    /// Whether the node counts its retryable jobs that have a single replica. Nodes before 0.7 do not.
+    /// Whether the node counts its retryable jobs that have a single replica. RC1 does not.
     pub(super) fn counts_unreplicated_jobs(&self) -> bool {
         self.field("unreplicated_jobs").is_some()
     }
@@ -201,7 +201,7 @@ pub(super) fn stranded_jobs_warning(nodes: &[Node], missing: &[(Member, String)]
     let members = missing.iter().map(|(member, _)| member);
     let down = Vec::from_iter(members.filter(|member| node_that_reaches(nodes, member).is_none()));
     let lost = Vec::from_iter(down.iter().filter(|member| !member.has("noaddr")));
-    // The nodes know nothing of a loss before they suspect the member, and those before 0.8 never do.
+    // The nodes know nothing of a loss before they suspect the member, and RC1 never does.
     let is_unknown = lost.iter().any(|member| !member.is_failing())
         || nodes.iter().all(|node| node.field("unverified_nodes").is_none());
     (!lost.is_empty() && down.len() > 1 && (is_unknown || has_unverified_nodes(nodes))).then(|| {

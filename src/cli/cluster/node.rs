@@ -393,7 +393,7 @@ fn member(line: &str) -> Option<Member> {
     })
 }
 
-/// Resolves a host name to an IP address, because the CLUSTER MEET of old nodes accepts no names.
+/// Resolves a host name to an IP address, because the CLUSTER MEET of RC1 accepts no names.
 fn resolve_host(host: &str, port: u16) -> Result<IpAddr, Fault> {
     let found = listening_address((host, port)).ok();
     found.map(|address| address.ip()).ok_or_else(|| Fault::Unreachable(format!("{host} has no address")))

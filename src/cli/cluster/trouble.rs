@@ -151,7 +151,7 @@ pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId)
     Ok(if letter.is_none() && missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
-/// Runs SHOW with HISTORY, and falls back to plain SHOW for earlier releases, which reject that option.
+/// Runs SHOW with HISTORY, and falls back to plain SHOW for RC1, which rejects that option.
 fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
     match node.request(&[b"SHOW".as_slice(), id, b"HISTORY"]) {
         Err(Fault::Refused(_)) => node.request(&[b"SHOW".as_slice(), id]),
@@ -164,7 +164,7 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     let mut queues = BTreeSet::new();
     for node in nodes {
         queues.extend(node.queue_names(MOST_QUEUES)?.into_iter().filter(|name| name.ends_with(b".dead")));
-        // Old servers have no policies.
+        // RC1 has no policies.
         let Ok(policies) = node.request(&["QCONF", "LIST"]) else { continue };
         for row in policies.elements().unwrap_or_default() {
             let words: Vec<&[u8]> =
@@ -353,7 +353,7 @@ fn jobs_with_workers(node: &mut Node, found: &mut Vec<Finding>) -> Result<(), Fa
     scan(node, "working", |job| jobs.push((number(job, "ctime"), text(job, "id"), text(job, "queue"))))?;
     jobs.sort_unstable();
     for (_, id, queue) in jobs.into_iter().take(MOST_JOBS) {
-        // Old servers do not support the WORKER option.
+        // RC1 does not support the WORKER option.
         let Ok(shown) = node.request(&["SHOW", id.as_str(), "WORKER"]) else { return Ok(()) };
         let (worker, name) = (text(&shown, "worker"), text(&shown, "worker-name"));
         let had_for =

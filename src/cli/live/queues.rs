@@ -15,9 +15,9 @@ pub(super) struct Queue {
     pub(super) jobs_out: u64,
     /// Clients that wait for a job.
     pub(super) waiting: u64,
-    /// Jobs held by workers. Old servers do not report this.
+    /// Jobs held by workers. RC1 does not report this.
     pub(super) in_flight: Option<u64>,
-    /// Seconds since the first job was created. Old servers do not report this.
+    /// Seconds since the first job was created. RC1 does not report this.
     pub(super) oldest: Option<u64>,
     /// Jobs dead-lettered since the queue was created.
     pub(super) dead: u64,

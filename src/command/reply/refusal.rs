@@ -21,7 +21,7 @@ const BARRIER_WITHOUT_GROUP: &str =
     "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
 const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
 const AFTER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for AFTER; upgrade all nodes first";
-const TOO_MANY_BINDINGS: &str = "ERR The limit for bindings is reached: those of one topic may take 1 MB, or 16 KB beside nodes of earlier releases, and a name 16 KB; remove some with QUNBIND";
+const TOO_MANY_BINDINGS: &str = "ERR The limit for bindings is reached: those of one topic may take 1 MB, and a name 16 KB; remove some with QUNBIND";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
 const QUEUE_FULL: &str = "FULL Queue has no room for new jobs (max-length, max-bytes of QCONF), try later";
 const TENANT_OVERHEAD_FULL: &str = "FULL Tenant has no room for more job records, queues or blocked clients (tenant-max-bytes of QCONF), try later";

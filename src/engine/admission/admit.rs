@@ -12,13 +12,11 @@ use super::costs::{check_memory_for, check_node, check_tenants_for_records, purp
 use super::origin::Origin;
 use super::targets::Content;
 use super::{capacity, routes, targets};
-use crate::bus::Features;
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::replication::adding::create;
-use crate::engine::replication::adding::placement::DISK_FEATURES;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
@@ -379,8 +377,14 @@ fn check_replicas(
         return Ok(());
     }
     let reachable = u64::from(local.nodes.expected_targets().len());
-    let disks =
-        || local.nodes.members_maybe_with(DISK_FEATURES).intersection(local.nodes.expected_targets()).len();
+    let disks = || {
+        local
+            .nodes
+            .members_with_aof()
+            .union(local.nodes.unknown_members())
+            .intersection(local.nodes.expected_targets())
+            .len()
+    };
     match needed <= reachable {
         true if on_disk && needed > u64::from(disks()) => Err(Refusal::NotEnoughDisks),
         true => Ok(()),
@@ -431,7 +435,7 @@ fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), R
     if is_barrier(job) {
         check_barrier(local, job)?;
     }
-    if is_awaiting(&job.extras) && local.nodes.has_member_without(Features::DEPENDENCIES) {
+    if is_awaiting(&job.extras) && local.nodes.has_rc1_member() {
         return Err(Refusal::AfterUnsupported);
     }
     if !job.extras.is_empty()
@@ -452,7 +456,7 @@ fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), R
 fn check_barrier(local: &Local, job: &AddJob<'_>) -> Result<(), Refusal> {
     if !is_grouped(job) {
         Err(Refusal::BarrierWithoutGroup)
-    } else if local.nodes.has_member_without(Features::BARRIERS) {
+    } else if local.nodes.has_rc1_member() {
         Err(Refusal::BarrierUnsupported)
     } else {
         Ok(())

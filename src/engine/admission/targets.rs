@@ -10,7 +10,6 @@ use std::collections::BTreeSet;
 use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
 use super::costs::{check_fan_out_capacity, logged_by_fan_out};
 use super::origin::Origin;
-use crate::bus::Features;
 use crate::engine::api::{AddJob, PolicyField, Refusal};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
@@ -78,9 +77,9 @@ pub(super) fn add_targets(
     }
     let (mut targets, mut ttls, mut last_retry) = (Vec::new(), Vec::new(), None);
     let mut purged_until = None;
-    // At-most-once jobs must have no replicas, but older members would create some, and a group needs them.
+    // At-most-once jobs must have no replicas, but RC1 members would create some, and a group needs them.
     let allows_at_most_once =
-        local.nodes.with_ownership() == local.nodes.members() && job.extras.get(GROUP).is_none();
+        local.nodes.current_members() == local.nodes.members() && job.extras.get(GROUP).is_none();
     for (number, queue) in lists.iter().enumerate().flat_map(|(n, list)| list.iter().map(move |it| (n, *it)))
     {
         // A queue that matches several bindings gets the job once.
@@ -110,8 +109,7 @@ pub(super) fn add_targets(
         }
     }
     local.store.agenda.effort.add_jobs(lists.iter().map(Vec::len).sum());
-    // A node of an earlier release may have joined since the bindings were made.
-    if !can_all_read_targets(local, targets.len() + ttls.len()) && origin.obeys_limits() {
+    if targets.len() + ttls.len() > 3 * MAX_TARGETS && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
     }
     set_targets(job, &targets, &ttls, terms);
@@ -234,16 +232,4 @@ pub(crate) fn unmatched_targets(store: &Store, job: &Job) -> Option<BTreeSet<Box
 /// Whether a binding of the topic has a filter with BODY.
 pub(super) fn routes_by_body(store: &Store, topic: &[u8]) -> bool {
     store.queues.policies.bindings(topic).any(Bindings::read_bodies)
-}
-
-/// Whether every member can read a job whose target lists take `bytes` bytes in addition to its other extras.
-fn can_all_read_targets(local: &Local, bytes: usize) -> bool {
-    // Earlier releases read at most 256 KiB of extras, which must hold the job's other extras too.
-    const EARLIER_RELEASES_MAX_BYTES: usize = 180 * 1024;
-    bytes <= EARLIER_RELEASES_MAX_BYTES || (bytes <= 3 * MAX_TARGETS && !has_earlier_releases(local))
-}
-
-/// Whether some member runs a release that cannot read large extras.
-pub(crate) fn has_earlier_releases(local: &Local) -> bool {
-    !local.nodes.members_known_without(Features::LARGE_EXTRAS).is_empty()
 }

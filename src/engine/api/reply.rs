@@ -144,8 +144,6 @@ pub enum NackState {
     AlreadyDead,
     /// The job has ended, because it was cancelled while its worker had it.
     Cancelled,
-    /// The job's owner has accepted the NACK, but is of a release that reports no state.
-    Accepted,
 }
 
 impl NackState {
@@ -161,7 +159,6 @@ impl NackState {
             NackState::Dead => "dead",
             NackState::AlreadyDead => "already-dead",
             NackState::Cancelled => "cancelled",
-            NackState::Accepted => "accepted",
         }
     }
 }

@@ -4,8 +4,8 @@
 //! not have known the sender yet, and because clocks drift.
 
 use super::{Cluster, StepContext};
+use crate::bus::Message;
 use crate::bus::level::Level;
-use crate::bus::{Features, Message};
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 const INTERVAL: ExpBackoff = ExpBackoff::new(Millis(500), Millis(16_000));
@@ -20,10 +20,6 @@ pub(super) struct About {
     /// How many milliseconds its wall clock was ahead of the engine's time, in the last two messages. One message may
     /// have been delayed.
     clock_ahead: [Option<i64>; 2],
-    /// Its protocol level, once announced. It is reset with the link, since the member may come back as another version.
-    pub(super) level: Option<Level>,
-    /// The level that it last announced, on any link.
-    last_level: Option<Level>,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -61,44 +57,22 @@ impl Cluster {
         self.send_bans(NodeSet::only(node), step);
     }
 
-    /// Handles ABOUT.
+    /// Handles ABOUT. The driver has checked its level.
     pub(in crate::engine) fn about_message(
         &mut self,
         sender: NodeIndex,
-        (zone, wall_time, level): (Vec<u8>, UnixMillis, Level),
+        (zone, wall_time): (Vec<u8>, UnixMillis),
         now: UnixMillis,
     ) {
+        self.confirm_release();
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
-            (row.about.level, row.about.last_level) = (Some(level), Some(level));
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
         if has_moved {
             self.review_zones();
         }
-    }
-
-    /// Returns the members that have announced at least this protocol level on their current link.
-    pub(in crate::engine) fn members_at(&self, level: Level) -> NodeSet {
-        self.members().filter(|node| self.table[node].about.level >= Some(level))
-    }
-
-    /// Returns those, and the members with all of today's features whose level has yet to arrive.
-    pub(in crate::engine) fn members_possibly_at(&self, level: Level) -> NodeSet {
-        let unannounced =
-            self.members_with(Features::OURS).filter(|node| self.table[node].about.level.is_none());
-        self.members_at(level).union(unannounced)
-    }
-
-    /// Whether any member has a lower protocol level, or had one when it was last heard.
-    pub(in crate::engine) fn has_member_below(&self, level: Level) -> bool {
-        // Every node that has this feature sends ABOUT, and no other has a level.
-        self.has_member_without(Features::SENDS_ABOUT)
-            || self
-                .members()
-                .iter()
-                .any(|node| self.table[node].about.last_level.is_some_and(|last| last < level))
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

@@ -20,8 +20,8 @@ const LOG_HOLD_AFTER: Millis = Millis(1000);
 /// For this long, a node that this one has just met may be too new to know of a removal.
 const TIME_TO_LEARN_BANS: Millis = Millis(3000);
 
-/// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten. Earlier releases ignore gossip about
-/// themselves. In a PING, such an entry releases the receiver's address (`expectation.rs`).
+/// The flags of the gossip entry by which a PONG tells its receiver that it was forgotten.
+/// In a PING, such an entry releases the receiver's address (`expectation.rs`).
 pub(super) const FORGOTTEN: NodeFlags =
     NodeFlags::from_bits(NodeFlags::HANDSHAKE.bits() | NodeFlags::NOADDR.bits() | NodeFlags::LEAVING.bits());
 

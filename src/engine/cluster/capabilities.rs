@@ -1,25 +1,61 @@
-//! Selects members by the protocol features that they have announced, so that no node is sent a message it cannot
-//! read.
+//! Selects members by the protocol that they speak, so that no node is sent a message it cannot read.
 //!
-//! Each heartbeat announces its sender's `Features`. `BATCH` is a compact frame format that Disque 1.0-rc1 lacks,
-//! `SKIPS` says that the node skips messages it does not know, and `EXTRAS` that it stores the optional fields of
-//! jobs.
+//! On each link, a member is in one of three states:
+//!
+//! - *current*: it has announced its features, and runs 0.12.0 or later (`old_releases.rs` has the exception);
+//! - *RC1*: it has answered without features, and runs Disque 1.0-rc1;
+//! - *unknown*: it has not answered yet, or has no link. It is sent only what RC1 understands.
 
 use super::Cluster;
 use super::health::{Connection, Pace};
-use crate::bus::{Features, Message};
+use crate::bus::{Audience, Features, Message};
 use crate::engine::api::Effects;
 use crate::types::NodeSet;
 
 impl Cluster {
-    /// Returns the members that understand the HELDBACK message, which announces a job's backoff.
-    pub(crate) fn members_with_backoff(&self) -> NodeSet {
-        self.members_with(Features::BATCH.union(Features::BACKOFF))
+    #[inline]
+    pub(crate) fn current_members(&self) -> NodeSet {
+        self.table.current()
     }
 
-    /// Returns the recipients that can be sent a request (they announced `SKIPS`).
+    #[inline]
+    pub(crate) fn rc1_members(&self) -> NodeSet {
+        self.table.rc1()
+    }
+
+    pub(crate) fn unknown_members(&self) -> NodeSet {
+        self.current_or_unknown_members().without(self.current_members())
+    }
+
+    #[inline]
+    pub(crate) fn current_or_unknown_members(&self) -> NodeSet {
+        self.members().without(self.rc1_members())
+    }
+
+    /// Returns the members that are RC1, or were when they last answered.
+    pub(crate) fn last_rc1_members(&self) -> NodeSet {
+        self.members().without(self.current_members()).filter(|node| self.table[node].speaks_rc1())
+    }
+
+    /// Whether any member is RC1, or was when it last answered.
+    pub(crate) fn has_rc1_member(&self) -> bool {
+        !self.last_rc1_members().is_empty()
+    }
+
+    /// Returns the members that announce a state, such as [`Features::FULL`].
+    pub(super) fn members_with(&self, state: Features) -> NodeSet {
+        self.current_members()
+            .filter(|node| self.table[node].features.is_some_and(|bits| bits.contains(state)))
+    }
+
+    /// Returns the members that can be asked for a replica on disk.
+    pub(crate) fn members_with_aof(&self) -> NodeSet {
+        self.members_with(Features::DISK)
+    }
+
+    /// Returns the current members that can be sent a request.
     pub(crate) fn request_recipients(&self) -> NodeSet {
-        self.members_with(Features::SKIPS).intersection(self.with(Connection::Up))
+        self.current_members().intersection(self.with(Connection::Up))
     }
 
     /// Returns those of them that a cluster-wide query asks and waits for.
@@ -27,24 +63,7 @@ impl Cluster {
         self.request_recipients().without(self.with(Pace::Lagging))
     }
 
-    /// Returns the members that support jobs with keys.
-    pub(crate) fn holders_of_keys(&self) -> NodeSet {
-        self.members_with(KEYS)
-    }
-
-    /// Returns the members that have not yet announced their features on their current link.
-    pub(crate) fn members_with_unknown_features(&self) -> NodeSet {
-        self.members_maybe_with(Features::EXTRAS).without(self.members_with(Features::EXTRAS))
-    }
-
-    /// Whether any member lacks some of `features`, or lacked them when it last announced its features.
-    pub(crate) fn has_member_without(&self, features: Features) -> bool {
-        let lacks = |node| self.table[node].last_features.is_some_and(|known| !known.contains(features));
-        self.members().iter().any(lacks)
-            || !self.members_known_without(features).union(self.rc1_members()).is_empty()
-    }
-
-    /// Sends `message` to each of `nodes` that has the features which the message needs.
+    /// Sends `message` to each of `nodes` that understands it.
     pub(crate) fn send_if_supported(
         &mut self,
         nodes: NodeSet,
@@ -55,9 +74,13 @@ impl Cluster {
         self.send_all(able, message, out);
     }
 
-    /// Returns those of `nodes` that have the features which `message` needs.
+    /// Returns those of `nodes` that understand `message`.
     pub(crate) fn able_to_read(&self, nodes: NodeSet, message: &Message<'_>) -> NodeSet {
-        message.needs().map_or(nodes, |features| nodes.intersection(self.members_with(features)))
+        match message.audience() {
+            Audience::All => nodes,
+            Audience::Current => nodes.intersection(self.current_members()),
+            Audience::WithAof => nodes.intersection(self.members_with_aof()),
+        }
     }
 
     /// Returns the smallest number of members that is more than half of the cluster.
@@ -65,6 +88,3 @@ impl Cluster {
         (self.size() / 2 + 1) as u16
     }
 }
-
-/// The features that a node must announce to hold jobs with keys.
-pub(crate) const KEYS: Features = Features::BATCH.union(Features::EXTRAS).union(Features::KEYS);

@@ -12,7 +12,7 @@ use rand::Rng as _;
 
 use super::health::{Connection, Pace, Verdict};
 use super::{Cluster, Event, StepContext};
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis, limits};
 
 /// The interval of the extra ping to a randomly chosen member.
@@ -145,7 +145,7 @@ impl Cluster {
             } else if self.is_bootstrapping
                 && row.admitted_at.is_some()
                 && !row.has_forgotten_me
-                && self.members_with(Features::REPORTS_BANS).contains(node)
+                && self.current_members().contains(node)
             {
                 // The member would report a ban, so its handshake must have timed out while this node was stalled.
                 self.table.update(node, |row| row.needs_meet = true);

@@ -416,10 +416,13 @@ impl Cluster {
         self.wake(now);
     }
 
-    /// Updates a member's leaving flag and features from its header.
+    /// Updates a member's leaving flag, release and features from its header.
     fn learn_from_header(&mut self, node: NodeIndex, header: &Header, step: &mut StepContext<'_>) {
-        let row = &self.table[node];
-        if row.leaving != header.leaving {
+        self.is_release_confirmed |= header.features.is_none();
+        if self.table[node].runs_old_release {
+            self.table.update(node, |row| row.runs_old_release = false);
+        }
+        if self.table[node].leaving != header.leaving {
             self.table.update(node, |row| row.leaving = header.leaving);
             let does =
                 if header.leaving { "is leaving, and gets no more replicas" } else { "is no longer leaving" };

@@ -118,8 +118,8 @@ pub(super) struct Lag {
     pub(super) down: NodeSet,
     last_down_at: Option<UnixMillis>,
     pub(super) partial_partition: PartialPartition,
-    /// Whether all members have [`Features::SILENCE`], and so replace a silent or unstable coordinator. Otherwise this
-    /// node keeps such a coordinator until the node timeout, like the older members, so that all choose the same one.
+    /// Whether no member is RC1, so that all replace a silent or unstable coordinator. Otherwise this node keeps such a
+    /// coordinator until the node timeout.
     pub(super) all_support_silence: bool,
     /// The senders of messages since the last review.
     recent_senders: NodeSet,
@@ -458,7 +458,7 @@ impl Cluster {
         let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
         self.lag.avoided = slow.union(self.lag.lagging).union(self.with(Process::InCrashLoop));
         self.lag.full = self.members_with(Features::FULL);
-        self.lag.all_support_silence = !self.has_member_without(Features::SILENCE);
+        self.lag.all_support_silence = !self.has_rc1_member();
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
         self.report_silence(now, step.out);

@@ -243,7 +243,6 @@ impl Cluster {
             row.spoke_rc1 = row.speaks_rc1();
             row.link = None;
             row.features = None;
-            row.about.level = None;
             row.dial = dial;
         });
     }

@@ -29,6 +29,7 @@ mod lag;
 mod links;
 mod node_table;
 mod non_members;
+mod old_releases;
 mod partial_partitions;
 mod partners;
 pub(super) mod placement;
@@ -53,7 +54,7 @@ use rand::rngs::StdRng;
 use super::api::effect::{Effect, Effects, Outgoing, SendTo};
 use super::api::input::LinkId;
 use super::api::settings::EngineSettings;
-use crate::bus::{Features, Message, NodeFlags, NodeLine, NodesConf};
+use crate::bus::{Message, NodeFlags, NodeLine, NodesConf};
 use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use forgotten_nodes::Forgotten;
 use handshake::Handshake;
@@ -116,6 +117,8 @@ pub(in crate::engine) struct Cluster {
     expectation: expectation::Expectation,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
+    /// Whether a member has shown in this run that it runs RC1, or 0.12.0 or later.
+    is_release_confirmed: bool,
     /// This node's IP address as its peers see it. Unknown until a peer connects.
     ip: Option<IpAddr>,
     /// When a peer last connected to `ip` with a PING or MEET.
@@ -200,6 +203,7 @@ impl Cluster {
             sentinel: sentinel_mode::SentinelMode::default(),
             expectation: expectation::Expectation::new(is_new, myself.flags),
             wall_ahead: 0,
+            is_release_confirmed: false,
             ip: None,
             ip_used: now,
             leaving: myself.flags.has(NodeFlags::LEAVING),
@@ -280,31 +284,6 @@ impl Cluster {
     /// Returns the other members.
     pub(in crate::engine) fn members(&self) -> NodeSet {
         self.table.members()
-    }
-
-    /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
-    pub(in crate::engine) fn with_batches(&self) -> NodeSet {
-        self.table.with_batches()
-    }
-
-    /// Returns the members that have announced all of `features`.
-    pub(in crate::engine) fn members_with(&self, features: Features) -> NodeSet {
-        self.table.members_with(features)
-    }
-
-    /// Returns the members that have announced all of `features`, or whose features are not known yet.
-    pub(in crate::engine) fn members_maybe_with(&self, features: Features) -> NodeSet {
-        self.table.members_maybe_with(features)
-    }
-
-    /// Returns the members that have announced their features on their current link, and lack some of `features`.
-    pub(in crate::engine) fn members_known_without(&self, features: Features) -> NodeSet {
-        self.table.members().without(self.table.members_maybe_with(features))
-    }
-
-    /// Returns the members that speak only RC1's protocol, or did when they last answered.
-    pub(in crate::engine) fn rc1_members(&self) -> NodeSet {
-        self.table.rc1_members()
     }
 
     /// Finds another member by its ID. Returns `None` for this node's own ID.

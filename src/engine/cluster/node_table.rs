@@ -133,6 +133,8 @@ pub(super) struct Node {
     pub(super) last_features: Option<Features>,
     /// Whether the node spoke only RC1's protocol when it last answered on a link that has since closed.
     pub(super) spoke_rc1: bool,
+    /// Whether the driver refuses the node (`old_releases.rs`).
+    pub(super) runs_old_release: bool,
     pub(super) link: Option<Link>,
     /// When the oldest unanswered ping was sent.
     pub(super) ping_sent: Option<UnixMillis>,
@@ -177,6 +179,7 @@ impl Node {
             features: None,
             last_features: None,
             spoke_rc1: false,
+            runs_old_release: false,
             link: None,
             ping_sent: None,
             pong_received: None,
@@ -283,12 +286,7 @@ impl Node {
 
     /// Whether the node speaks only RC1's protocol, or did when it last answered.
     pub(super) fn speaks_rc1(&self) -> bool {
-        if self.has_announced_features() { !self.knows(Features::BATCH) } else { self.spoke_rc1 }
-    }
-
-    /// Whether the node has announced all of `features` on its current link.
-    fn knows(&self, features: Features) -> bool {
-        self.features.is_some_and(|known| known.contains(features))
+        if self.has_announced_features() { self.features.is_none() } else { self.spoke_rc1 }
     }
 }
 
@@ -330,10 +328,9 @@ pub(super) struct NodeTable {
     /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
     sets: HealthSets,
-    /// This set and the following ones are described at the methods of the same names.
-    extended: NodeSet,
-    with_ownership: NodeSet,
-    without_ownership: NodeSet,
+    /// This set and the next are described at the methods of the same names.
+    current: NodeSet,
+    rc1: NodeSet,
 }
 
 impl NodeTable {
@@ -346,9 +343,8 @@ impl NodeTable {
             members: NodeSet::EMPTY,
             size: 1,
             sets: HealthSets::default(),
-            extended: NodeSet::EMPTY,
-            with_ownership: NodeSet::EMPTY,
-            without_ownership: NodeSet::EMPTY,
+            current: NodeSet::EMPTY,
+            rc1: NodeSet::EMPTY,
         }
     }
 
@@ -370,37 +366,14 @@ impl NodeTable {
         &self.sets
     }
 
-    /// Returns the members that support extensions to RC1's protocol ([`Features::BATCH`]).
-    pub(super) fn with_batches(&self) -> NodeSet {
-        self.extended
+    /// Returns the members that have announced features on their current link.
+    pub(super) fn current(&self) -> NodeSet {
+        self.current
     }
 
-    /// Returns the members that have announced all of `features`.
-    pub(super) fn members_with(&self, features: Features) -> NodeSet {
-        let able = self.members.iter().filter(|node| self[*node].knows(features));
-        able.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
-    }
-
-    /// Returns the members that have announced all of `features`, or whose features are not known yet.
-    pub(super) fn members_maybe_with(&self, features: Features) -> NodeSet {
-        let unknown = self.members.iter().filter(|node| !self[*node].has_announced_features());
-        unknown.fold(self.members_with(features), |set, node| set.union(NodeSet::only(node)))
-    }
-
-    /// Returns the members that speak only RC1's protocol, or did when they last answered.
-    pub(super) fn rc1_members(&self) -> NodeSet {
-        let old = self.members.iter().filter(|node| self[*node].speaks_rc1());
-        old.fold(NodeSet::EMPTY, |set, node| set.union(NodeSet::only(node)))
-    }
-
-    /// Returns the members that have announced the ownership protocol.
-    pub(super) fn with_ownership(&self) -> NodeSet {
-        self.with_ownership
-    }
-
-    /// Returns the members that have answered on their current link without announcing the ownership protocol.
-    pub(super) fn without_ownership(&self) -> NodeSet {
-        self.without_ownership
+    /// Returns the members that have answered on their current link without any.
+    pub(super) fn rc1(&self) -> NodeSet {
+        self.rc1
     }
 
     /// Returns the number of members, including this node and failed ones.
@@ -528,11 +501,9 @@ impl NodeTable {
         self.members.set(node, member);
         self.size = 1 + self.members.len() as u16;
         self.sets.update(node, row);
-        self.extended.set(node, member && row.is_some_and(|row| row.knows(Features::BATCH)));
-        let knows_ownership = member && row.is_some_and(|row| row.knows(Features::OWNERSHIP));
-        self.with_ownership.set(node, knows_ownership);
-        self.without_ownership
-            .set(node, member && !knows_ownership && row.is_some_and(Node::has_announced_features));
+        let is_current = member && row.is_some_and(|row| row.features.is_some());
+        self.current.set(node, is_current);
+        self.rc1.set(node, member && !is_current && row.is_some_and(Node::has_announced_features));
     }
 
     /// Checks the ID index and the cached sets against the rows.
@@ -545,7 +516,7 @@ impl NodeTable {
                 return Err(format!("{} is not found in its row {node:?}", row.id));
             }
         }
-        let sets = |table: &NodeTable| (table.members, table.sets, table.extended);
+        let sets = |table: &NodeTable| (table.members, table.sets, table.current, table.rc1);
         if sets(&rebuilt) != sets(self) || self.by_id.len() != self.iter().count() {
             return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&rebuilt)));
         }

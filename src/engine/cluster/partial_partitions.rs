@@ -6,7 +6,7 @@
 use super::Cluster;
 use super::gossip::MAX_SUSPECTS;
 use super::health::Verdict;
-use crate::bus::{Features, Gossip, NodeFlags};
+use crate::bus::{Gossip, NodeFlags};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a change must last, beyond the ping interval. Nodes notice the loss or return of a member one after another.
@@ -39,7 +39,7 @@ impl Cluster {
     pub(super) fn review_partial_partition(&mut self, now: UnixMillis) {
         let lost =
             self.suspected_or_failed().fold(self.lag.silent, |set, node| set.union(NodeSet::only(node)));
-        let heard = self.members_with(Features::SILENCE).without(lost.union(self.lag.unheard));
+        let heard = self.current_members().without(lost.union(self.lag.unheard));
         let disagrees = heard.iter().any(|node| self.lost_by(node) != lost);
         let delay = Millis(self.ping_interval().0 + SETTLING_TIME.0);
         let state = &mut self.lag.partial_partition;

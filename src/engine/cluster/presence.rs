@@ -140,23 +140,4 @@ impl Cluster {
     pub(in crate::engine) fn watch_closely(&mut self, nodes: NodeSet, interval: Millis) {
         self.watched = (nodes, interval);
     }
-
-    /// Returns the members that are known to speak the ownership protocol.
-    #[inline]
-    pub(in crate::engine) fn with_ownership(&self) -> NodeSet {
-        self.table.with_ownership()
-    }
-
-    /// Returns the members that speak the ownership protocol, and those whose features are not known yet.
-    #[inline]
-    pub(in crate::engine) fn maybe_with_ownership(&self) -> NodeSet {
-        self.members().without(self.without_ownership())
-    }
-
-    /// Returns the members that are known not to speak the ownership protocol: Disque 1.0-rc1, and versions before
-    /// 0.4.
-    #[inline]
-    pub(in crate::engine) fn without_ownership(&self) -> NodeSet {
-        self.table.without_ownership()
-    }
 }

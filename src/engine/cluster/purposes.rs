@@ -5,7 +5,6 @@
 
 use super::Cluster;
 use super::health::{Capacity, Connection, Intent, Pace, Process, Verdict};
-use crate::bus::Features;
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
 const MYSELF: NodeSet = NodeSet::only(NodeIndex::MYSELF);
@@ -98,7 +97,7 @@ impl Cluster {
 
     /// Returns the members that vote on ordered groups. Full and leaving nodes vote too, because they still hold jobs.
     pub(crate) fn voters(&self) -> NodeSet {
-        self.with(Connection::Mutual).intersection(self.members_with(Features::GROUPS))
+        self.with(Connection::Mutual).intersection(self.current_members())
     }
 
     /// Returns the members whose reports an empty node awaits before it is ready. A silent one could hold it up for ever.
@@ -130,9 +129,7 @@ impl Cluster {
 
     /// Returns the members to which clients in Sentinel mode may be sent.
     pub(crate) fn sentinel_candidates(&self) -> NodeSet {
-        self.peers_on_this_side()
-            .without(self.with(Intent::Leaving))
-            .intersection(self.members_with(Features::SENTINEL))
+        self.peers_on_this_side().without(self.with(Intent::Leaving)).intersection(self.current_members())
     }
 }
 

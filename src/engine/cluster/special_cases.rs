@@ -63,7 +63,7 @@ impl Cluster {
 
 // Coordinators and limits.
 impl Cluster {
-    /// Returns the members that coordinate no queues because they are silent. While an older member would keep such a
+    /// Returns the members that coordinate no queues because they are silent. While an RC1 member would keep such a
     /// coordinator until the node timeout, all do, so that they choose alike.
     pub(crate) fn silent_coordinators(&self) -> NodeSet {
         if self.lag.all_support_silence {
@@ -155,11 +155,11 @@ impl Cluster {
     /// Returns the members among which the others have probably chosen the master, for a node that cannot speak for them.
     /// In a minority, these are the ones that it does not reach. The second set is for the case that the first is empty.
     pub(crate) fn likely_masters(&self, now: UnixMillis) -> [NodeSet; 2] {
-        let may_support =
-            |node| self.table[node].last_features.is_none_or(|last| last.contains(Features::SENTINEL));
-        let staying =
-            self.with(Connection::Addressed).without(self.with(Intent::Leaving)).without(self.rc1_members());
-        let running = staying.without(self.with(Process::Exited(now))).filter(may_support);
+        let staying = self
+            .with(Connection::Addressed)
+            .without(self.with(Intent::Leaving))
+            .without(self.last_rc1_members());
+        let running = staying.without(self.with(Process::Exited(now)));
         let best = if self.is_in_minority(now) {
             running.without(self.peers_on_this_side())
         } else {

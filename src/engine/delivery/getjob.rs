@@ -97,7 +97,7 @@ impl Delivery {
             let mark = out.rows_mark();
             self.take_round_robin(local, &queues, count, Terms { lease, prefix: None }, out);
             let rows = out.rows_since(mark);
-            if !local.coordinators.old_members().is_empty() {
+            if !local.nodes.rc1_members().is_empty() {
                 self.ask_rc1_nodes_for_empty_queues(local, names(), out);
             }
             if rows.is_empty()

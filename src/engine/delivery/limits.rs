@@ -29,7 +29,6 @@ use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::watching::repeat_supply_reports;
 use crate::bus::Matching;
-use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
@@ -163,13 +162,9 @@ pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
     }
 }
 
-/// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). An older coordinator would send
-/// no notice. Under a rate, the requests of a pattern stand too, since its workers take whichever of many queues gets a permit.
+/// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). Under a rate, the requests of
+/// a pattern stand, since its workers take whichever of many queues gets a permit.
 fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
-    let (queues, coordinator) =
-        (&local.store.queues, local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id)));
-    let notifies =
-        |node| node == NodeIndex::MYSELF || local.nodes.members_at(Level::PERMIT_NOTICES).contains(node);
-    coordinator.is_none_or(notifies)
-        && (queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queue_id).next().is_none())
+    let queues = &local.store.queues;
+    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queue_id).next().is_none()
 }

@@ -25,7 +25,6 @@ use super::getjob::charges::charge_for_pattern;
 use super::getjob::gathering::GATHER_TIMEOUT;
 use super::getjob::waiters::Continuation;
 use super::limits::awaits_permit;
-use crate::bus::level::Level;
 use crate::engine::api::request::topics::GetByPattern;
 use crate::engine::api::request::{Wait, With};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -244,8 +243,7 @@ impl Delivery {
         queues.truncate(MAX_QUEUES);
         // In a cluster, a worker in a line counts as demand, so the queue's coordinator routes a new job here at once.
         let max_matching = if local.nodes.is_alone() { MAX_QUEUES_ALONE } else { MAX_QUEUES };
-        let suppliers = local.coordinators.peers().union(local.coordinators.old_members());
-        let all_announce = local.nodes.members_at(Level::CHEAP_WAITS).contains_all(suppliers);
+        let all_announce = local.nodes.rc1_members().is_empty();
         let max_limited = if all_announce { MAX_LIMITED_QUEUES } else { MAX_QUEUES };
         queues.extend(local.store.queues.few_with_prefix(
             &prefix,

@@ -219,7 +219,7 @@ pub(super) fn retry_dead_letter_fan_out(
 /// metadata.
 pub(super) fn can_dead_letter(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
-    // A dead letter that passed through an older node has lost its metadata, and is recognized by its queue.
+    // A dead letter that passed through an RC1 node has lost its metadata, and is recognized by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
         || (queue.ends_with(DEAD_SUFFIX) && store.queues.policy(job.queue).dead_queue == DeadQueue::Default);
     // A redrive would deliver a job that its producer never committed.

@@ -9,7 +9,7 @@
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{replacing, retry, worker};
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::resolve::{UNVERIFIED_TOKEN, refusal_unless_repeated};
 use crate::engine::api::reply::NackState;
@@ -20,7 +20,6 @@ use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::ends::outcome::known_end;
-use crate::engine::replication::ends::responsibility::is_first_of;
 use crate::engine::runtime::{Gather, Gathered, WaitsFor};
 use crate::engine::store::{Phase, successor_of};
 use crate::engine::timeouts::ACQUIRING_TIMEOUT;
@@ -39,13 +38,12 @@ const COMMAND: Tag = Tag(1000);
 const SPAN: Tag = Tag(1001);
 const NUMBER: Tag = Tag(1002);
 const REFUSAL: Tag = Tag(1003);
-/// The IDs of the nodes that did not answer the first time.
-const SILENT: Tag = Tag(1004);
+// 0.12.0 sends the tag 1004 in commands, and nothing reads it.
 /// In a result: the sender holds the job, but does not own it. In a command: the receiver is to acquire it.
 const HOLDER: Tag = Tag(1006);
-/// NACK's NOCOUNT. A holder of an earlier release ignores it, and counts the failure.
+/// NACK's NOCOUNT.
 const UNCOUNTED: Tag = Tag(1005);
-/// In a command: NACK's WITHSTATE, which a holder of an earlier release ignores. In a result: the state.
+/// In a command: NACK's WITHSTATE. In a result: the state.
 const STATE: Tag = Tag(1007);
 
 /// The options that [`Fenced`] has no field for.
@@ -260,11 +258,6 @@ impl Forwards {
             (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
             }
-            // An owner of an earlier release answers WITHSTATE with a count.
-            (None, Some(Reply::Int(count))) if worker.command.0.get(STATE).is_some() => {
-                let state = if count > 0 { NackState::Accepted } else { NackState::Unchanged };
-                local.rt.blocked.answer(client, Reply::Nacked(state), out);
-            }
             (None, reply) => local.rt.blocked.answer(client, reply.unwrap_or(stale), out),
             // The owner has answered VERIFY: the token is out of date.
             (Some(_), Some(Reply::Int(0))) => local.rt.blocked.answer(client, stale, out),
@@ -299,21 +292,14 @@ impl Forwards {
         worker.was_silent |= !silent.is_empty()
             || !peers(local).contains_all(possible_peers(local))
             || !collect::knows_all_members(local);
-        // Ask a node that has said that it holds the job. If there is none and some were silent, ask the RC1 nodes.
-        let rc1 = if silent.is_empty() {
-            silent
-        } else {
-            peers(local).intersection(local.nodes.without_ownership()).without(silent)
-        };
-        let asked = worker.holder.map_or(rc1, NodeSet::only).intersection(peers(local));
+        // Ask a node that has said that it holds the job.
+        let asked = worker.holder.map_or(NodeSet::EMPTY, NodeSet::only).intersection(peers(local));
         if asked.is_empty()
             || worker.command.0.get(HOLDER).is_some()
             || matches!(worker.caller, Caller::Client(client) if local.rt.blocked.waits_for(client).is_none())
         {
             return self.settle(local, worker, None, out);
         }
-        let ids: Vec<u8> = silent.iter().flat_map(|node| *local.nodes.id(node).bytes()).collect();
-        worker.command.0.set(SILENT, &ids);
         worker.command.0.set(HOLDER, b"");
         self.forward(local, worker, asked, out);
     }
@@ -419,18 +405,7 @@ impl JobCommands {
             .find(&id)
             .map(|index| &local.store.jobs[index])
             .filter(|job| job.phase != Phase::Ended);
-        let runs = job.is_some_and(|job| match local.nodes.without_ownership().contains(sender) {
-            // An RC1 sender also expects an answer from the holder that ranks first for this job.
-            true => {
-                job.is_in_flight()
-                    || is_first_of(
-                        local,
-                        job.replicas().confirmed().intersection(asked_with(local, sender, command)),
-                        id,
-                    )
-            }
-            false => job.is_owned() || command.get(HOLDER).is_some(),
-        });
+        let runs = job.is_some_and(|job| job.is_owned() || command.get(HOLDER).is_some());
         let is_repeated_nack = command.get(STATE).is_some()
             && command.number(TOKEN).is_some_and(|token| retry::is_dead_by_nack(&local.store, &id, token));
         if is_repeated_nack {
@@ -448,15 +423,6 @@ impl JobCommands {
             cx.out,
         );
     }
-}
-
-/// The other nodes that an RC1 node has forwarded a command to.
-fn asked_with(local: &Local, sender: NodeIndex, command: &Extras<'_>) -> NodeSet {
-    let silent = command.get(SILENT).unwrap_or_default().as_chunks().0.iter();
-    let silent = silent.filter_map(|id| local.nodes.find_member(&NodeId::from_bytes(*id)));
-    silent
-        .chain([sender])
-        .fold(local.nodes.request_recipients(), |nodes, node| nodes.without(NodeSet::only(node)))
 }
 
 /// Sends the result of a forwarded command to the node that forwarded it.
@@ -484,12 +450,12 @@ pub(super) fn send_result(
 
 /// Returns the members to which a command can be forwarded now.
 fn peers(local: &Local) -> NodeSet {
-    local.nodes.request_recipients().intersection(local.nodes.members_with(Features::FORWARDED_COMMANDS))
+    local.nodes.request_recipients()
 }
 
 /// The members that take forwarded commands when they can be reached.
 fn possible_peers(local: &Local) -> NodeSet {
-    local.nodes.members().intersection(local.nodes.members_maybe_with(Features::FORWARDED_COMMANDS))
+    local.nodes.current_or_unknown_members()
 }
 
 /// Whether only another node can check a token of this job.

@@ -19,7 +19,7 @@
 use std::collections::VecDeque;
 
 use super::qconf::gossip;
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
@@ -246,9 +246,8 @@ impl Wait {
         if maybe_up.is_empty() {
             return !local.nodes.is_meeting();
         }
-        // Older versions cannot be probed.
-        self.synced
-            .contains_all(maybe_up.intersection(local.nodes.members_maybe_with(Features::BARRIER_PROBES)))
+        // RC1 cannot be probed.
+        self.synced.contains_all(maybe_up.intersection(local.nodes.current_or_unknown_members()))
             && (!self.is_new_member || local.nodes.expected_targets().len() >= self.reached_by_peers)
     }
 

@@ -80,7 +80,7 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
     match job.state() {
         JobState::WaitReplication => replicator.continue_replication(local, index, out),
         JobState::Active if local.store.is_purged(job) => replicator.end_purged(local, index, out),
-        JobState::Active if !job.is_owned() => replicator.on_replica_timer(local, index, out),
+        JobState::Active if !job.is_owned() => replicator.on_replica_timer(local, index),
         JobState::Active => on_active_timer(local, replicator, index, out),
         JobState::Queued => {}
         JobState::Acked => collect::on_timer(local, index, out),
@@ -153,9 +153,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         Phase::BackingOff if retry::dead_letter_if_exhausted(local, replicator, index, out) => return,
         Phase::BackingOff | Phase::HandingOff | Phase::Suspended => Cause::Released,
         // An RC1 holder may have continued the job, and objects only when it is asked.
-        Phase::Standby
-            if !is_at_most_once && !holders.intersection(local.nodes.without_ownership()).is_empty() =>
-        {
+        Phase::Standby if !is_at_most_once && !holders.intersection(local.nodes.rc1_members()).is_empty() => {
             local.store.mark_ownership_uncertain(index, Stage::Dequeued, now);
             return replicator.watch(local, index);
         }

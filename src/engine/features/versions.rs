@@ -1,7 +1,6 @@
-//! Detects requests with options that a node of an earlier release would ignore. They are refused while such a node is
+//! Detects requests with options that an RC1 node would ignore. They are refused while such a node is
 //! a member.
 
-use crate::bus::Features;
 use crate::engine::api::PolicyField;
 use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::request::topics::{ReplayJobs, TopicRequest};
@@ -13,17 +12,14 @@ use crate::types::value::Value as _;
 /// Whether a request about a whole queue uses an option that some member does not support.
 pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
     let is_new = match request {
-        QueueRequest::Order { search, .. } => {
-            let needed = if search.criteria.ids.is_empty() { Features::CRITERIA } else { Features::ID_LISTS };
-            return search.criteria.is_extended() && local.nodes.has_member_without(needed);
-        }
+        QueueRequest::Order { search, .. } => search.criteria.is_extended(),
         QueueRequest::PauseFor { .. } => true,
         QueueRequest::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {
             *field == PolicyField::Overflow && Overflow::parse(&[value]) == Ok(Overflow::DropExpiring)
         }),
         _ => filter_of(request).is_some_and(Filter::is_extended),
     };
-    is_new && local.nodes.has_member_without(Features::QUEUE_CONTROLS)
+    is_new && local.nodes.has_rc1_member()
 }
 
 /// Returns the request's filter, which other nodes will have to parse.

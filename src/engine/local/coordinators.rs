@@ -6,7 +6,6 @@
 //! coordinator. This file therefore also tracks this node's *side*: the nodes whose shares of each limit it may grant.
 
 use super::Local;
-use crate::bus::Features;
 use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
@@ -38,23 +37,19 @@ struct ActiveNodes {
 /// Which nodes can coordinate queues.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinators {
-    /// The active nodes as of the last update, without those of Disque 1.0-rc1. Kept to detect changes.
+    /// The active nodes as of the last update, without those of Disque 1.0-rc1.
     active: ActiveNodes,
-    /// Those of `active` whose version supports coordinators.
-    eligible: ActiveNodes,
     /// The nodes in a crash loop, which may include this one. They coordinate only if no other node can.
     unstable: NodeSet,
-    /// The members that are too old to support coordinators.
-    rc1: NodeSet,
     /// Oldest first. An entry is dropped at the first change that comes a node timeout or more after it.
     former_sides: Vec<FormerSide>,
     is_partially_partitioned: bool,
 }
 
 impl Coordinators {
-    /// Returns the other nodes that are active and support coordinators, including unstable ones.
+    /// Returns the other nodes that are active, including unstable ones.
     pub(crate) fn peers(&self) -> NodeSet {
-        self.eligible.peers
+        self.active.peers
     }
 
     /// Returns this node's side of a possible partition: the nodes whose shares of each limit it may grant.
@@ -68,13 +63,13 @@ impl Coordinators {
         if self.unstable.contains(NodeIndex::MYSELF) {
             NodeSet::EMPTY
         } else {
-            self.eligible.peers.without(self.unstable)
+            self.active.peers.without(self.unstable)
         }
     }
 
     /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
     pub(crate) fn is_available(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
-        let ActiveNodes { peers, includes_me } = self.eligible;
+        let ActiveNodes { peers, includes_me } = self.active;
         if *node == nodes.me() {
             includes_me
         } else {
@@ -89,34 +84,29 @@ impl Coordinators {
         &self.former_sides
     }
 
-    /// Returns the nodes among which coordinators are selected: the stable eligible nodes, or all eligible nodes if
+    /// Returns the nodes among which coordinators are selected: the stable active nodes, or all active nodes if
     /// none is stable.
     pub(crate) fn candidates(&self) -> NodeSet {
-        let ActiveNodes { peers, includes_me } = self.eligible;
+        let ActiveNodes { peers, includes_me } = self.active;
         let all = if includes_me { peers.union(NodeSet::only(NodeIndex::MYSELF)) } else { peers };
         Some(all.without(self.unstable)).filter(|stable| !stable.is_empty()).unwrap_or(all)
     }
 
     /// Whether there are other nodes that can be asked for a job.
     pub(crate) fn can_poll(&self, nodes: &Cluster) -> bool {
-        !self.eligible.peers.is_empty() && !nodes.is_leaving()
+        !self.active.peers.is_empty() && !nodes.is_leaving()
     }
 
     /// Whether a replica with these flags also offers its job to this node's directory, because no worker waits at
-    /// the sender. The flag is ignored if the sender does not support coordinators.
+    /// the sender. The flag is ignored if the sender is not active.
     pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
-        self.eligible.peers.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
+        self.active.peers.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
     }
 
     /// Whether nodes that reach each other may have different coordinators, or one that does not reach them both.
     #[inline]
     pub(crate) fn is_partially_partitioned(&self) -> bool {
         self.is_partially_partitioned
-    }
-
-    /// Returns the members that are too old to support coordinators.
-    pub(crate) fn old_members(&self) -> NodeSet {
-        self.rc1
     }
 }
 
@@ -131,10 +121,8 @@ impl Local {
     /// have changed. Call this after any change to the cluster.
     pub(super) fn update_coordinators(&mut self) {
         let others = self.nodes.coordinator_candidates();
-        self.coordinators.rc1 = self.nodes.members_known_without(Features::MATCHES);
-        // A node's other features change only together with its link, so they need not be part of the comparison.
         let active = ActiveNodes {
-            peers: others.intersection(self.nodes.with_batches()),
+            peers: others.intersection(self.nodes.current_members()),
             includes_me: !self.nodes.is_leaving(),
         };
         let unstable = self.nodes.unstable_coordinators();
@@ -146,8 +134,6 @@ impl Local {
                 || former_active.peers.without(unstable) != active.peers.without(unstable)
                 || former_active.includes_me != active.includes_me;
             (self.coordinators.active, self.coordinators.unstable) = (active, unstable);
-            let peers = active.peers.intersection(self.nodes.members_with(Features::MATCHES));
-            self.coordinators.eligible = ActiveNodes { peers, ..active };
             if concerns_limits {
                 self.record_former_side(former_side, was_unstable);
             }

@@ -167,7 +167,7 @@ pub(super) fn send_successor_ahead(
         let Some(successor) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
         plan.must_keep_source = nodes;
         let (rc1, confirmed) = (
-            nodes.intersection(local.nodes.without_ownership()),
+            nodes.intersection(local.nodes.rc1_members()),
             local.store.jobs[successor].replicas().confirmed(),
         );
         // An earlier confirmation of the successor is not relied on in two cases. A repeated END goes to holders that
@@ -286,7 +286,7 @@ pub(super) fn is_kept_for_another(
         // hand-off. The instruction counts while that node is not RC1, connected and not suspected.
         let is_other = |node| {
             node != sender
-                && local.nodes.with_ownership().contains(node)
+                && local.nodes.current_members().contains(node)
                 && local.nodes.reliable_owners().contains(node)
         };
         job.stage() == Stage::HandingOff
@@ -344,7 +344,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
         return false;
     }
     store.begin_hand_off(index, HAND_OFF_TIMEOUT);
-    // The creator of the successor ends the source. Versions before 0.6 do so only when the successor has its replicas.
+    // The creator of the successor ends the source.
     let is_made_elsewhere = |why| {
         let successor = store
             .jobs
@@ -355,7 +355,7 @@ pub(crate) fn resume_hand_off(local: &mut Local, index: JobIndex, out: &mut Effe
             .filter(|successor| successor.phase != Phase::Ended && successor.is_in_first_term())
             .and_then(Job::owner);
         creator.is_some_and(|node| {
-            local.nodes.with_ownership().contains(node) && local.nodes.reliable_owners().contains(node)
+            local.nodes.current_members().contains(node) && local.nodes.reliable_owners().contains(node)
         })
     };
     [Derivation::DeadLetter, Derivation::Move].into_iter().any(is_made_elsewhere)

@@ -63,7 +63,6 @@ impl Replicator {
             Message::Settled { ends } => self.settled_message(local, sender, ends, out),
             Message::Cancelled { jobs } => jobs.iter().for_each(|job| self.note_cancelled(local, job, out)),
             Message::Replicas { status } => self.replicas_message(local, sender, *status),
-            Message::Repaired { reached } => self.bootstrap.repaired_message(local, sender, reached),
             Message::Stopping => self.stopping_message(local, sender),
             other => self.rc1_message(local, sender, other, out),
         }

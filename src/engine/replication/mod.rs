@@ -8,9 +8,7 @@
 //! - The holders that a job lists may have a replica. A holder is *confirmed* if it is believed to have one.
 //! - A *stub* is what the sender of an at-most-once job keeps until the new owner confirms the transfer.
 //! - An *at-most-once* job has `RETRY 0`. It may be lost, but is never delivered twice.
-//! - *RC1* is Disque 1.0-rc1. A *RC1* member lacks the ownership protocol: it runs RC1, or a version before 0.4. The
-//!   cluster lists members as `with_ownership`, `without_ownership`, and `with_batches` if they have any extension to
-//!   RC1. On a new link a member is in none of these sets until it has announced its features.
+//! - *RC1* is Disque 1.0-rc1, which lacks the ownership protocol. `cluster/capabilities.rs` says which members run it.
 //!
 //! # Invariants
 //!
@@ -32,7 +30,7 @@
 //! 5. `repair/`: restores lost replicas.
 //! 6. `drain/`: gives away the jobs of a node that leaves the cluster.
 //! 7. `add_variants/`: adds batches, and jobs with groups or keys.
-//! 8. `rc1/`: works with older nodes.
+//! 8. `rc1/`: works with RC1 nodes.
 //!
 //! `inbox.rs` and `lifecycle.rs` dispatch messages and events to these files, and `send.rs` has helpers for sending. A
 //! file named `rules.rs` has decisions as pure functions, which the files around it apply.

@@ -34,7 +34,7 @@ impl Engine {
     /// Handles one message. Messages from non-members are ignored, except for those by which they become
     /// members.
     pub(crate) fn message(&mut self, via: Via, header: &Header, message: Message<'_>, out: &mut Effects) {
-        let Engine { local, replicator, delivery, .. } = self;
+        let Engine { local, replicator, .. } = self;
         local.nodes.count_received();
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
@@ -63,7 +63,6 @@ impl Engine {
                 replicator.end_message(local, sender, job, end, out)
             }
             Message::NeedJobs { .. } => self.delivery_message(sender, message, out),
-            Message::HaveJobs { queue } => delivery.on_have_jobs(local, sender, &queue, out),
             Message::YourJobs { .. } => {
                 local.store.agenda.effort.add_routing(1);
                 replicator.message(local, sender, message, out)
@@ -134,8 +133,6 @@ impl Engine {
             | Message::Settled { .. }
             | Message::Stopping
             | Message::Cancelled { .. }
-            | Message::HeldBack { .. }
-            | Message::TakeJobs { .. }
             | Message::LackJobs { .. } => replicator.message(local, sender, message, out),
             Message::AskKept { .. }
             | Message::Kept { .. }
@@ -195,7 +192,7 @@ impl Engine {
         }
     }
 
-    /// Dispatches a notice. All but the first three kinds come from RC1 nodes (versions before 0.4).
+    /// Dispatches a notice. All but the first three kinds come from RC1 nodes.
     fn notice(&mut self, sender: NodeIndex, job: JobId, notice: Notice, out: &mut Effects) {
         match notice {
             Notice::GotJob => self.replicator.got_job(&mut self.local, sender, job, out),
@@ -305,20 +302,13 @@ impl Engine {
                 features.waiting_jobs.on_message(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
-            Message::AskRepaired | Message::AskReplicas { .. } => self.replica_request(sender, &message, out),
+            Message::AskReplicas { round, has_lost_jobs } => {
+                self.replica_request(sender, (round, has_lost_jobs), out)
+            }
             Message::PollMany { .. } | Message::PermitsExhausted { .. } | Message::PermitUnused { .. } => {
                 self.delivery_message(sender, message, out)
             }
-            Message::Failures { .. }
-            | Message::Lease { .. }
-            | Message::Ended { .. }
-            | Message::InTransit { .. }
-            | Message::Release { .. }
-            | Message::Released { .. }
-            | Message::Progress { .. }
-            | Message::LacksReplicas { .. }
-            | Message::Replicas { .. }
-            | Message::Repaired { .. } => replicator.message(local, sender, message, out),
+            Message::Replicas { .. } => replicator.message(local, sender, message, out),
             frames::any!() | short_entries::any!() | long_entries::any!() => {
                 unreachable!("it is of another section")
             }
@@ -329,8 +319,8 @@ impl Engine {
     fn membership_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         self.in_cluster(out, |nodes, step| match message {
             Message::Silent { nodes: silent } => nodes.silent_message(sender, &silent, step),
-            Message::About { zone, wall_time, level } => {
-                nodes.about_message(sender, (zone, wall_time, level), step.now)
+            Message::About { zone, wall_time, .. } => {
+                nodes.about_message(sender, (zone, wall_time), step.now)
             }
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
@@ -341,11 +331,8 @@ impl Engine {
         })
     }
 
-    /// Handles ASKREPLICAS, and its predecessor ASKREPAIRED.
-    fn replica_request(&mut self, sender: NodeIndex, message: &Message<'_>, out: &mut Effects) {
-        let Message::AskReplicas { round, has_lost_jobs } = *message else {
-            return self.ask_repaired_message(sender, out);
-        };
+    /// Handles ASKREPLICAS.
+    fn replica_request(&mut self, sender: NodeIndex, (round, has_lost_jobs): (u32, bool), out: &mut Effects) {
         if has_lost_jobs {
             self.local.nodes.note_empty_restart(sender);
         }
@@ -355,15 +342,6 @@ impl Engine {
         let mut status = Box::new(self.replicator.replica_status(&self.local, sender, round));
         status.is_counting |= !knows_members;
         self.local.nodes.send_if_supported(NodeSet::only(sender), &Message::Replicas { status }, out);
-    }
-
-    fn ask_repaired_message(&mut self, sender: NodeIndex, out: &mut Effects) {
-        // The replicas of a member that has vanished count until it is suspected.
-        if self.local.store.jobs.len() == 0
-            || self.in_cluster(out, |nodes, step| nodes.take_roll_call(sender, step))
-        {
-            self.replicator.ask_repaired_message(&mut self.local, sender, out);
-        }
     }
 
     /// Handles the messages that route jobs to workers.

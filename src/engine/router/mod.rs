@@ -257,6 +257,7 @@ impl Engine {
     fn control(&mut self, control: Control, out: &mut Effects) {
         match control {
             Control::Seeds(seeds) => self.in_cluster(out, |nodes, step| nodes.meet_seeds(seeds, step)),
+            Control::OldRelease(node) => self.local.nodes.note_old_release(&node),
             Control::DuplicateId(link) => {
                 self.in_cluster(out, |nodes, step| nodes.on_duplicate_id(link, step))
             }

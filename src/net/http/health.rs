@@ -23,6 +23,7 @@ pub(in crate::net) struct Readiness {
     starting: bool,
     /// What the node waits for, if it has started without its jobs and they are not known to be safe yet.
     bootstrap_obstacle: Option<String>,
+    awaits_supported_member: bool,
     /// The node is new, and has not reached any of its seeds.
     lacks_seeds: bool,
     /// No other seed is running.
@@ -84,6 +85,7 @@ impl Readiness {
             refused: engine.cluster_info().refused,
             starting: is_starting,
             bootstrap_obstacle: engine.monitoring().bootstrap_obstacle(),
+            awaits_supported_member: engine.monitoring().awaits_supported_member(),
             lacks_seeds: engine.monitoring().lacks_seeds(),
             are_seeds_down: engine.monitoring().are_seeds_down(connections.now()),
             lacks_nodes: engine.monitoring().lacks_nodes(),
@@ -121,6 +123,9 @@ fn why_not_ready(readiness: &Readiness) -> String {
     }
     if let Some(obstacle) = &readiness.bootstrap_obstacle {
         why.push_str(&format!("waiting for the replicas that the other nodes' jobs lack: {obstacle}\n"));
+    }
+    if readiness.awaits_supported_member {
+        why.push_str("no other member has shown that it runs 0.12.0 or later\n");
     }
     if readiness.lacks_seeds {
         why.push_str("no other node of cluster-seeds has answered yet\n");
@@ -160,6 +165,7 @@ mod tests {
             refused: true,
             starting: true,
             bootstrap_obstacle: Some("no room".to_owned()),
+            awaits_supported_member: false,
             lacks_seeds: true,
             are_seeds_down: true,
             lacks_nodes: true,

@@ -42,7 +42,7 @@ const MAX_REFUSED: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Process {
     Instance(InstanceId),
-    /// Earlier releases send no instance ID, only the address that they announce.
+    /// RC1 sends no instance ID, nor does a node that announces a long IPv6 address.
     Announced(Option<IpAddr>, u16),
 }
 

@@ -19,6 +19,7 @@ mod flow_control;
 mod link;
 mod meet_names;
 mod members;
+mod old_releases;
 mod owners;
 mod protected_mode;
 mod receive;
@@ -55,6 +56,7 @@ use encryption::LinkEncryption;
 use link::{Link, Side};
 use members::Reach;
 use owners::Owners;
+pub(super) use receive::Rejected;
 use slots::Slots;
 use transport::Transport;
 
@@ -120,6 +122,7 @@ pub(super) struct Peers {
     flow: flow_control::FlowControl,
     /// The incoming links that wait for a decision on their sender's node ID.
     claims: Claims,
+    old_releases: old_releases::OldReleases,
     /// Which process owns each node ID.
     owners: Owners,
     /// The TLS settings for links. `None` with `tls-cluster no`.
@@ -189,6 +192,7 @@ impl Peers {
             ),
             members: Members::default(),
             claims: Claims::default(),
+            old_releases: Default::default(),
             owners: Owners::default(),
             tls: None,
             handshake_steps: HANDSHAKE_STEPS,

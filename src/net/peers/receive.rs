@@ -24,17 +24,24 @@ use crate::config::Hostname;
 use crate::engine::{Engine, Via};
 use crate::net::log_limit::LogTopic;
 use crate::net::socket::stream::ReadEnd;
-use crate::types::{JobId, Millis, UnixMillis, tls_advice};
+use crate::types::{JobId, Millis, NodeId, UnixMillis, tls_advice};
 
 /// How much is read from one link in one iteration. This exceeds a client's budget, since a link carries the
 /// traffic of all clients of another node.
 const BUDGET_BYTES: usize = 256 * 1024;
 const BUDGET_MESSAGES: usize = 2048;
-/// The maximum number of messages taken from one frame. Earlier releases end a batch only at 64 KiB, and the shortest
-/// message has two bytes.
+/// The maximum number of messages taken from one frame: as many of the shortest as fit in 64 KiB.
 const MAX_BATCH_MESSAGES: usize = 32 * 1024;
 /// A link that uses up its budget in every iteration for this long is logged.
 const BUSY_WARNING_AFTER: Millis = Millis(5_000);
+
+/// Why the engine does not get the messages of a frame.
+pub(in crate::net) enum Rejected {
+    /// This node has sent it, and runs a release before 0.12.0.
+    OldRelease(NodeId),
+    /// The frame is malformed, or its sender is not accepted.
+    Other,
+}
 
 /// Why reading a link stopped.
 enum Stop {
@@ -182,8 +189,7 @@ impl Peers {
         true
     }
 
-    /// Decodes an admitted frame into its header and messages. Also returns when it was sent. Returns `None`
-    /// if the frame is malformed or its sender is not accepted.
+    /// Decodes an admitted frame into its header and messages. Also returns when it was sent.
     pub(in crate::net) fn decode_frame<'a>(
         &mut self,
         slot: u32,
@@ -191,26 +197,34 @@ impl Peers {
         frame: &'a [u8],
         engine: &Engine,
         cx: LinkContext<'_>,
-    ) -> Option<(Header, UnixMillis, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>)> {
+    ) -> Result<(Header, UnixMillis, impl Iterator<Item = Result<Message<'a>, BusError>> + use<'a>), Rejected>
+    {
         let sent_at = self.links.get_mut(slot).map_or(cx.now, |link| link.clock.sent_at(frame, cx.now));
         let (header, messages) = match decode(frame, sent_at) {
             Ok(frame) => frame,
             Err(error) => {
                 self.drop_frame(slot, error, cx);
-                return None;
+                return Err(Rejected::Other);
             }
         };
-        if let (Via::Peer { .. }, Some(link)) = (via, self.links.get_mut(slot)) {
+        let link = self.links.get_mut(slot).ok_or(Rejected::Other)?;
+        let (is_incoming, is_known) = (matches!(via, Via::Peer { .. }), link.identity.is(&header.sender));
+        if is_incoming {
             // Answers on an incoming link use the features in the peer's header. For outgoing links, the engine
             // sets them.
             link.output.set_features(header.features);
-            if !link.identity.is(&header.sender) && !self.take_claim(slot, &header, frame, engine, cx) {
-                return None;
+        }
+        if !is_known && self.refuse_old_sender(slot, &header, frame, cx) {
+            return Err(Rejected::OldRelease(header.sender));
+        }
+        if is_incoming {
+            if !is_known && !self.take_claim(slot, &header, frame, engine, cx) {
+                return Err(Rejected::Other);
             }
         } else if let Some(note) = LinkNote::of(frame) {
             self.take_note(slot, note, cx);
         }
-        Some((header, sent_at, messages.take(MAX_BATCH_MESSAGES)))
+        Ok((header, sent_at, messages.take(MAX_BATCH_MESSAGES)))
     }
 
     #[inline]

@@ -221,7 +221,7 @@ fn blocked_link() -> (Harness, std::net::TcpStream) {
 }
 
 fn filler(len: usize) -> Message<'static> {
-    Message::HaveJobs { queue: vec![b'q'; len].into() }
+    Message::AskNames { prefix: vec![b'q'; len].into() }
 }
 
 /// Returns the replica of a job whose producer waits.

@@ -271,6 +271,7 @@ impl Node<'_> {
                 format!("{offer}If that node is gone for good: disque --cluster remove {}", first.id),
             );
         }
+        diagnose_releases(&peers, findings);
         self.diagnose_seeds(findings);
         self.diagnose_replicas(findings);
     }
@@ -302,6 +303,17 @@ impl Node<'_> {
                 "Repair needs enough nodes that are up and have room. Take no node away until disque --cluster wait returns",
             );
         }
+    }
+}
+
+fn diagnose_releases(peers: &[TroubledPeer], findings: &mut Findings) {
+    let too_old = names(peers.iter().filter(|peer| peer.trouble == PeerTrouble::TooOld));
+    if !too_old.is_empty() {
+        findings.add(
+            ConditionCode::PeerTooOld,
+            format!("refuses node {too_old}, since it runs a release before 0.12.0"),
+            "Upgrade the cluster to 0.12.0 first, or, if all nodes have an AOF, stop them all and start them with this release",
+        );
     }
 }
 

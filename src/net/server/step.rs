@@ -7,6 +7,7 @@
 
 use super::Server;
 use crate::acl::Right;
+use crate::bus::level::Level;
 use crate::bus::{Durability, Header, Message, Notice};
 use crate::config::Setting;
 use crate::engine::{
@@ -15,6 +16,7 @@ use crate::engine::{
 use crate::net::connections::Cause;
 use crate::net::connections::slot_of;
 use crate::net::peers::LinkContext;
+use crate::net::peers::Rejected;
 use crate::net::security::{BUS_UNPROTECTED, filter};
 use crate::net::storage::AofError;
 use crate::net::storage::{OutputHold, Stall};
@@ -395,9 +397,9 @@ impl Server {
     /// Passes the messages of one frame to the engine. Returns their cost against the link's budget.
     fn deliver_frame(&mut self, slot: u32, via: Via, frame: &[u8]) -> usize {
         let cx = LinkContext::new(&self.reactor, &self.config);
-        let Some((header, sent_at, messages)) = self.peers.decode_frame(slot, via, frame, &self.engine, cx)
-        else {
-            return 0;
+        let (header, sent_at, messages) = match self.peers.decode_frame(slot, via, frame, &self.engine, cx) {
+            Ok(decoded) => decoded,
+            Err(rejected) => return self.reject_frame(rejected),
         };
         if self.security.refuses_all_nodes() {
             self.peers.refuse_unchecked(slot, BUS_UNPROTECTED, &self.engine, cx);
@@ -414,6 +416,10 @@ impl Server {
                     if notices.len() >= NOTICES_AT_ONCE {
                         self.deliver_notices(&header, &mut notices);
                     }
+                }
+                Ok(Message::About { level, .. }) if level < Level::OLDEST => {
+                    self.peers.refuse_old_level(slot, LinkContext::new(&self.reactor, &self.config));
+                    self.reject_frame(Rejected::OldRelease(header.sender));
                 }
                 Ok(message) => {
                     self.deliver_notices(&header, &mut notices);
@@ -463,6 +469,15 @@ impl Server {
         self.deliver_notices(&header, &mut notices);
         self.peers.return_notice_buffer(notices);
         count
+    }
+
+    /// Tells the engine if a frame was rejected for its sender's release. Returns the frame's cost.
+    #[cold]
+    fn reject_frame(&mut self, rejected: Rejected) -> usize {
+        if let Rejected::OldRelease(node) = rejected {
+            self.step(Input::Control(Control::OldRelease(node)));
+        }
+        0
     }
 
     #[inline]

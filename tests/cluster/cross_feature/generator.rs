@@ -129,9 +129,7 @@ pub fn script(seed: u64) -> Vec<String> {
         writer.fill_in(&format!("%n {step}"))
     });
     let steps = steps.filter(|step| !(is_gentle && may_destroy(step) || is_calm && is_fault(step))).take(150);
-    let older = (nodes > 1 && seed % 4 == 3)
-        .then(|| format!("0 release {}", crate::releases::latest_with_fewer_features()));
-    std::iter::once(format!("{nodes} nodes")).chain(older).chain(steps).collect()
+    std::iter::once(format!("{nodes} nodes")).chain(steps).collect()
 }
 
 struct Writer {

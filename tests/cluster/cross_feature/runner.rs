@@ -76,7 +76,6 @@ impl Stage {
         let number = rest.parse::<usize>().unwrap_or_default();
         match verb {
             "wait" => net.run(Millis(number as u64)),
-            "release" => net.turn_old(place, rest),
             "heal" => {
                 net.heal();
                 net.lose = None;
@@ -88,9 +87,9 @@ impl Stage {
             }
             "start" if net.nodes[place].up => {}
             "start" => {
-                let (file, knows) = (net.nodes[place].file.clone(), net.nodes[place].knows);
+                let file = net.nodes[place].file.clone();
                 let place = net.restart_from_file(place);
-                (net.nodes[place].file, net.nodes[place].knows) = (file, knows);
+                net.nodes[place].file = file;
                 net.control(place, Control::Persist(Persistence::On));
                 self.places[node] = place;
             }

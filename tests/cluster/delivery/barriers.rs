@@ -97,15 +97,8 @@ fn a_later_job_at_another_node_does_not_delay_a_barrier() {
 }
 
 #[test]
-fn a_barrier_is_refused_beside_an_older_node_and_waits_for_one_that_comes_later() {
+fn a_barrier_is_refused_beside_an_rc1_node() {
     let mut net = cluster(3);
-    net.call_ok(0, "QCONF SET q group-in-flight 0");
-    net.call_ok(2, "ADDJOB q member 1000 REPLICATE 1 GROUP g");
-    let member = net.fetch(2, "FROM q");
-    net.call_ok(0, "ADDJOB q finish 1000 REPLICATE 1 GROUP g BARRIER");
-    net.turn_old(2, "0.2.0");
+    net.turn_rc1(2, true);
     assert_error(&net.call(0, "ADDJOB q b 1000 GROUP h BARRIER"), "ERR A node of the cluster is too old");
-    assert_eq!(net.try_fetch(0, "FROM q"), None);
-    net.call_ok(2, &format!("ACKJOB {}", member.id));
-    assert_eq!(net.fetch(0, "FROM q").body, "finish");
 }

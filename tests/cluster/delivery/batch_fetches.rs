@@ -76,11 +76,3 @@ fn a_limit_on_jobs_in_flight_holds() {
     net.run(Millis(50));
     assert!((1..=2).contains(&jobs_in(&net.call(1, "GETJOB COUNT 10 FROM q"))));
 }
-
-#[test]
-fn beside_an_older_member_a_poll_gets_one_job() {
-    let mut net = with_backlog("q", 40, 3);
-    net.turn_old(2, "0.5.8");
-    net.run(Millis(3000));
-    assert_eq!(jobs_in(&net.call(1, "GETJOB NOHANG COUNT 10 FROM q")), 1);
-}

@@ -240,27 +240,6 @@ fn a_worker_that_hangs_up_while_it_waits_leaves_its_jobs_and_permits_to_others()
 }
 
 #[test]
-fn beside_an_older_node_workers_pull_periodically_and_it_gets_no_unknown_message() {
-    each([0, 2], |old| {
-        let mut net = cluster(3);
-        net.turn_old(old, "0.11.0");
-        fill(&mut net, 0, "bulk", 700);
-        net.lose = Some(Box::new(move |_, to, message| {
-            assert!(to != old || !["PULL", "SUPPLY"].contains(&message.name()));
-            false
-        }));
-        let mut crew = Crew::default();
-        crew.hire(0, "GETJOB FROM urgent bulk", Millis(10));
-        crew.run(&mut net, Millis(100));
-        net.send(2, "ADDJOB urgent x 0");
-        assert!(
-            crew.run_until(&mut net, Millis(600), |crew| crew.jobs_by_queue().contains_key("urgent"))
-                .is_some()
-        );
-    });
-}
-
-#[test]
 fn backlogs_beside_their_workers_cost_few_messages_and_none_after_the_workers_have_left() {
     let routing = ["PULL", "SUPPLY", "NEEDJOBS", "YOURJOBS"];
     each(["FROM w.urgent w.bulk", "FROM w.bulk", "FROM PATTERN w.*"], |from| {

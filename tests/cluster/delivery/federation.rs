@@ -50,22 +50,6 @@ fn a_node_that_waits_for_jobs_of_rc1_asks_as_rc1_does() {
     assert_eq!(job_in(&answer), Some(job));
 }
 
-/// Version 0.1.0 asks everybody at growing intervals, and relies on being told when there are jobs.
-#[test]
-fn a_worker_at_a_node_of_version_0_1_0_is_served_at_once() {
-    let mut net = Net::cluster(2);
-    // A node's support of coordinators is read only when its link is new.
-    net.kill(1);
-    net.run(Millis(20_000));
-    let old = net.restart(1);
-    net.turn_old(old, "0.1.0");
-    let client = net.send(old, "GETJOB FROM q");
-    net.run(Millis(100));
-    let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    let answer = net.await_answer(old, client, Millis(100)).expect("it is told of the job, and asks for it");
-    assert_eq!(job_in(&answer), Some(job));
-}
-
 #[test]
 fn an_importing_node_becomes_a_holder() {
     let mut net = Net::cluster(2);
@@ -161,26 +145,6 @@ fn an_at_most_once_job_can_return_to_a_former_owner() {
 }
 
 #[test]
-fn an_at_most_once_job_that_loses_its_term_at_an_rc1_node_can_return_to_a_former_owner() {
-    for is_upgraded in [false, true] {
-        let mut net = Net::cluster(3);
-        net.turn_old(2, "0.2.0");
-        [1, 2].into_iter().for_each(|place| _ = net.call(place, "CLUSTER LEAVING yes"));
-        net.run(Millis(1000));
-        let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
-        for (from, to) in [(0, 1), (1, 0), (0, 1), (1, 2), (2, 0)] {
-            drain_to(&mut net, &job, from, to);
-            net.run(Millis(100));
-        }
-        if is_upgraded {
-            net.turn_old(2, "0.9.0");
-        }
-        drain_to(&mut net, &job, 0, 1);
-        assert_eq!(net.take(1, "q"), Some(job));
-    }
-}
-
-#[test]
 fn moves_of_at_most_once_jobs_leave_a_small_node_its_memory() {
     const MAXMEMORY: u64 = 1 << 20;
     let mut net = Net::cluster(2);
@@ -202,18 +166,14 @@ fn moves_of_at_most_once_jobs_leave_a_small_node_its_memory() {
 }
 
 #[test]
-fn an_at_most_once_job_that_is_added_at_a_leaving_node_is_delivered_by_an_older_release() {
-    for release in ["0.1.0", "3518359", "0.2.0", "0.4.0"] {
-        for delay in [0, 2] {
-            let mut net = Net::cluster(2);
-            net.turn_old(1, release);
-            net.call(0, "CLUSTER LEAVING yes");
-            let job = net.add_job(0, &format!("ADDJOB q hello 0 REPLICATE 1 RETRY 0 DELAY {delay}"));
-            assert_eq!(fetch(&mut net, 1).as_ref(), Some(&job), "{release} {delay}");
-            assert_eq!(fetch(&mut net, 1), None, "{release} {delay}");
-            assert_eq!(net.states(&job), ["-", "active"], "{release} {delay}");
-        }
-    }
+fn an_at_most_once_job_that_is_added_at_a_leaving_node_is_delivered_by_an_rc1_node() {
+    let mut net = Net::cluster(2);
+    net.turn_rc1(1, true);
+    net.call(0, "CLUSTER LEAVING yes");
+    let job = net.add_job(0, "ADDJOB q hello 0 REPLICATE 1 RETRY 0");
+    assert_eq!(fetch(&mut net, 1).as_ref(), Some(&job));
+    assert_eq!(fetch(&mut net, 1), None);
+    assert_eq!(net.states(&job), ["-", "active"]);
 }
 
 #[test]

@@ -283,32 +283,11 @@ fn an_idle_node_takes_its_share_from_a_busy_one() {
 }
 
 #[test]
-fn a_worker_joins_the_lines_of_known_queues_while_a_node_of_0_10_is_a_member() {
-    let mut net = cluster(3, "rate 10/s");
-    net.turn_old(2, "0.10.0");
-    fill(&mut net, 100, 1, &[2]);
-    let mut crew = Crew::at(&[0], PATTERN);
-    crew.run(&mut net, Millis(3000));
-    assert_eq!(crew.deliveries.len(), 100);
-    // That release announces no queue.
-    net.lose = Some(Box::new(|_, _, message| message.name() == "NAMES"));
-    net.send(2, "ADDJOB api.77 x 0");
-    assert!(crew.run_until(&mut net, Millis(40), |crew| crew.deliveries.len() == 101).is_some());
-}
-
-#[test]
 fn the_offers_of_limited_queues_outlast_the_directory() {
-    each([None, Some(0), Some(1), Some(2)], |old| {
-        let mut net = cluster(3, "rate 1/h");
-        old.into_iter().for_each(|place| net.turn_old(place, "0.10.0"));
-        net.lose = Some(Box::new(move |from, to, message| {
-            assert!(message.name() != "REPORTS" || (old != Some(from) && old != Some(to)));
-            false
-        }));
-        fill(&mut net, 12, 1, &[0]);
-        net.run(Millis(200_000));
-        assert!((0..12).all(|queue| net.take(1, &format!("api.{queue}")).is_some()));
-    });
+    let mut net = cluster(3, "rate 1/h");
+    fill(&mut net, 12, 1, &[0]);
+    net.run(Millis(200_000));
+    assert!((0..12).all(|queue| net.take(1, &format!("api.{queue}")).is_some()));
 }
 
 /// Adds jobs at node 0 alone, and starts a WAITJOB for each at node 1.
@@ -337,20 +316,17 @@ fn callers_of_waitjob_at_a_node_without_their_jobs_cause_few_messages() {
 
 #[test]
 fn a_long_waitjob_notices_an_unreported_end_and_a_deleted_job() {
-    each([None, Some(0), Some(1)], |old| {
-        let mut net = Net::cluster(3);
-        old.into_iter().for_each(|place| net.turn_old(place, "0.10.0"));
-        let waits = wait_for_jobs(&mut net, 3);
-        net.run(Millis(20_000));
-        net.lose = Some(Box::new(|_, _, message| message.name() == "TRACE"));
-        net.call(0, &format!("ACKJOB {}", waits[0].0));
-        net.lose = None;
-        assert!(net.await_answer(1, waits[0].1, Millis(1200)).is_some_and(|answer| answer.contains("done")));
-        net.call(0, &format!("DELJOB {}", waits[1].0));
-        assert!(net.await_answer(1, waits[1].1, Millis(6000)).is_some());
-        assert_eq!(net.answer(1, waits[2].1), None);
-        assert_eq!(net.delivered.contains_key("OPENJOBS"), old.is_none());
-    });
+    let mut net = Net::cluster(3);
+    let waits = wait_for_jobs(&mut net, 3);
+    net.run(Millis(20_000));
+    net.lose = Some(Box::new(|_, _, message| message.name() == "TRACE"));
+    net.call(0, &format!("ACKJOB {}", waits[0].0));
+    net.lose = None;
+    assert!(net.await_answer(1, waits[0].1, Millis(1200)).is_some_and(|answer| answer.contains("done")));
+    net.call(0, &format!("DELJOB {}", waits[1].0));
+    assert!(net.await_answer(1, waits[1].1, Millis(6000)).is_some());
+    assert_eq!(net.answer(1, waits[2].1), None);
+    assert!(net.delivered.contains_key("OPENJOBS"));
 }
 
 /// Leases the first of two jobs in each of 12 queues with `in-flight 1` at node 0, and lets a worker wait at node 1.

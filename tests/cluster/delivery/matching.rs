@@ -241,23 +241,6 @@ fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
     }
 }
 
-#[test]
-fn a_job_that_reaches_an_older_node_after_its_nack_keeps_its_backoff() {
-    let mut net = Net::cluster(2);
-    net.turn_old(1, "0.2.0");
-    let job = net.add_job(0, "ADDJOB q hello 1000 REPLICATE 2 RETRY 1");
-    assert_eq!(net.take(0, "q"), Some(job.clone()));
-    let worker = net.send(1, "GETJOB FROM q");
-    net.nodes[0].syncs_always = true;
-    net.let_disk_hang(0, true);
-    net.run_until(Millis(3000), |net| net.info(0).jobs_went == 1).expect("the lease runs out");
-    net.send(0, &format!("NACK {job} DELAY 60"));
-    net.run(Millis(10));
-    net.let_disk_hang(0, false);
-    assert_eq!(net.await_answer(1, worker, Millis(50_000)), None);
-    assert!(net.await_answer(1, worker, Millis(15_000)).is_some());
-}
-
 /// The coordinator still lists the workers of a node that has left or died, and must not call jobs for them.
 #[test]
 fn workers_of_a_node_that_is_gone_do_not_hold_up_other_workers() {

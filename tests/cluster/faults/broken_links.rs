@@ -53,9 +53,8 @@ fn assert_all_delivered(net: &mut Net, crew: &mut Crew, jobs: usize) {
 
 #[test]
 fn a_worker_that_reaches_both_ends_of_a_broken_link_gets_their_jobs() {
-    each(pairs(&FETCHES, &[None, Some(0), Some(1)]), |(fetch, old)| {
+    each(FETCHES, |fetch| {
         let mut net = cluster(3);
-        old.into_iter().for_each(|place| net.turn_old(place, "0.10.0"));
         cut_between(&mut net, &[0], &[1]);
         net.run(NOTICE_TIME);
         add_to_each_queue(&mut net, 0);
@@ -105,11 +104,8 @@ fn the_jobs_of_one_side_do_not_hide_those_of_the_other() {
 /// Failed nodes are not reported as silent, and the workers' requests are repeated only every 30 seconds by then.
 #[test]
 fn idle_workers_get_new_jobs_long_after_a_node_has_failed_for_the_majority() {
-    each(pairs(&[(0, 4), (4, 0), (1, 4)], &[false, true]), |((producer, worker), is_old)| {
+    each([(0, 4), (4, 0), (1, 4)], |(producer, worker)| {
         let mut net = cluster(5);
-        is_old.then(|| net.turn_old(producer, "0.10.0"));
-        // A node of that release offers its jobs to no other node than a coordinator, and a lost offer is the worst case.
-        net.lose = Some(Box::new(move |_, _, message| is_old && format!("{message:?}").contains("Offer")));
         cut_between(&mut net, &[0], &[1, 2, 3]);
         let mut crew = workers(worker, "GETJOB FROM #");
         crew.run(&mut net, Millis(1));

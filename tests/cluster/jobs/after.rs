@@ -184,7 +184,7 @@ fn the_wait_counts_neither_as_age_nor_towards_the_working_limit() {
 #[test]
 fn after_is_refused_while_a_node_is_too_old() {
     let mut net = cluster(3);
-    net.turn_old(2, "0.6.0");
+    net.turn_rc1(2, true);
     net.run(Millis(10_000));
     let reply = net.call(0, &format!("ADDJOB q x 1000 AFTER 1 {FOREIGN}"));
     assert_error(&reply, "ERR");

@@ -30,17 +30,13 @@ fn one_message_brings_all_jobs_to_a_node_and_one_confirms_them() {
 }
 
 #[test]
-fn nodes_of_older_versions_and_of_rc1_get_each_job_alone() {
-    for turn in
-        [(|net: &mut Net| net.turn_rc1(1, true)) as fn(&mut Net), |net: &mut Net| net.turn_old(1, "0.1.0")]
-    {
-        let mut net = Net::cluster(3);
-        turn(&mut net);
-        let jobs = ids_in(&net.call(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c"));
-        assert_eq!(jobs.len(), 3);
-        assert_eq!(delivered(&net, "REPLJOB"), 3);
-        jobs.iter().for_each(|job| assert_eq!(net.holders(job), 3));
-    }
+fn an_rc1_node_gets_each_job_alone() {
+    let mut net = Net::cluster(3);
+    net.turn_rc1(1, true);
+    let jobs = ids_in(&net.call(0, "ADDJOBS q 1000 REPLICATE 3 BODIES a b c"));
+    assert_eq!(jobs.len(), 3);
+    assert_eq!(delivered(&net, "REPLJOB"), 3);
+    jobs.iter().for_each(|job| assert_eq!(net.holders(job), 3));
 }
 
 /// One node never hears of them, and nobody else could keep copies.

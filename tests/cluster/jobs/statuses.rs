@@ -257,15 +257,13 @@ fn an_unknown_job_differs_from_one_whose_node_may_be_silent() {
 }
 
 #[test]
-fn beside_an_older_node_the_answer_is_right_or_refused() {
-    each(["0.4.0", "0.10.0", "0.11.0"], |release| {
-        let mut net = cluster(3);
-        net.turn_old(2, release);
-        let [at_new, at_old] = [1, 2].map(|place| net.add_job(place, &format!("ADDJOB q{place} x 0")));
-        let (gone, _) = live(&mut net, "", &["fetch", "ACKJOB $"]);
-        assert_eq!(status(&mut net, 0, &format!("{at_new} GLOBAL")).as_deref(), Some("waiting"));
-        for id in [at_old, gone] {
-            assert_error(&net.call(0, &format!("SHOW {id} GLOBAL")), "ERR A node of the cluster is too old");
-        }
-    });
+fn beside_an_rc1_node_the_answer_is_right_or_refused() {
+    let mut net = cluster(3);
+    net.turn_rc1(2, true);
+    let [at_new, at_old] = [1, 2].map(|place| net.add_job(place, &format!("ADDJOB q{place} x 0")));
+    let (gone, _) = live(&mut net, "", &["fetch", "ACKJOB $"]);
+    assert_eq!(status(&mut net, 0, &format!("{at_new} GLOBAL")).as_deref(), Some("waiting"));
+    for id in [at_old, gone] {
+        assert_error(&net.call(0, &format!("SHOW {id} GLOBAL")), "ERR A node of the cluster is too old");
+    }
 }

@@ -252,9 +252,9 @@ fn a_replica_that_names_a_job_which_has_not_arrived_is_sent_again_at_once() {
 }
 
 #[test]
-fn a_node_of_an_earlier_version_gets_whole_replicas() {
+fn an_rc1_node_gets_whole_replicas() {
     let mut net = large_fan_out();
-    net.turn_old(3, "0.4.0");
+    net.turn_rc1(3, true);
     net.run(Millis(5000));
     let bodies = count_bodies(&mut net, 0);
     net.call(0, "CLUSTER LEAVING yes");

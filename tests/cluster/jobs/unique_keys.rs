@@ -177,7 +177,7 @@ fn a_chain_that_was_refused_can_be_repeated() {
 #[test]
 fn nodes_that_know_no_keys_get_no_copies() {
     let mut net = Net::cluster(3);
-    net.turn_old(1, "0.1.0");
+    net.turn_rc1(1, true);
     for key in 0..10 {
         let job = net.add_job(0, &format!("{ADD} {key}"));
         assert_eq!(nodes_with(&mut net, &job), [0, 2]);

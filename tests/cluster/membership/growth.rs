@@ -165,21 +165,6 @@ fn an_operator_can_end_the_wait_for_good() {
 }
 
 #[test]
-fn an_empty_node_among_older_nodes_is_ready_only_with_its_replicas() {
-    for is_before_0_7 in [false, true] {
-        let mut net = cluster_with_jobs(30);
-        (0..3).for_each(|place| net.nodes[place].knows = Some(crate::releases::features_of("0.7.0")));
-        net.lose = Some(Box::new(move |_, _, message| is_before_0_7 && message.name() == "ASKREPAIRED"));
-        let new = replace_by_full_node(&mut net);
-        net.set_short_of_memory(new, false);
-        let reason = net.nodes[new].engine.monitoring().bootstrap_obstacle().expect("it is not ready");
-        assert!(reason.contains("runs an earlier release"), "{reason}");
-        await_readiness(&mut net, new);
-        assert_eq!(net.nodes[new].engine.job_count(), 31);
-    }
-}
-
-#[test]
 fn a_replacement_waits_for_two_nodes_that_were_lost_together_until_both_are_removed() {
     let mut net = Net::cluster(4);
     net.enable_aof(&[2, 3]);

@@ -127,9 +127,9 @@ fn a_master_that_returns_briefly_repeats_the_event() {
 }
 
 #[test]
-fn an_older_node_is_never_named_but_counts_as_reached() {
+fn an_rc1_node_is_never_named_but_counts_as_reached() {
     let (mut net, [first, second, third]) = cluster();
-    net.turn_old(first, "0.7.0");
+    net.turn_rc1(first, true);
     assert_eq!(answer(&net, third), Some(me(&net, second)));
     net.freeze(second);
     assert_eq!(answer_after(&mut net, third, 3300), Some(me(&net, third)));

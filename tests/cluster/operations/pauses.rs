@@ -220,23 +220,21 @@ fn a_topics_pause_outlasts_a_restart_and_is_accepted_while_a_node_is_down() {
 }
 
 #[test]
-fn a_pause_of_only_a_topic_is_refused_beside_an_older_node_even_if_that_is_down() {
-    each(["0.5.8", "0.11.0"], |release| {
-        let mut net = cluster(3);
-        net.turn_old(2, release);
-        net.call_ok(0, "QBIND orders invoices");
-        net.call_ok(0, "QBIND orders parcels");
-        for _ in 0..2 {
-            for line in ["PAUSE orders out", "PAUSE orders out FOR 1m", "QCONF SET orders pause out"] {
-                let reply = net.call(0, line);
-                assert!(
-                    reply.starts_with("-ERR This is a topic") && reply.ends_with(": invoices, parcels"),
-                    "{reply}"
-                );
-            }
-            net.cut_off(2);
-            net.run(Millis(20_000));
+fn a_pause_of_only_a_topic_is_refused_beside_an_rc1_node_even_if_that_is_down() {
+    let mut net = cluster(3);
+    net.turn_rc1(2, true);
+    net.call_ok(0, "QBIND orders invoices");
+    net.call_ok(0, "QBIND orders parcels");
+    for _ in 0..2 {
+        for line in ["PAUSE orders out", "PAUSE orders out FOR 1m", "QCONF SET orders pause out"] {
+            let reply = net.call(0, line);
+            assert!(
+                reply.starts_with("-ERR This is a topic") && reply.ends_with(": invoices, parcels"),
+                "{reply}"
+            );
         }
-        assert_eq!(net.call(0, "PAUSE orders all"), "+all");
-    });
+        net.cut_off(2);
+        net.run(Millis(20_000));
+    }
+    assert_eq!(net.call(0, "PAUSE orders all"), "+all");
 }

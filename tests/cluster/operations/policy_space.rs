@@ -67,15 +67,12 @@ fn a_deleted_value_does_not_come_back_from_a_node_that_was_away() {
 }
 
 #[test]
-fn beside_an_earlier_release_tombstones_stay_and_bindings_keep_its_limit() {
+fn beside_an_rc1_node_tombstones_stay() {
     let mut net = Net::cluster(2);
-    net.turn_old(1, "3518359");
+    net.turn_rc1(1, true);
     assert_eq!(churn(&mut net, 0..30), 30);
     net.run(Millis(3000));
     assert_eq!(tombstones(&net, 0), 30);
-    let bind = |net: &mut Net, number| net.call(0, &format!("QBIND news {}", &long(number)[..2000]));
-    assert_eq!((0..30).take_while(|number| bind(&mut net, *number) == "+OK").count(), 8);
-    net.add_job(0, "ADDJOB news x 1000 REPLICATE 2");
 }
 
 #[test]

@@ -78,10 +78,10 @@ fn a_purge_passes_over_members_that_cannot_answer() {
     assert_eq!(net.call_within(1, "QPURGE a.from", Millis(5)), "+OK", "only the first one waits");
 
     let mut net = Net::cluster(3);
-    net.turn_old(0, "0.8.0");
+    net.turn_rc1(0, true);
     net.enable_aof(&[0, 1, 2]);
     assert_eq!(net.call(1, "QPURGE q"), "+OK");
-    assert_eq!(net.delivered["ASKUNWRITTEN"], 1, "a node of 0.8.0 is not asked");
+    assert_eq!(net.delivered["ASKUNWRITTEN"], 1, "an RC1 node is not asked");
 }
 
 #[test]

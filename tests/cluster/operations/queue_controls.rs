@@ -72,9 +72,9 @@ fn a_node_that_has_missed_a_renewal_does_not_end_the_renewed_pause() {
 }
 
 #[test]
-fn new_options_are_refused_while_a_member_is_of_0_4_0_even_if_it_is_down() {
+fn new_options_are_refused_while_a_member_runs_rc1_even_if_it_is_down() {
     let mut net = Net::cluster(3);
-    net.turn_old(2, "0.4.0");
+    net.turn_rc1(2, true);
     for _ in 0..2 {
         for line in [
             "PAUSE q out bcast FOR 1s",

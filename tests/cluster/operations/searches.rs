@@ -77,10 +77,10 @@ fn the_id_in_a_workers_log_selects_the_dead_letter_also_after_a_redrive() {
 }
 
 #[test]
-fn the_new_conditions_are_refused_while_an_older_node_is_a_member() {
+fn the_new_conditions_are_refused_while_an_rc1_node_is_a_member() {
     let mut net = Net::cluster(3);
     fail(&mut net, 0, "x 0", "no");
-    net.turn_old(2, "0.5.8");
+    net.turn_rc1(2, true);
     net.run(Millis(3000));
     assert!(
         net.call(0, "CANCEL IN q STATE dead ERROR no").starts_with("-ERR A node of the cluster is too old")

@@ -22,9 +22,9 @@ fn copies_and_jobs_that_are_handed_over_keep_their_attributes() {
 }
 
 #[test]
-fn a_node_of_an_older_version_gets_the_job_without_its_attributes() {
+fn an_rc1_node_gets_the_job_without_its_attributes() {
     let mut net = Net::cluster(2);
-    net.turn_old(1, "0.1.0");
+    net.turn_rc1(1, true);
     let job = net.add_job(0, ADD);
     assert_eq!(net.show(0, &job, "attributes"), Some("2".to_owned()));
     assert_eq!(net.show(1, &job, "body"), Some("hello".to_owned()));

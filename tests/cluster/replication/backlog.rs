@@ -160,10 +160,10 @@ fn jobs_that_end_early_cost_no_announcement() {
 }
 
 #[test]
-fn an_older_holder_keeps_asking_and_its_owner_is_watched_by_timers() {
+fn an_rc1_holder_keeps_asking_and_its_owner_is_watched_by_timers() {
     for old in 0..3 {
         let mut net = cluster();
-        net.turn_old(old, "0.2.0");
+        net.turn_rc1(old, true);
         let jobs = add_jobs(&mut net, 0, 4, "RETRY 2");
         net.run(Millis(10_000));
         assert_eq!(cost(&mut net, Millis(10_000)).1, 0, "unchanged counters are not logged");

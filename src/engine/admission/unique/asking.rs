@@ -11,7 +11,6 @@ use rand::Rng as _;
 use super::{KeyLookups, Known, SearchStage, conflicts, find_key, is_id_used, show};
 use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, Outgoing};
-use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -46,10 +45,10 @@ impl KeyLookups {
             .nodes
             .expected_targets()
             .union(answering)
-            .intersection(local.nodes.members_maybe_with(KEYS));
+            .intersection(local.nodes.current_or_unknown_members());
         let rest = others.without(search.asked);
         // The nodes that can be asked now: they have a link, and have announced that they support keys.
-        let able = rest.intersection(local.nodes.recipients()).intersection(local.nodes.holders_of_keys());
+        let able = rest.intersection(local.nodes.recipients()).intersection(local.nodes.current_members());
         if able.is_empty() {
             // Wait for missing links, because a node that has just started connects to the others shortly.
             let missing = rest.without(local.nodes.unawaited_links());

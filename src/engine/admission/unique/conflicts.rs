@@ -12,7 +12,6 @@ use super::asking::YIELD_DELAY;
 use super::{KeyLookups, Known, SearchStage, find_key};
 use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, Outgoing, Refusal};
-use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::replication::add_variants::tentative;
@@ -51,7 +50,7 @@ pub(crate) fn refuse_if_key_is_taken(
 /// Whether a member other than those that have `answered` a search may have a tentative job with the key. Such a job does not
 /// outlive its node's process.
 pub(super) fn may_hide_tentative_job(local: &Local, answered: NodeSet) -> bool {
-    let members = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
+    let members = local.nodes.members().intersection(local.nodes.current_or_unknown_members());
     !members.without(local.nodes.ended_processes(local.store.now)).without(answered).is_empty()
 }
 

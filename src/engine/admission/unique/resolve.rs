@@ -21,7 +21,6 @@ use crate::engine::api::reply::PartialCause;
 use crate::engine::api::{
     AddJob, AddUnique, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique,
 };
-use crate::engine::cluster::capabilities::KEYS;
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -184,7 +183,7 @@ impl KeyLookups {
             }
             return;
         }
-        let may_hold_it = local.nodes.members().intersection(local.nodes.members_maybe_with(KEYS));
+        let may_hold_it = local.nodes.members().intersection(local.nodes.current_or_unknown_members());
         let answered = search.asked.without(search.timed_out);
         let silent = may_hold_it.without(answered).len();
         let replaced = search.replaced;

@@ -20,11 +20,10 @@ pub(crate) const PURGED_WHERE: &[u8] = b"purged-until where ";
 
 /// Like [`PURGED_WHERE`], for a filter that compares a quoted number as text. Under `PURGED_WHERE` such a
 /// value still counts as a number, because a stored purge must keep its meaning: otherwise an upgrade would
-/// delete jobs that it spared. Nodes before 0.2.0 skip this field.
+/// delete jobs that it spared.
 pub(crate) const PURGED_WHERE_TEXT: &[u8] = b"purged-until where-text ";
 
-/// The policy field of QPURGE … KEYS: the keys of the jobs that ended up to its time are released. Releases before 0.7.0
-/// skip this field.
+/// The policy field of QPURGE … KEYS: the keys of the jobs that ended up to its time are released.
 pub(crate) const KEYS_RELEASED: &[u8] = b"purged-until keys";
 
 /// Whether a field holds the time of a purge, with a filter or without.

@@ -33,7 +33,7 @@ pub(crate) fn is_token_current(store: &Store, index: JobIndex, token: u64, usage
     // While the job waits here, the worker of the previous attempt is still its last worker, but has no lease to renew.
     let accepts_previous_attempt =
         !renews && matches!(job.stage(), Stage::Waiting | Stage::BackingOff | Stage::HandingOff);
-    // Outside groups, a token is the number of its attempt. Versions before 0.3 gave the token 0 to all such jobs.
+    // Outside groups, a token is the number of its attempt. The token 0 stands for none.
     let previous_attempt = store.jobs.earlier_attempts(index);
     let (is_of_current_attempt, is_of_previous_attempt) =
         (token > previous_attempt, token == previous_attempt);

@@ -14,11 +14,11 @@ use std::collections::BTreeSet;
 
 use rand::Rng as _;
 
-use super::rules::{self, BARRIER_MOTION, Candidate, Decision, Objection, Tally};
+use super::rules::{self, Candidate, Decision, Objection, Tally};
 use super::tokens::last_token_of;
 use super::vote_table::{Attempt, Vote};
 use super::{GroupLine, voter};
-use crate::bus::{Ballot, Features, GroupWord, Motion, Verdict};
+use crate::bus::{Ballot, GroupWord, Motion, Verdict};
 use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
@@ -281,19 +281,7 @@ impl Delivery {
 
 /// Sends a motion to all other voters.
 fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
-    let mut voters = local.nodes.voters();
-    if motion.in_flight == BARRIER_MOTION {
-        // A node that is too old for barriers may have joined since the job was added. It would name no jobs under the
-        // limit 0, so it gets the limit 1.
-        let older = voters.without(local.nodes.members_with(Features::BARRIERS));
-        quorum::send_group_message(
-            local,
-            older,
-            &GroupWord::AskTurn(Motion { in_flight: 1, ..motion.clone() }),
-            out,
-        );
-        voters = voters.without(older);
-    }
+    let voters = local.nodes.voters();
     quorum::send_group_message(local, voters, &GroupWord::AskTurn(motion), out);
 }
 

@@ -16,8 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::gathering::{MAX_SUPPLIED, may_be_hidden};
 use super::prefixes::{Indexing, Pattern};
 use super::{MAX_LIMITED_QUEUES, MAX_QUEUES, open_queue};
-use crate::bus::level::Level;
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::charges::intern_if_capacity;
@@ -120,7 +119,7 @@ impl RemoteQueues {
     fn ask(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
         *self =
             RemoteQueues { asked_at: local.store.now, taken_before: self.taken, ..RemoteQueues::default() };
-        let supporting = local.nodes.members_with(Features::PATTERNS);
+        let supporting = local.nodes.current_members();
         local.nodes.send_all(supporting, &Message::AskNames { prefix: prefix.to_vec().into() }, out);
     }
 
@@ -146,8 +145,7 @@ impl Pattern {
         debug_assert!(self.is_indexed, "an incomplete index would omit queues");
         let now = local.store.now;
         let has_workers = local.store.queues.is_prefix_wanted(prefix, now - pulls::PERIOD);
-        let asks_early = local.nodes.members_at(Level::CHEAP_WAITS).contains(to);
-        let size = if has_workers && asks_early { SHORT_PAGE } else { MAX_QUEUES };
+        let size = if has_workers { SHORT_PAGE } else { MAX_QUEUES };
         let requester = self.requesters.entry(local.nodes.id(to)).or_default();
         let cursor = send_page(local, to, prefix, None, size, out)
             .and_then(|end| send_page(local, to, prefix, requester.cursor.max(Some(end)), size, out));

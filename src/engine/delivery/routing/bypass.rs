@@ -11,7 +11,6 @@
 //! The coordinator stays the same, because limits depend on it. It still gets all reports, since other nodes may hear it.
 
 use crate::bus::Matching;
-use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
@@ -144,15 +143,10 @@ pub(super) fn overlooks_jobs(local: &Local) -> bool {
     !local.nodes.with_late_ping(awaited, local.store.now).is_empty()
 }
 
-/// Has the next SEEK call on all peers if that is due. An older peer offers its jobs only to coordinators, so beside one the
-/// SEEK is repeated without a growing delay.
+/// Has the next SEEK call on all peers if that is due.
 fn seek_unoffered_jobs(local: &mut Local, queue_id: QueueId) {
-    let all_offer = local.nodes.members_at(Level::OFFERS_TO_ALL).contains_all(local.coordinators.peers());
     let now = local.store.now;
     let demand = demand_of(local, queue_id);
-    if !all_offer {
-        demand.reset_backoff();
-    }
     if is_assumption_due(demand, now) {
         assume_offers(local, queue_id);
     }

@@ -7,7 +7,7 @@
 //!    looks for another supplier: `Delivery::on_call`.
 //!
 //! The coordinator is not elected, so each side of a network partition has its own. Nodes repeat their reports when the
-//! coordinator changes, and periodically in any case (`reviews.rs`). Older nodes do not take part (`rc1.rs`).
+//! coordinator changes, and periodically in any case (`reviews.rs`). RC1 nodes do not take part (`rc1.rs`).
 //!
 //! The coordinator records demand and supply in the queue's *directory*.
 
@@ -80,8 +80,7 @@ impl Delivery {
         else {
             return;
         };
-        let (has_earmarks, has_watchers, has_requesters) =
-            (traffic.earmarks > 0, !traffic.watchers.is_empty(), traffic.has_requesters());
+        let (has_earmarks, has_watchers) = (traffic.earmarks > 0, !traffic.watchers.is_empty());
         if !traffic.held_polls.is_empty() {
             self.resume_polls(local, queue_id, out);
         }
@@ -90,9 +89,6 @@ impl Delivery {
         }
         if has_watchers {
             self.report_supply(local, queue_id, out);
-        }
-        if has_requesters {
-            self.notify_requesters(local, queue_id, out);
         }
     }
 

@@ -10,7 +10,7 @@
 //! the end of the stall, and polls for that queue again. During a partial partition, polls bypass the coordinator too.
 
 use super::bypass;
-use crate::bus::{Features, MAX_JOBS, Matching, Message};
+use crate::bus::{MAX_JOBS, Matching, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
@@ -107,14 +107,14 @@ impl Delivery {
         out: &mut Effects,
     ) -> bool {
         debug_assert!(jobs > 0, "a client takes at least one job");
-        if jobs == 1 || !has_batch_polls(local) {
+        if jobs == 1 {
             return self.send_match(local, to, queue_id, Matching::Poll, out);
         }
         if to == local.nodes.me() {
             self.call_for_poll(local, to, queue_id, jobs, out);
             return true;
         }
-        let supporting = local.nodes.members_with(Features::BATCH_POLLS);
+        let supporting = local.nodes.current_members();
         let Some(node) = local.nodes.find_member(&to).filter(|node| supporting.contains(*node)) else {
             return self.send_match(local, to, queue_id, Matching::Poll, out);
         };
@@ -148,7 +148,7 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        let wanted = if wanted > 1 && has_batch_polls(local) { wanted.min(MAX_JOBS) } else { 1 };
+        let wanted = wanted.clamp(1, MAX_JOBS);
         while let Some(queue) = local.store.queues.queue_mut(queue_id)
             && let Some((supplier, jobs)) =
                 queue.traffic_mut(now).demand.directory.take_for_poll(wanted, now, |supplier| {
@@ -182,10 +182,4 @@ impl Delivery {
             }
         }
     }
-}
-
-/// Whether all members handle polls for several jobs. An older node would report the jobs that it lacks as a failed
-/// poll.
-fn has_batch_polls(local: &Local) -> bool {
-    !local.nodes.has_member_without(Features::BATCH_POLLS)
 }

@@ -54,7 +54,7 @@ impl Delivery {
         let peers = local.coordinators.peers();
         let count = begin_pull(local, queue_id, peers)?;
         let unawaited =
-            peers.without(self.routing.prompt_nodes(local)).intersection(local.nodes.with_ownership());
+            peers.without(self.routing.prompt_nodes(local)).intersection(local.nodes.current_members());
         self.send_need_jobs(local, unawaited, queue_id, count, out);
         Some(count)
     }
@@ -69,11 +69,11 @@ impl Delivery {
         out: &mut Effects,
     ) -> u32 {
         let Some(count) = begin_pull(local, queue_id, nodes).map(|count| count.min(most)) else { return 0 };
-        self.send_need_jobs(local, nodes.intersection(local.nodes.with_ownership()), queue_id, count, out);
+        self.send_need_jobs(local, nodes.intersection(local.nodes.current_members()), queue_id, count, out);
         count
     }
 
-    /// Pulls from slow and older nodes and renews the watches, as far as that is due, for those queues of a request that have no job
+    /// Pulls from slow nodes and renews the watches, as far as that is due, for those queues of a request that have no job
     /// for a worker here. Call this after the worker has got a job from another of its queues, and so has not blocked.
     #[inline(never)]
     pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(

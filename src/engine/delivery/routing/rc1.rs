@@ -1,11 +1,9 @@
-//! Routes jobs to and from RC1 and version 0.1.0, which know no coordinators (`matching.rs`). In routing, only these
-//! count as RC1 nodes. `replication/rc1` is the other part of the adapter for older nodes.
+//! Routes jobs to and from RC1 nodes, which know no coordinators (`matching.rs`). `replication/rc1` is the other part
+//! of the adapter.
 //!
 //! RC1 nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
-//! rarely, and asks the providers, which have recently sent jobs, often. A node of version 0.1.0 whose request found
-//! no job is remembered as a *requester*, and gets HAVEJOBS when there are jobs.
-//!
-//! A queue's `traffic` holds its providers, its requesters and the two backoffs (`all` and `providers_asked`).
+//! rarely, and asks the providers, which have recently sent jobs, often. A queue's `traffic` holds its providers and
+//! the two backoffs (`all` and `providers_asked`).
 
 use super::rules;
 use crate::bus::Message;
@@ -22,10 +20,6 @@ const JOBS_PER_BROADCAST: u32 = 1;
 const BROADCAST_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2_000), Millis(30_000));
 /// The time between two requests to the providers.
 const PROVIDER_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(25), Millis(2_000));
-/// How long a requester is remembered. This is longer than the time between its requests.
-const REQUESTER_LIFETIME: Millis = Millis(65_000);
-/// How long after a HAVEJOBS the next requesters are notified, if jobs still wait. This allows several round trips.
-const NOTIFICATION_INTERVAL: Millis = Millis(50);
 
 /// Why this node asks for jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +42,7 @@ impl Delivery {
         if local.nodes.is_alone() || local.nodes.is_leaving() {
             return;
         }
-        let (now, rc1) = (local.store.now, local.coordinators.old_members());
+        let (now, rc1) = (local.store.now, local.nodes.rc1_members());
         if rc1.is_empty() {
             return;
         }
@@ -105,7 +99,7 @@ impl Delivery {
         queue_id: QueueId,
         out: &mut Effects,
     ) {
-        if local.coordinators.old_members().is_empty() {
+        if local.nodes.rc1_members().is_empty() {
             return;
         }
         self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
@@ -130,7 +124,7 @@ impl Delivery {
         returned: NodeSet,
         out: &mut Effects,
     ) {
-        let nodes = returned.intersection(local.coordinators.old_members());
+        let nodes = returned.intersection(local.nodes.rc1_members());
         let Some((queue_id, queue)) = local.store.queues.slot(slot) else { return };
         if !nodes.is_empty() && !local.nodes.is_leaving() && !queue.line.is_empty() {
             self.send_need_jobs(local, nodes, queue_id, JOBS_PER_BROADCAST, out);
@@ -138,7 +132,7 @@ impl Delivery {
         }
     }
 
-    /// Answers NEEDJOBS from an older node with jobs. If there are none, remembers a node of version 0.1.0 as a requester.
+    /// Answers NEEDJOBS from an RC1 node with jobs, if there are any.
     pub(super) fn serve_rc1(
         &mut self,
         local: &mut Local,
@@ -148,70 +142,15 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let now = local.store.now;
-        let supports_have_jobs =
-            local.nodes.with_batches().intersection(local.coordinators.old_members()).contains(sender);
-        let found = local.store.queues.find_queue(name).map(|(queue_id, _)| queue_id);
-        // Create an unknown queue only if the sender is to be remembered as its requester.
-        let Some(queue_id) = found.or_else(|| supports_have_jobs.then(|| local.store.queues.intern(name)))
-        else {
-            return;
-        };
+        let Some((queue_id, _)) = local.store.queues.find_queue(name) else { return };
         let queue = local.store.queues.open(queue_id, now);
         let transferable = queue.transferable_count();
         // RC1 also asks for clients that have left. A queue that imports jobs sends it none, or jobs would circulate
         // among nodes that all ask.
         let is_importing = queue.traffic.as_ref().is_some_and(|traffic| traffic.import_rate(now) > 0);
-        if !queue.has_next_for(Taker::Node) || (is_importing && !supports_have_jobs) {
-            if supports_have_jobs {
-                queue.traffic_mut(now).add_requester(sender, now + REQUESTER_LIFETIME);
-            }
+        if !queue.has_next_for(Taker::Node) || is_importing {
             return;
         }
         self.transfer_jobs(local, queue_id, sender, rules::rc1_transfer_size(count, transferable), out);
-    }
-
-    /// Sends HAVEJOBS to one requester per job, if the queue has jobs and no blocked clients.
-    pub(super) fn notify_requesters(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let (now, linked) = (local.store.now, local.nodes.recipients());
-        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        if !queue.has_next_for(Taker::Node) || !queue.line.is_empty() {
-            return;
-        }
-        let (jobs, mut notified) = (queue.len(), NodeSet::EMPTY);
-        let traffic = queue.traffic_mut(now);
-        traffic.requesters.retain(|(node, until)| {
-            let is_notified = (notified.len() as usize) < jobs && linked.contains(*node) && *until > now;
-            if is_notified {
-                notified.insert(*node);
-            }
-            !is_notified && *until > now
-        });
-        if traffic.has_requesters() {
-            // The notified nodes may no longer need the jobs, in which case the remaining requesters should get them.
-            self.review_queue_by(&mut local.store, queue_id, now + NOTIFICATION_INTERVAL);
-        }
-        let queue = local.store.queues.name(queue_id).to_vec().into();
-        local.nodes.send_all(notified, &Message::HaveJobs { queue }, out);
-    }
-
-    /// Handles HAVEJOBS: a node that had no job for an earlier request has some now.
-    pub(crate) fn on_have_jobs(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        name: &[u8],
-        out: &mut Effects,
-    ) {
-        let now = local.store.now;
-        let Some(queue_id) = local.store.queues.find(name) else { return };
-        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let waiting = queue.line.len();
-        let traffic = queue.traffic_mut(now);
-        traffic.add_provider(sender, now);
-        if waiting > 0 && !local.nodes.is_leaving() {
-            let wanted = traffic.wanted(1, waiting, now);
-            traffic.providers_asked.asked(now);
-            self.send_need_jobs(local, NodeSet::only(sender), queue_id, wanted, out);
-        }
     }
 }

@@ -6,7 +6,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bus::Message;
-use crate::bus::level::Level;
 use crate::bus::words::QueueReport;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
@@ -30,10 +29,7 @@ impl Repeats {
     /// Adds a queue to the next REPORTS for a node. Returns false if the report must be sent by itself.
     pub(super) fn defer(&mut self, local: &mut Local, to: NodeId, queue_id: QueueId) -> bool {
         let is_batched = local.store.queues.queue(queue_id).is_some_and(|queue| queue.limiter().is_some())
-            && local
-                .nodes
-                .find_member(&to)
-                .is_some_and(|node| local.nodes.members_at(Level::CHEAP_WAITS).contains(node));
+            && local.nodes.find_member(&to).is_some_and(|node| local.nodes.current_members().contains(node));
         if is_batched {
             self.queues.entry(to).or_default().insert(queue_id);
             local.store.agenda.work_by(*self.send_at.get_or_insert(local.store.now + DELAY));

@@ -18,7 +18,7 @@ pub(super) struct Transferred {
 }
 
 impl Delivery {
-    /// Handles NEEDJOBS, a direct request for jobs. A node with ownership sends it to pull (`pulling.rs`), and an older node
+    /// Handles NEEDJOBS, a direct request for jobs. A current node sends it to pull (`pulling.rs`), and an RC1 node
     /// for its blocked workers (`rc1.rs`).
     pub(crate) fn need_jobs(
         &mut self,
@@ -28,7 +28,7 @@ impl Delivery {
         count: u32,
         out: &mut Effects,
     ) {
-        if local.nodes.with_ownership().contains(sender) {
+        if local.nodes.current_members().contains(sender) {
             return self.serve_pull(local, sender, name, count, out);
         }
         self.serve_rc1(local, sender, name, count, out);
@@ -48,7 +48,7 @@ impl Delivery {
     ) -> Transferred {
         debug_assert!(count > 0, "a transfer has at least one job");
         let may_lose_extras =
-            local.store.jobs.extras_bytes() > 0 && local.nodes.members_with_unknown_features().contains(to);
+            local.store.jobs.extras_bytes() > 0 && local.nodes.unknown_members().contains(to);
         if local.nodes.link_up(to).is_none() || may_lose_extras {
             return Transferred::default();
         }

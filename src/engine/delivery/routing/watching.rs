@@ -11,7 +11,6 @@
 use super::pulling::{has_own_workers, has_workers, size_of_answer};
 use super::transfer::Transferred;
 use super::{Routing, rules};
-use crate::bus::level::Level;
 use crate::bus::pulls::{Availability, Pull, Supply};
 use crate::bus::{MAX_JOBS, Message};
 use crate::engine::api::Effects;
@@ -233,7 +232,7 @@ impl Delivery {
 
 /// Returns the reachable nodes that handle PULL.
 pub(in crate::engine::delivery) fn watchable_nodes(local: &Local) -> NodeSet {
-    local.coordinators.peers().intersection(local.nodes.members_at(Level::PULLS))
+    local.coordinators.peers()
 }
 
 /// Has a queue renew its watch and repeat its reports, because messages may have been lost.

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::store::dependencies::AwaitedState;
@@ -199,7 +199,7 @@ impl Inquiries {
     /// Ends a round if it has all answers. Returns the awaited jobs that turn out to have ended.
     fn finish_if_complete(&mut self, local: &Local, number: u64) -> Vec<JobId> {
         let present = local.nodes.possible_holders();
-        let expected = local.nodes.members_maybe_with(Features::DEPENDENCIES).intersection(present);
+        let expected = local.nodes.current_or_unknown_members().intersection(present);
         if !self.rounds[&number].answered.contains_all(expected) {
             return Vec::new();
         }

@@ -12,8 +12,7 @@ use crate::engine::local::Local;
 use crate::engine::store::{JobScan, Phase, Store};
 use crate::types::{JobId, Millis, NodeSet, UnixMillis, after};
 
-/// The request ID (`round`) that marks an ASKJOBS as a renewal. Version 0.7.0 answers it as usual, and that answer
-/// matches no pending request.
+/// The request ID (`round`) that marks an ASKJOBS as a renewal.
 pub(super) const RENEWAL_REQUEST_ID: u64 = 1;
 /// How many awaited jobs one step renews.
 const BATCH: usize = 128;

@@ -17,7 +17,7 @@
 use std::collections::BTreeSet;
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
-use crate::bus::{Features, MAX_JOBS, Message};
+use crate::bus::{MAX_JOBS, Message};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::capacity;
 use crate::engine::admission::origin::Origin;
@@ -334,11 +334,10 @@ fn is_ordered_dead_letter(extras: &Extras<'_>) -> bool {
 }
 
 /// Requests the other nodes' dead letters if they are being collected, and returns whether some are outstanding. Nodes
-/// that are down or run an older version are not waited for.
+/// that are down or run RC1 are not waited for.
 fn is_collecting(local: &mut Local, task: &mut Task, out: &mut Effects) -> bool {
     let Collection::Awaits { nodes, ask_at } = &mut task.collection else { return false };
-    let able =
-        local.nodes.request_recipients().intersection(local.nodes.members_with(Features::CONFIRMS_SHIPMENTS));
+    let able = local.nodes.request_recipients();
     *nodes = nodes.intersection(able).intersection(local.nodes.expected_targets());
     task.last_job_at = local.store.now;
     if nodes.is_empty() {
@@ -406,9 +405,9 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
     task.refusal = None;
     let is_quiet = local.nodes.is_alone() || local.store.now.since(task.last_job_at) >= DONE_AFTER;
     let answering = local.nodes.members().without(local.nodes.absent_peers());
-    // Older nodes do not confirm that they have sent everything, and RC1 nodes are not asked for the matches of a
+    // RC1 nodes do not confirm that they have sent everything, and are not asked for the matches of a
     // search.
-    let confirming = answering.without(local.nodes.members_known_without(Features::CONFIRMS_SHIPMENTS));
+    let confirming = answering.without(local.nodes.rc1_members());
     if is_quiet && (task.shipped.contains_all(confirming) || task.from.len() > LONGEST_CONFIRMED_NAME) {
         let asked = if task.matches.is_some() {
             answering.intersection(local.nodes.request_recipients())
@@ -497,7 +496,7 @@ fn move_job(
                 .into_iter()
                 .for_each(|tag| next.extras.remove(tag));
             next.extras.set(REDRIVEN, &1_u64.to_le_bytes());
-            if !local.nodes.has_member_without(Features::DEPENDENCIES) {
+            if !local.nodes.has_rc1_member() {
                 after::wait_again(&mut next.extras);
             }
         } else {

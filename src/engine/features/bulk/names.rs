@@ -1,8 +1,8 @@
 //! Decides whether the name in ENQUEUE IN or CANCEL IN, if it ends with `*`, is that of one queue or a prefix.
 //!
-//! It is a prefix unless some node has a queue of exactly that name. So the operation first runs for the exact name, as
-//! every release understands it, and each node reports if it has no such queue. If all that answer report so, it runs
-//! again for the prefix. Nodes before 0.11.0 report nothing, and so never get a prefix.
+//! It is a prefix unless some node has a queue of exactly that name. So the operation first runs for the exact name,
+//! and each node reports if it has no such queue. If all that answer report so, it runs
+//! again for the prefix.
 
 use std::collections::BTreeMap;
 

@@ -11,7 +11,7 @@
 use std::collections::VecDeque;
 
 use super::purge::{self, Purges};
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::request::QConf;
 use crate::engine::api::{ClientId, Effects, PolicyField, Refusal, Reply};
 use crate::engine::features::qconf;
@@ -112,7 +112,7 @@ impl PurgeGuard {
     fn ask(&mut self, local: &mut Local, purges: &mut Purges, mut held: HeldPurge, out: &mut Effects) {
         let now = local.store.now;
         held.hand_offs = hand_offs(&local.store, &held.name, held.began);
-        let able = local.nodes.members_with(Features::DISK.union(Features::UNWRITTEN));
+        let able = local.nodes.members_with_aof();
         let asked = able.intersection(local.nodes.recipients()).without(local.nodes.unanswering_peers(now));
         if asked.is_empty() || held.hand_offs != HandOffs::Written {
             return self.finish_round(local, purges, held, out);

@@ -16,7 +16,7 @@
 //!
 //! While there are at most [`FEW`] purges, each stays for an hour, in case a node is restored or joins again with old
 //! jobs. If there are more, they are dropped as soon as possible. Beyond `Store::max_stored_purges`, QPURGE is answered
-//! no faster than they are dropped. While a member is unreachable or runs an earlier release, all stay.
+//! no faster than they are dropped. While a member is unreachable or runs RC1, all stay.
 
 use std::collections::BTreeSet;
 

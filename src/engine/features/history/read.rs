@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::api::spill::{Purpose, RetainedRange};
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
@@ -27,8 +27,8 @@ const ANSWER_TIMEOUT: Millis = Millis(1000);
 const ANSWER_BYTES: usize = 1 << 20;
 /// How many retained jobs a node examines for one request.
 const MAX_EXAMINED: usize = 1024;
-/// Set in a request ID by a node that understands a boundary row, which contains only the creation time of the last
-/// examined job. Older nodes echo the ID unchanged, and examine as many jobs as it takes.
+/// Set in each request ID. Without it, a node of 0.12.0 would examine as many jobs as it takes, and send no boundary row,
+/// which contains only the creation time of the last examined job.
 const ACCEPTS_BOUNDARY: u64 = 1 << 63;
 
 /// The consumer of a read.
@@ -176,9 +176,9 @@ impl RetainedReads {
             RetainedRange { queue: reading.queue.clone(), from, to, count, filter: reading.filter.clone() };
         let queue = reading.queue.to_vec().into();
         let filter = reading.filter.as_ref().map_or(&b""[..], Filter::text).to_vec().into();
-        // Members of versions without retained jobs have none to miss.
-        let members = local.nodes.members_maybe_with(Features::RETAINED_JOBS);
-        let asked = local.nodes.members_with(Features::RETAINED_JOBS).intersection(local.nodes.recipients());
+        // RC1 retains no jobs.
+        let members = local.nodes.current_or_unknown_members();
+        let asked = local.nodes.current_members().intersection(local.nodes.recipients());
         let request_id =
             self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
@@ -339,8 +339,7 @@ fn answer(
     reads: &BodyReads,
     out: &mut Effects,
 ) -> Option<Answer> {
-    let max_examined = if request_id & ACCEPTS_BOUNDARY == 0 { usize::MAX } else { MAX_EXAMINED };
-    let answer = read_local(&local.store, &range, max_examined, reads);
+    let answer = read_local(&local.store, &range, MAX_EXAMINED, reads);
     let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id, range };
     (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
 }

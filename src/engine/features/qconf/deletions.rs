@@ -5,13 +5,13 @@
 //! node drops the tombstones when every member has confirmed. By then, no member has a value that they deleted, either
 //! on its disk or in transit to this node.
 //!
-//! While a member is unreachable or runs an earlier release, tombstones stay for their full lifetime.
+//! While a member is unreachable or runs RC1, tombstones stay for their full lifetime.
 //!
 //! A tombstone keeps a node that still has the deleted value from bringing it back.
 
 use std::collections::BTreeMap;
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effect, Effects};
 use crate::engine::local::Local;
 use crate::engine::store::Store;
@@ -131,8 +131,7 @@ impl Deletions {
 
 /// Whether every member is linked and supports this agreement.
 fn can_all_confirm(local: &Local) -> bool {
-    let able =
-        local.nodes.request_recipients().intersection(local.nodes.members_with(Features::LARGE_POLICIES));
+    let able = local.nodes.request_recipients();
     able.contains_all(local.nodes.members())
 }
 

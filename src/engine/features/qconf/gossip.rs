@@ -13,7 +13,7 @@
 use super::deletions::Deletions;
 use super::publish;
 use super::transfers::Transfers;
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::policy::binding::BIND;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
@@ -24,7 +24,7 @@ use crate::types::{NodeIndex, PolicyRow};
 /// Sends the digest of this node's map to a node that has answered a ping. Sends nothing if the map is empty.
 pub(crate) fn compare_policies(local: &mut Local, node: NodeIndex, out: &mut Effects) {
     let knows_nothing = local.store.queues.policies.is_empty() && local.policies.users.shared().is_none();
-    if knows_nothing || !local.nodes.members_with(Features::POLICIES).contains(node) {
+    if knows_nothing || !local.nodes.current_members().contains(node) {
         return;
     }
     local.policies.drop_old_tombstones(&mut local.store);

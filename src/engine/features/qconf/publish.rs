@@ -13,7 +13,7 @@
 //! For example, an operator pauses `mail.*` on all nodes, and then resumes `mail.urgent`, which delivers again.
 //! Resuming `mail.*` deletes that exemption, so the next pause of `mail.*` stops `mail.urgent` too.
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::input::UsersChange;
 use crate::engine::api::{Effects, PolicyField};
 use crate::engine::local::Local;
@@ -116,7 +116,7 @@ pub(crate) fn change_users(local: &mut Local, change: UsersChange, source: Sourc
 
 /// Sends `rows` to the members that support them, and returns those members.
 fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
-    let supporting = local.nodes.members_with(Features::POLICIES);
+    let supporting = local.nodes.current_members();
     for rows in rows.chunks(ROWS) {
         local.nodes.send_all(supporting, &Message::Policies { rows: rows.to_vec() }, out);
     }

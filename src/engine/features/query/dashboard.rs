@@ -340,7 +340,7 @@ pub(super) fn reported_state(
     job: &Job,
     reachable: NodeSet,
 ) -> Option<(JobState, Option<ActiveJob>)> {
-    let has_rc1_holders = !job.holders().intersection(local.nodes.without_ownership()).is_empty();
+    let has_rc1_holders = !job.holders().intersection(local.nodes.rc1_members()).is_empty();
     let is_reported_here = match job.owner() {
         _ if job.phase == Phase::Ended => false,
         // On RC1 nodes, the first holder is responsible for a job in backoff.

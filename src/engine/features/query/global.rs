@@ -27,7 +27,7 @@ use crate::types::{Filter, Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 const ANSWER_TIMEOUT: Millis = Millis(1000);
 /// The most queues in one answer.
 const MOST_QUEUES: usize = 10_000;
-/// In a request for one queue, this count asks for the queue that a purge of the name may mean. Older nodes ignore it.
+/// In a request for one queue, this count asks for the queue that a purge of the name may mean.
 const FOR_PURGE: u32 = 2;
 /// How many slots of the queue table one step indexes.
 const INDEX_SLOTS: usize = 4096;

@@ -34,7 +34,7 @@ enum Round {
     Lookup(Lookup),
 }
 
-/// A lookup of the queues of some jobs. Each job is requested by its ID, which earlier releases also support.
+/// A lookup of the queues of some jobs. Each job is requested by its ID.
 #[derive(Debug)]
 struct Lookup {
     client: ClientId,

@@ -197,7 +197,7 @@ impl Schedules {
         // A node that was down or partitioned first waits to learn what the others did meanwhile. Nodes that are
         // answering have already sent that at the start barrier.
         let is_unheard = |node| {
-            !local.nodes.with_ownership().contains(node) || !local.nodes.reliable_owners().contains(node)
+            !local.nodes.current_members().contains(node) || !local.nodes.reliable_owners().contains(node)
         };
         let was_away =
             noticed.since(store.engine_time(due)) > timeout && local.nodes.members().iter().any(is_unheard);
@@ -412,7 +412,7 @@ fn known_schedule(store: &Store, name: &[u8]) -> Option<Known> {
 /// Returns how long this node waits before it handles a tick itself. The wait grows with the number of nodes ahead of
 /// it in the order for this schedule's name.
 fn takeover_delay(local: &Local, name: &[u8]) -> Millis {
-    let able = local.nodes.expected_targets().intersection(local.nodes.holders_of_keys());
+    let able = local.nodes.expected_targets().intersection(local.nodes.current_members());
     let order =
         local.nodes.ranked(RendezvousKey::of_schedule(name), able.union(NodeSet::only(NodeIndex::MYSELF)));
     let place = order.iter().position(|node| *node == NodeIndex::MYSELF).unwrap_or(0);

@@ -232,7 +232,7 @@ pub(crate) fn replicate_fan_out(
     let Some(index) = local.store.jobs.find(id) else { return };
     let (age, parent) = (local.store.now.since(at), &local.store.jobs[index]);
     // For an owner that has no link now, the parent tells which protocol it speaks.
-    let announces = local.nodes.with_ownership().contains(sender)
+    let announces = local.nodes.current_members().contains(sender)
         || (parent.owner() == Some(sender) && parent.has_announcing_owner());
     let jobs = make_bound_jobs(local, replicator, index, Some(sender), age);
     local.store.agenda.effort.add_jobs(jobs.len());

@@ -8,7 +8,6 @@ pub(crate) mod ignored_fields;
 pub(crate) mod pauses;
 pub(crate) mod subscriptions;
 
-use crate::engine::admission::targets::has_earlier_releases;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::request::topics::{Binder, TopicRequest};
 use crate::engine::api::{Effects, PolicyField, Refusal, Reply};
@@ -113,18 +112,11 @@ fn check_binding_capacity(
 ) -> Result<(), Refusal> {
     let policies = &local.store.queues.policies;
     let bytes = policies.binding_bytes(topic) + Binding::bytes_for(queue);
-    if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > max_binding_bytes(local))
-    {
+    if !policies.is_bound(topic, queue) && (queue.len() > MAX_QUEUE_NAME || bytes > MAX_TARGETS) {
         Err(Refusal::TooManyBindings)
     } else if !policies.has_capacity_for(growth(&local.store, topic, values)) {
         Err(Refusal::PoliciesFull)
     } else {
         Ok(())
     }
-}
-
-/// Returns the limit on the total size of one topic's bindings. While a member runs an earlier release, its lower limit
-/// applies, because it parses all bindings at each change.
-fn max_binding_bytes(local: &Local) -> usize {
-    if has_earlier_releases(local) { 16 * 1024 } else { MAX_TARGETS }
 }

@@ -14,7 +14,6 @@
 
 use std::collections::BTreeSet;
 
-use crate::bus::level::Level;
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{QConf, QueueRequest};
 use crate::engine::api::{Effects, PauseState, PolicyField, Reply, Request};
@@ -42,7 +41,7 @@ pub(crate) fn prepare<'a>(
     };
     let Some((name, state)) = request.pause_of_output() else { return Ok(request) };
     if !state.input
-        && (spares || local.nodes.has_member_below(Level::TOPIC_PAUSES))
+        && (spares || local.nodes.has_rc1_member())
         && let Some(refusal) = refusal_of(&local.store, name)
     {
         return Err(refusal);

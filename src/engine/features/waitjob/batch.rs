@@ -2,7 +2,6 @@
 
 use super::{JOBS_PER_STEP, UNBATCHED_POLLS};
 use crate::bus::Message;
-use crate::bus::level::Level;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::outcome;
@@ -41,12 +40,9 @@ impl PollBatch {
         }
     }
 
-    /// Sends the batch. An older member gets an ASKEND for each job.
+    /// Sends the batch.
     fn send(&mut self, local: &mut Local, out: &mut Effects) {
         let PollBatch { jobs, .. } = std::mem::take(self);
-        let able = local.nodes.members_at(Level::CHEAP_WAITS);
-        let older = local.nodes.members().without(able);
-        jobs.iter().for_each(|id| outcome::ask_for_end(local, older, *id, out));
-        local.nodes.send_if_supported(able, &Message::AskEnds { jobs }, out);
+        local.nodes.send_if_supported(local.nodes.members(), &Message::AskEnds { jobs }, out);
     }
 }

@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effects, Hold, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_receiver::Confirm;
@@ -104,14 +104,14 @@ impl BatchParts {
         node: NodeIndex,
         out: &mut Effects,
     ) {
-        let to = NodeSet::only(node).intersection(local.nodes.members_with(Features::WHOLE_BATCHES));
+        let to = NodeSet::only(node).intersection(local.nodes.current_members());
         for withdrawal in &self.withdrawn {
             local.nodes.send_all(withdrawal.holders.intersection(to), &withdrawal.message, out);
         }
     }
 }
 
-/// Adds the batch's name to its jobs, before they are sent one by one. Does nothing if a member runs an older version,
+/// Adds the batch's name to its jobs, before they are sent one by one. Does nothing if a member runs RC1,
 /// which would store the name without knowing its meaning.
 pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
     if batch_of_part(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none()
@@ -133,7 +133,7 @@ pub(in crate::engine::replication) fn unmark(store: &mut Store, index: JobIndex)
 
 /// Whether no member is known to lack support for parts and withdrawals.
 pub(super) fn all_support_whole_batches(local: &Local) -> bool {
-    local.nodes.members_known_without(Features::WHOLE_BATCHES).is_empty()
+    local.nodes.rc1_members().is_empty()
 }
 
 /// Identifies the batch to which a replica belongs.

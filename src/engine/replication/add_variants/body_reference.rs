@@ -7,7 +7,7 @@
 //!
 //! The bound jobs of a fan-out have the same body. Their IDs are derived from the ID of the topic's job.
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_sender;
@@ -27,10 +27,7 @@ pub(in crate::engine::replication) fn choose(
 ) -> Option<JobId> {
     let (job, extras) = (&local.store.jobs[index], local.store.jobs.extras_at(index));
     let is_large = job.body().len() >= MIN_SHARED_LEN || job.body().spilled().is_some();
-    if !is_large
-        || extras.get(BATCH_PART).is_some()
-        || !local.nodes.members_with(Features::BODY_REFERENCES).contains(node)
-    {
+    if !is_large || extras.get(BATCH_PART).is_some() || !local.nodes.current_members().contains(node) {
         return None;
     }
     if has_replica {

@@ -2,7 +2,7 @@
 //!
 //! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
 
-use crate::bus::{Features, GroupWord, Message};
+use crate::bus::{GroupWord, Message};
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
@@ -15,7 +15,7 @@ use crate::types::{NodeSet, UnixMillis};
 /// without the majority if none of the silent members can be expected to answer.
 pub(crate) fn is_quorum(local: &Local, answered: NodeSet, since: UnixMillis, order: GroupOrder) -> bool {
     let members = local.nodes.members();
-    let silent = members.without(answered).without(local.nodes.members_known_without(Features::GROUPS));
+    let silent = members.without(answered).without(local.nodes.rc1_members());
     let expected = silent
         .intersection(local.nodes.recipients())
         .intersection(local.nodes.possible_holders())

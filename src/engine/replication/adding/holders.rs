@@ -4,7 +4,6 @@
 //! The list only grows, because a node that it omits would miss the job's end and deliver the job again.
 
 use super::patience;
-use super::placement::DISK_FEATURES;
 use crate::bus::Message;
 use crate::engine::api::{Effects, JobState, Outgoing};
 use crate::engine::local::Local;
@@ -29,7 +28,7 @@ impl Replicator {
             return collect::send_end_to(local, sender, index, out);
         }
         // A job with SYNC needs its replicas on disk, so a node without an AOF is a holder but does not count.
-        if job.waits_for_disks() && !local.nodes.members_with(DISK_FEATURES).contains(sender) {
+        if job.waits_for_disks() && !local.nodes.members_with_aof().contains(sender) {
             return local.store.add_holders(index, NodeSet::only(sender));
         }
         local.store.confirm_replicas(index, NodeSet::only(sender));
@@ -89,7 +88,7 @@ pub(in crate::engine::replication) fn learn_holders(
         JobState::WaitReplication => local.store.add_holders(index, new_holders),
         JobState::Active | JobState::Queued if local.store.jobs[index].is_owned() => {
             local.store.add_holders(index, new_holders);
-            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.without_ownership()));
+            local.store.confirm_replicas(index, new_holders.intersection(local.nodes.rc1_members()));
         }
         JobState::Active | JobState::Queued => local.store.confirm_replicas(index, new_holders),
         // The new holders have yet to confirm the job's end.
@@ -104,7 +103,7 @@ pub(in crate::engine::replication) fn learn_holders(
 /// node. It does not know who has the job now either, so it is sent all members as possible holders.
 #[cold]
 fn answer_late_holder(local: &mut Local, holder: NodeIndex, id: JobId, out: &mut Effects) {
-    if !local.nodes.with_ownership().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id)
+    if !local.nodes.current_members().contains(holder) || !id.is_at_least_once() || local.store.has_ended(&id)
     {
         return collect::answer_for_removed_job(local, holder, id, out);
     }
@@ -137,7 +136,7 @@ pub(in crate::engine::replication) fn give_up_replica(local: &mut Local, index: 
     debug_assert!(!local.store.jobs[index].is_owned(), "the job would have no owner");
     let (id, holders) = (local.store.jobs[index].id, local.store.jobs[index].holders());
     local.store.drop_record(index);
-    for node in holders.intersection(local.nodes.with_batches()).iter() {
+    for node in holders.intersection(local.nodes.current_members()).iter() {
         ownership::report_no_replica(local, node, id, out);
     }
 }

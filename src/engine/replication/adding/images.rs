@@ -5,7 +5,7 @@
 //! - A report is the ownership record, the holders and the extras that can change. STATE and BID carry one, and an
 //!   image may.
 
-use crate::bus::{Features, JobReport};
+use crate::bus::JobReport;
 use crate::engine::api::effect::{Image, ImageFields};
 use crate::engine::api::{BodyView, Effects};
 use crate::engine::local::Local;
@@ -29,7 +29,7 @@ pub(in crate::engine::replication) fn possible_receivers(local: &Local, index: J
     if local.store.jobs.extras_at(index).is_empty() {
         linked
     } else {
-        linked.without(local.nodes.members_with_unknown_features())
+        linked.without(local.nodes.unknown_members())
     }
 }
 
@@ -139,12 +139,13 @@ pub(super) fn image_with_reference(
     let may_be_requeued = job.phase != Phase::Replicating && !job.is_at_most_once();
     let mut flags = job.flags;
     // An RC1 node would write this bit to its AOF, where it has another meaning.
-    if flags.contains(JobFlags::GROWS) && !local.nodes.with_ownership().contains_all(local.nodes.recipients())
+    if flags.contains(JobFlags::GROWS)
+        && !local.nodes.current_members().contains_all(local.nodes.recipients())
     {
         flags.remove(JobFlags::GROWS);
     }
     if flags.contains(JobFlags::TENTATIVE)
-        && !local.nodes.members_known_without(Features::CHECKS_KEYS).intersection(job.holders()).is_empty()
+        && !local.nodes.rc1_members().intersection(job.holders()).is_empty()
     {
         flags.remove(JobFlags::TENTATIVE);
     }

@@ -6,7 +6,6 @@
 use rand::Rng as _;
 
 use super::images::payload_len;
-use crate::bus::Features;
 use crate::engine::api::Replication;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
@@ -30,7 +29,7 @@ pub(in crate::engine::replication) fn choose_first_holders(
                 choose_holders(local, jobs[0], nodes, wanted)
             });
         }
-        nodes = nodes.intersection(local.nodes.holders_of_keys());
+        nodes = nodes.intersection(local.nodes.current_members());
     }
     if nodes.len() <= wanted {
         return nodes;
@@ -47,7 +46,7 @@ pub(in crate::engine::replication) fn choose_first_holders(
 pub(super) fn choose_holders(local: &mut Local, index: JobIndex, nodes: NodeSet, wanted: u32) -> NodeSet {
     debug_assert!(needs_capable_holders(&local.store, index));
     let job = &local.store.jobs[index];
-    let capable = nodes.intersection(local.nodes.holders_of_keys());
+    let capable = nodes.intersection(local.nodes.current_members());
     let Some(key) = local.store.jobs.extras(job).get(KEY) else { return choose(local, capable, wanted) };
     // The extra consists of the key's fixed-size mark, and then the key itself.
     let rendezvous_key =
@@ -68,15 +67,15 @@ pub(super) fn needs_capable_holders(store: &Store, index: JobIndex) -> bool {
 /// Returns the other nodes that can be asked for a replica now.
 pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     let mut reachable = local.nodes.replica_targets();
-    let extended = local.nodes.with_batches();
+    let extended = local.nodes.current_members();
     if !extended.contains_all(reachable) {
         // Exclude a node that has just returned and has not announced its features, since it would not get the job's
         // attributes.
-        let old = local.nodes.members_known_without(Features::BATCH);
+        let old = local.nodes.rc1_members();
         reachable = reachable.intersection(extended.union(old));
     }
     match replication {
-        Replication::OnDisk => reachable.intersection(local.nodes.members_with(DISK_FEATURES)),
+        Replication::OnDisk => reachable.intersection(local.nodes.members_with_aof()),
         Replication::Sync | Replication::Async => reachable,
     }
 }
@@ -156,7 +155,7 @@ pub(in crate::engine::replication) fn trial_holders(
     if local.nodes.avoided_targets().is_empty() || job.replicate() < 2 || job.waits_for_disks() {
         return NodeSet::EMPTY;
     }
-    local.nodes.begin_trials(nodes.intersection(local.nodes.with_ownership()), local.store.now)
+    local.nodes.begin_trials(nodes.intersection(local.nodes.current_members()), local.store.now)
 }
 
 /// Chooses `wanted` of `nodes` at random, or all of them if there are no more.
@@ -174,10 +173,7 @@ pub(super) fn choose_preferring_disks(local: &mut Local, nodes: NodeSet, wanted:
     if !local.store.journal.has_file() || nodes.len() <= wanted {
         return choose(local, nodes, wanted);
     }
-    let with_disks = choose(local, nodes.intersection(local.nodes.members_with(DISK_FEATURES)), wanted);
+    let with_disks = choose(local, nodes.intersection(local.nodes.members_with_aof()), wanted);
     let others = choose(local, nodes.without(with_disks), wanted - with_disks.len());
     with_disks.union(others)
 }
-
-/// The features that a node needs in order to be asked for a replica on disk.
-pub(crate) const DISK_FEATURES: Features = Features::BATCH.union(Features::DISK);

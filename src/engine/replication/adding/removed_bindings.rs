@@ -3,7 +3,7 @@
 //! A node that has missed a QUNBIND would otherwise conclude that the job has missed the binding, and fan it out when it
 //! imports the job or takes it over. The periodic comparison of policies may come too late to prevent that.
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
@@ -34,7 +34,7 @@ fn send(local: &mut Local, index: JobIndex, receivers: NodeSet, out: &mut Effect
     }
     let queues = &local.store.queues;
     for name in queues.policies.names_matching(queues.name(local.store.jobs[index].queue)) {
-        for node in receivers.intersection(local.nodes.members_with(Features::POLICIES)).iter() {
+        for node in receivers.intersection(local.nodes.current_members()).iter() {
             let Some(link) = local.nodes.link_up(node) else { continue };
             if !local.policies.sent_removed_bindings.insert((link, name.clone())) {
                 continue;

@@ -86,7 +86,6 @@ impl Replicator {
             // The image refers to the body of another job, which is not available here.
             None if body_reference::is_unresolved(local, sender, &image, out) => return,
             None => {
-                self.bootstrap.replica_arrived(image.ctime, local.store.now);
                 let others = local.rows_of(&image.nodes);
                 let index = self.keep_replica(local, sender, image, name, others);
                 self.add_earlier_receivers(local, index);
@@ -105,7 +104,7 @@ impl Replicator {
             .filter(|index| local.store.jobs[*index].phase == Phase::Ended);
         // If the job has ended here, END precedes GOTJOB, or the sender could deliver the job between the two. An RC1
         // node expects the opposite order.
-        let is_end_first = ended.is_some() && local.nodes.with_ownership().contains(sender);
+        let is_end_first = ended.is_some() && local.nodes.current_members().contains(sender);
         if let Some(index) = ended.filter(|_| is_end_first) {
             collect::send_end_to(local, sender, index, out);
         }
@@ -134,7 +133,7 @@ impl Replicator {
         }
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);
-        let knows_ownership = report.is_some() || local.nodes.with_ownership().contains(sender);
+        let knows_ownership = report.is_some() || local.nodes.current_members().contains(sender);
         local.store.begin_as_replica(index, Some(sender), knows_ownership);
         match report {
             None => self.watch(local, index),
@@ -182,7 +181,7 @@ impl Replicator {
     ) {
         holders::learn_holders(local, index, &image.nodes, out);
         local.store.merge_failures(index, &image.extras);
-        if local.store.jobs[index].phase == Phase::Ended || !local.nodes.with_ownership().contains(sender) {
+        if local.store.jobs[index].phase == Phase::Ended || !local.nodes.current_members().contains(sender) {
             return;
         }
         // An image without a report implies that its sender is the first owner.
@@ -268,7 +267,7 @@ fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
 #[inline(never)]
 pub(in crate::engine::replication) fn is_outdated(local: &Local, image: &JobImage<'_>) -> bool {
     let term = report_in(&local.store, image).map_or(0, |report| report.record.version.term);
-    local.nodes.without_ownership().is_empty()
+    local.nodes.rc1_members().is_empty()
         && local.store.tombstones.contains_term((image.id, image.ctime), term, local.store.now)
 }
 
@@ -282,7 +281,7 @@ fn announce_new_replica(local: &mut Local, sender: NodeIndex, index: JobIndex, o
     if id.is_at_least_once() {
         send::send_notice_to_all(
             local,
-            owner.intersection(local.nodes.with_ownership()),
+            owner.intersection(local.nodes.current_members()),
             id,
             Notice::GotJob,
             out,
@@ -320,7 +319,7 @@ fn needs_no_capacity(local: &Local, image: &JobImage<'_>) -> bool {
 #[cold]
 pub(super) fn report_refusal(local: &mut Local, sender: NodeIndex, image: &JobImage<'_>) {
     if image.state == JobState::WaitReplication as u8
-        && local.nodes.with_ownership().contains(sender)
+        && local.nodes.current_members().contains(sender)
         && local.store.jobs.find(&image.id).is_none()
     {
         local.rt.outbox.report_missing(sender, image.id);

@@ -6,7 +6,7 @@
 //! A report in the job's image says who owns the job (`images.rs`).
 
 use super::images::{Report, image_of, image_with_reference, needs_report, possible_receivers};
-use super::placement::{self, DISK_FEATURES};
+use super::placement;
 use super::removed_bindings;
 use crate::engine::api::{Effects, Hold, Outgoing, Replication};
 use crate::engine::local::Local;
@@ -132,7 +132,7 @@ pub(super) fn send_replicas(
     let replication = replication_of(&local.store, index);
     let candidates = placement::candidates(local, replication);
     let candidates = match resend {
-        Resend::UnconfirmedAddingNoRc1 => candidates.intersection(local.nodes.with_batches()),
+        Resend::UnconfirmedAddingNoRc1 => candidates.intersection(local.nodes.current_members()),
         Resend::Unconfirmed | Resend::No => candidates,
     };
     let unasked = candidates.without(local.store.jobs[index].holders());
@@ -220,11 +220,11 @@ fn send_to(local: &mut Local, index: JobIndex, receivers: NodeSet, round: Round,
     let (confirmed, delay) =
         (local.store.jobs[index].replicas().confirmed(), delay_for_replicas(&local.store, index));
     let moves_from_disk = !round.is_first && local.nodes.is_leaving() && local.store.journal.has_file();
-    let disks = if moves_from_disk { local.nodes.members_with(DISK_FEATURES) } else { NodeSet::EMPTY };
+    let disks = if moves_from_disk { local.nodes.members_with_aof() } else { NodeSet::EMPTY };
     let receivers = receivers.intersection(possible_receivers(local, index));
     removed_bindings::send_ahead(local, index, receivers, out);
     let report_receivers = if needs_report(local, index) {
-        receivers.intersection(local.nodes.with_ownership())
+        receivers.intersection(local.nodes.current_members())
     } else {
         NodeSet::EMPTY
     };

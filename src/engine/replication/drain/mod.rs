@@ -206,7 +206,7 @@ impl Replicator {
             .replicas()
             .confirmed()
             .intersection(target_nodes(local))
-            .intersection(local.nodes.with_ownership());
+            .intersection(local.nodes.current_members());
         if job.phase == Phase::Queued && !job.is_at_most_once() && !capable.is_empty() {
             transfer::hand_to_any(local, index, out);
         }
@@ -239,7 +239,7 @@ impl Replicator {
             is_owned: job.is_owned(),
             is_stub: job.is_stub(),
             owner: match job.owner().filter(|owner| local.nodes.possible_holders().contains(*owner)) {
-                Some(owner) if local.nodes.with_ownership().contains(owner) => Owner::Answering(owner),
+                Some(owner) if local.nodes.current_members().contains(owner) => Owner::Answering(owner),
                 Some(_) => Owner::Alive,
                 None => Owner::Lost,
             },
@@ -247,7 +247,7 @@ impl Replicator {
             is_worth_moving: is_leased
                 && is_at_most_once
                 && may_hold_key_or_permit()
-                && local.nodes.without_ownership().is_empty(),
+                && local.nodes.rc1_members().is_empty(),
             has_replicas_elsewhere: is_leased && !is_at_most_once && has_replicas_elsewhere(local, index),
             disk_fails: local.store.disk.fails,
         }
@@ -352,7 +352,7 @@ impl Replicator {
         out: &mut Effects,
     ) {
         let may_have_left = local.nodes.is_leaving() || !self.drain.given_away.to.is_empty();
-        if may_have_left && local.nodes.with_batches().contains(holder) {
+        if may_have_left && local.nodes.current_members().contains(holder) {
             // The node that took the job may be unreachable by now.
             let earlier = self.drain.given_away.to.intersection(local.nodes.members());
             let targets = target_nodes(local).union(earlier).without(NodeSet::only(holder));
@@ -374,7 +374,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
     let new_holders = if rc1::rc1_holders(local, index).is_empty() {
         capable
     } else {
-        capable.intersection(local.nodes.with_batches())
+        capable.intersection(local.nodes.current_members())
     };
     capable.intersection(local.store.jobs[index].holders()).union(new_holders)
 }
@@ -383,7 +383,7 @@ fn possible_holders(local: &Local, index: JobIndex) -> NodeSet {
 fn replicas_needed(local: &Local, index: JobIndex) -> u32 {
     let job = &local.store.jobs[index];
     let wanted = u32::from(local.replicas_wanted(job)).max(1);
-    if !job.holders().intersection(local.nodes.rc1_members()).is_empty() {
+    if !job.holders().intersection(local.nodes.last_rc1_members()).is_empty() {
         return wanted;
     }
     let expected_back = local.nodes.future_targets(SILENCE_TIMEOUT, local.store.now);

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Hold};
 use crate::engine::cluster::placement::RendezvousKey;
@@ -64,8 +64,7 @@ impl Replicator {
 
     /// Returns how many outcomes a leaving node still has to transfer. Returns 0 if no member could ever take them.
     pub(crate) fn outcomes_to_hand_over(&self, local: &Local) -> usize {
-        if !local.nodes.is_leaving() || local.nodes.members_maybe_with(Features::OUTCOME_TRANSFER).is_empty()
-        {
+        if !local.nodes.is_leaving() || local.nodes.current_or_unknown_members().is_empty() {
             return 0;
         }
         let transfer = &self.outcome_transfer;
@@ -81,8 +80,7 @@ impl Replicator {
 
     /// Offers the next outcomes, and repeats offers that were not answered.
     pub(super) fn hand_over_outcomes(&mut self, local: &mut Local, out: &mut Effects) {
-        let targets =
-            super::target_nodes(local).intersection(local.nodes.members_with(Features::OUTCOME_TRANSFER));
+        let targets = super::target_nodes(local).intersection(local.nodes.current_members());
         if targets.is_empty() {
             return;
         }

@@ -8,7 +8,7 @@
 
 use super::collect;
 use super::responsibility::is_counted_here;
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -36,8 +36,7 @@ enum PurgeAction {
 impl PurgeAction {
     fn for_job(local: &Local, index: JobIndex) -> PurgeAction {
         let job = &local.store.jobs[index];
-        let purging_nodes =
-            local.nodes.members_with(Features::PURGES).union(NodeSet::only(NodeIndex::MYSELF));
+        let purging_nodes = local.nodes.current_members().union(NodeSet::only(NodeIndex::MYSELF));
         if job.phase == Phase::Replicating {
             PurgeAction::RefuseAdd
         } else if let Some(until) = awaits_fan_out_until(&local.store, job) {

@@ -108,11 +108,11 @@ pub(crate) fn request_confirmation(local: &mut Local, index: JobIndex, nodes: No
     };
     // The outcome goes first on the same link, so a node that confirms the end has the result.
     outcome::announce_outcome(local, nodes, id, out);
-    for node in nodes.intersection(local.nodes.with_ownership()).iter() {
+    for node in nodes.intersection(local.nodes.current_members()).iter() {
         let end = End { has_successor: plan.must_keep_source.contains(node), ..end };
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    rc1::send_end(local, nodes.intersection(local.nodes.without_ownership()), index, digest, out);
+    rc1::send_end(local, nodes.intersection(local.nodes.rc1_members()), index, digest, out);
 }
 
 /// Sends END for a job that this node does not hold, to those of `nodes` that speak the ownership protocol.
@@ -124,7 +124,7 @@ pub(in crate::engine::replication) fn send_end_as_non_holder(
     out: &mut Effects,
 ) {
     let end = bare_end(reason);
-    for node in nodes.intersection(local.nodes.with_ownership()).iter() {
+    for node in nodes.intersection(local.nodes.current_members()).iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
 }
@@ -133,10 +133,11 @@ pub(in crate::engine::replication) fn send_end_as_non_holder(
 pub(super) fn broadcast_at_most_once_ack(local: &mut Local, id: JobId, out: &mut Effects) {
     let end = End { is_uncounted: true, ..bare_end(Some(EndReason::Acknowledged)) };
     outcome::announce_outcome(local, local.nodes.members(), id, out);
-    for node in local.nodes.with_ownership().iter() {
+    for node in local.nodes.current_members().iter() {
         local.nodes.send(node, Outgoing::End { job: id, end }, out);
     }
-    rc1::send_at_most_once_ack(local, local.nodes.members().without(local.nodes.with_ownership()), id, out);
+    let others = local.nodes.members().without(local.nodes.current_members());
+    send::send_notice_to_all(local, others, id, Notice::DelJob, out);
 }
 
 /// Whether this node knows the whole cluster, so that a job which no member has exists nowhere.
@@ -175,7 +176,7 @@ pub(crate) fn got_ack(local: &mut Local, sender: NodeIndex, id: JobId, known: bo
     }
     if job.end_reason() == Some(EndReason::Distributed)
         && !job.is_ack_placeholder()
-        && local.nodes.with_ownership().contains(sender)
+        && local.nodes.current_members().contains(sender)
     {
         // A holder that has created its replicas of a topic's bound jobs usually confirms with STORED, so this one may
         // lack them.
@@ -214,7 +215,7 @@ pub(crate) fn answer_for_removed_job(local: &mut Local, sender: NodeIndex, id: J
         return;
     }
     local.nodes.references.note_unanswered(NodeSet::only(sender));
-    if local.nodes.with_ownership().contains(sender) {
+    if local.nodes.current_members().contains(sender) {
         send_end_as_non_holder(local, NodeSet::only(sender), id, known_end(&local.store, &id), out);
     } else {
         rc1::send_end_of_removed_job(local, sender, id, out);

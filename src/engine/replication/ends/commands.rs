@@ -128,7 +128,6 @@ impl Replicator {
                     Some(EndReason::Acknowledged),
                     out,
                 );
-                rc1::send_reason(local, local.nodes.without_ownership(), id, EndReason::Acknowledged, out);
             }
             count += i64::from(found.is_some());
             match found {
@@ -171,7 +170,7 @@ impl Replicator {
                     // The other holders continue the job after its retry time, as they would if this node fell silent.
                     let notified = if job.is_owned() { job.holders() } else { NodeSet::EMPTY };
                     notified
-                        .intersection(local.nodes.with_ownership())
+                        .intersection(local.nodes.current_members())
                         .iter()
                         .for_each(|node| _ = rc1::send_no_replica(local, node, id, out));
                     local.store.end(index, EndReason::Deleted)
@@ -203,7 +202,7 @@ fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) 
     // No node delivers an acknowledged at-most-once job again, so one message suffices. A cancelled one needs the
     // placeholder, because its only holder may miss the message and deliver it.
     if !id.is_at_least_once() && why == EndReason::Acknowledged {
-        if !local.nodes.with_batches().is_empty() {
+        if !local.nodes.current_members().is_empty() {
             handoff::refuse_late_dead_letter(local, &id);
         }
         return collect::broadcast_at_most_once_ack(local, id, out);

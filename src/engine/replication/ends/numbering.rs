@@ -237,7 +237,7 @@ impl Replicator {
         let mut job = local.store.jobs.marks(index);
         let (id, reason, holders) = (job.id, job.end_reason(), job.holders());
         let to = holders.without(NodeSet::only(NodeIndex::MYSELF));
-        if !local.nodes.with_ownership().contains_all(to) || reason.is_some_and(handoff::has_successor) {
+        if !local.nodes.current_members().contains_all(to) || reason.is_some_and(handoff::has_successor) {
             return collect::collect(local, index, out);
         }
         job.flags_mut().insert(JobFlags::NUMBERED);

@@ -3,7 +3,7 @@
 //! An outcome is a list of extras. With `RETAINED` it retains the job's body, and with `SPILLED` that body is in a file
 //! of this node, which means nothing to another node.
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::Event;
@@ -12,10 +12,7 @@ use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{ENDED, RETAINED, SPILLED};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
-/// The features that a node needs in order to receive outcomes.
-const OUTCOME_FEATURES: Features = Features::BATCH.union(Features::OUTCOMES);
-
-/// Sends `nodes` a job's outcome, if this node has one. Older versions keep no outcomes, and are skipped.
+/// Sends `nodes` a job's outcome, if this node has one. RC1 keeps no outcomes, and is skipped.
 pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
     let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
@@ -24,7 +21,7 @@ pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out
         extras.remove(RETAINED);
         extras.remove(SPILLED);
     }
-    let nodes = nodes.intersection(local.nodes.members_with(OUTCOME_FEATURES));
+    let nodes = nodes.intersection(local.nodes.current_members());
     local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
@@ -71,7 +68,7 @@ pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut
 
 /// Asks `nodes` how a job ended, or whether they know it at all.
 pub(crate) fn ask_for_end(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    let nodes = nodes.intersection(local.nodes.members_with(OUTCOME_FEATURES));
+    let nodes = nodes.intersection(local.nodes.current_members());
     local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 

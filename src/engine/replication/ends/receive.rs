@@ -163,7 +163,7 @@ impl Replicator {
             .filter(|owner| job.phase != Phase::Ended && ![sender, NodeIndex::MYSELF].contains(owner));
         local.store.remove_with_tombstone(index);
         self.bids.settle(&mut local.store, &id);
-        if let Some(owner) = new_owner.filter(|owner| local.nodes.with_ownership().contains(*owner)) {
+        if let Some(owner) = new_owner.filter(|owner| local.nodes.current_members().contains(*owner)) {
             local.nodes.references.note_unanswered(NodeSet::only(owner));
             local.rt.outbox.report_missing(owner, id);
         }
@@ -189,7 +189,7 @@ pub(in crate::engine::replication) fn confirm(
     match rules::confirmation(StoredEnd {
         sender_is_holder,
         holders_differ: sender_is_holder && digest != collect::digest_of(local, holders),
-        can_send_holders: local.nodes.with_batches().contains(sender),
+        can_send_holders: local.nodes.current_members().contains(sender),
         is_placeholder,
     }) {
         Confirmation::Plain => send::send_notice(local, sender, id, got_ack, out),
@@ -248,7 +248,7 @@ fn mark_fan_out_uncertain(local: &mut Local, index: JobIndex) {
     let job = &local.store.jobs[index];
     if job.end_reason() == Some(EndReason::Distributed) && job.owner() == Some(NodeIndex::MYSELF) {
         let (unconfirmed, created) = (job.holders().without(job.replicas().acknowledged()), job.ctime);
-        for node in unconfirmed.intersection(local.nodes.with_ownership()).iter() {
+        for node in unconfirmed.intersection(local.nodes.current_members()).iter() {
             local.store.emit(Event::FanOutUnconfirmed { node, created });
         }
     }

@@ -33,7 +33,7 @@ pub(crate) fn is_counted_here(local: &Local, index: JobIndex) -> bool {
     if job.is_at_most_once() {
         return job.is_owned() && !job.flags.contains(JobFlags::DELIVERED);
     }
-    let (now, rc1) = (local.store.now, job.holders().intersection(local.nodes.without_ownership()));
+    let (now, rc1) = (local.store.now, job.holders().intersection(local.nodes.rc1_members()));
     match job.owner() {
         // RC1 nodes know no owners, so with one among the holders only the rank decides.
         Some(NodeIndex::MYSELF) if rc1.is_empty() => true,

@@ -152,7 +152,7 @@ impl Replicator {
         awaited.iter().for_each(|node| awaited.set(node, !local.nodes.is_lost_owner(node, now)));
         if self.bids.is_wanted(&id) {
             // RC1 nodes could only object. They are notified of the command's effect instead.
-            awaited = awaited.without(local.nodes.without_ownership());
+            awaited = awaited.without(local.nodes.rc1_members());
         }
         self.bids.last_number = number;
         self.bids.open.insert(id, OpenBid { number, awaited, owner_has_consented: false });
@@ -180,10 +180,10 @@ impl Replicator {
             report: report_of(local, index),
         };
         nodes
-            .intersection(local.nodes.with_ownership())
+            .intersection(local.nodes.current_members())
             .iter()
             .for_each(|node| local.rt.outbox.bid(node, bid.clone()));
-        rc1::send_bid(local, nodes.intersection(local.nodes.without_ownership()), id, out);
+        rc1::send_bid(local, nodes.intersection(local.nodes.rc1_members()), id, out);
     }
 
     /// Sends the open bids that await a node again, because its link has just come up.
@@ -229,7 +229,7 @@ impl Replicator {
             .is_open(&id)
             .then(|| Rank::of(&id, local.nodes.me(), ownership_of(local, index).version.owner));
         let rank = Rank::of(&id, local.nodes.id(sender), bid.report.record.version.owner);
-        let is_for_command = bid.is_for_command && local.nodes.with_ownership().contains(sender);
+        let is_for_command = bid.is_for_command && local.nodes.current_members().contains(sender);
         match rules::answer(ReceivedBid { is_owner: job.is_owned(), merged, own_rank, rank, is_for_command })
         {
             Answer::HandOver => {
@@ -389,7 +389,7 @@ fn reset_silent_confirmations(local: &mut Local, index: JobIndex, silent: NodeSe
     let job = &local.store.jobs[index];
     if job.is_in_first_term() {
         // The former owner certainly had the job, and RC1 nodes answer a bid only to object.
-        let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.without_ownership());
+        let exempt = job.owner().map_or(NodeSet::EMPTY, NodeSet::only).union(local.nodes.rc1_members());
         local.store.jobs.reset_confirmation(index, silent.without(exempt));
     }
 }

@@ -73,7 +73,7 @@ impl Replicator {
         received: &JobReport,
         out: &mut Effects,
     ) {
-        let others = local.store.jobs[index].holders().intersection(local.nodes.with_ownership());
+        let others = local.store.jobs[index].holders().intersection(local.nodes.current_members());
         others
             .without(NodeSet::only(sender))
             .iter()
@@ -185,7 +185,7 @@ impl Replicator {
         let id = job.id;
         if job.is_at_most_once() {
             // Replicas from earlier terms may still be under way (`replica_receiver::is_outdated`).
-            if local.nodes.without_ownership().is_empty() {
+            if local.nodes.rc1_members().is_empty() {
                 let (job, limit, now) = ((id, job.ctime), local.store.memory.limit, local.store.now);
                 local.store.tombstones.insert_terms_before(job, record.version.term, limit, now);
             }

@@ -46,7 +46,7 @@ impl Replicator {
         local.store.jobs.reset_confirmation(index, NodeSet::only(sender));
         if is_owner
             && local.store.jobs[index].has_announcing_owner()
-            && local.nodes.with_ownership().contains(sender)
+            && local.nodes.current_members().contains(sender)
         {
             local.store.jobs.forget_owner(index);
             self.shortage_scan.request_if_short(local, index);

@@ -18,7 +18,7 @@ use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis};
 
 /// Sends this node's report of a job to those of `nodes` that speak the ownership protocol.
 pub(crate) fn report(local: &mut Local, nodes: NodeSet, index: JobIndex) {
-    let nodes = nodes.intersection(local.nodes.with_ownership());
+    let nodes = nodes.intersection(local.nodes.current_members());
     if !nodes.is_empty() {
         let report = issue_report(local, index);
         nodes.iter().for_each(|node| local.rt.outbox.report(node, report.clone()));
@@ -50,7 +50,7 @@ pub(crate) fn announce(local: &mut Local, id: &JobId, counts: Counts, out: &mut 
     if let Some(index) = local.store.jobs.find_live(id) {
         let holders = local.store.jobs[index].holders();
         report(local, holders, index);
-        rc1::announce(local, holders.intersection(local.nodes.without_ownership()), index, counts, out);
+        rc1::announce(local, holders.intersection(local.nodes.rc1_members()), index, counts, out);
     }
 }
 
@@ -76,7 +76,7 @@ pub(crate) fn announce_stop(local: &mut Local, out: &mut Effects) {
         report(local, local.store.jobs[index].holders(), index);
     }
     send::flush_outbox(local, out);
-    local.nodes.send_all(local.nodes.with_ownership(), &Message::Stopping, out);
+    local.nodes.send_all(local.nodes.current_members(), &Message::Stopping, out);
 }
 
 /// Returns the job that a message from `sender` is about, if it is live here. Otherwise notifies the sender that the
@@ -109,7 +109,7 @@ pub(in crate::engine::replication) fn report_no_replica(
     }
     // The answer counts as consent to any bid, so a transfer that is still on its way here is void.
     local.store.tombstones.disowned.insert(id, local.store.now);
-    if local.nodes.with_ownership().intersection(local.nodes.recipients()).contains(node) {
+    if local.nodes.current_members().intersection(local.nodes.recipients()).contains(node) {
         local.rt.outbox.report_missing(node, id);
     } else if rc1::send_no_replica(local, node, id, out) {
         return;

@@ -202,7 +202,7 @@ impl Takeovers {
     /// Returns when to bid for a replica, or `None` while its owner can be relied on.
     fn bid_time(&self, local: &Local, job: &Job) -> Option<UnixMillis> {
         let now = local.store.now;
-        let is_reliable = |owner| local.nodes.maybe_with_ownership().contains(owner);
+        let is_reliable = |owner| local.nodes.current_or_unknown_members().contains(owner);
         // The time since which the owner has been silent. An owner that announces nothing counts as always silent.
         let since = match job.owner() {
             // The record names this node, but is uncertain, for example after a restart.
@@ -276,7 +276,7 @@ impl Takeovers {
             .min()
             .unwrap_or(PING_INTERVAL);
         self.watched = self.recheck.advance(local, self.watched, shortest);
-        let reliable = local.nodes.members().without(local.nodes.without_ownership());
+        let reliable = local.nodes.members().without(local.nodes.rc1_members());
         let mut late = NodeSet::EMPTY;
         for node in self.watched.iter() {
             late.set(node, self.late_since(local, node).is_some());
@@ -314,7 +314,7 @@ fn ranks_first(local: &Local, job: &Job) -> bool {
     let rivals = job
         .replicas()
         .confirmed()
-        .intersection(local.nodes.with_ownership())
+        .intersection(local.nodes.current_members())
         .intersection(local.nodes.expected_targets());
     let mut rivals = rivals.iter().filter(|node| !local.nodes.is_lost_owner(*node, local.store.now));
     let own = rank(NodeIndex::MYSELF);
@@ -380,11 +380,11 @@ impl Replicator {
     }
 
     /// Handles the timer of a replica.
-    pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex, out: &mut Effects) {
+    pub(crate) fn on_replica_timer(&mut self, local: &mut Local, index: JobIndex) {
         debug_assert!(is_replica(&local.store.jobs[index]));
         let job = &local.store.jobs[index];
         if job.is_stub() {
-            transfer::repeat_term(local, index, out);
+            transfer::repeat_term(local, index);
         } else if !job.is_at_most_once() {
             self.plan_bid(local, index, BidTrigger::Timer);
         }

@@ -12,7 +12,6 @@
 
 use super::super::{Replicator, rc1};
 use super::report;
-use crate::bus::Features;
 use crate::engine::api::{Effects, Outgoing, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{Report, image_of, ownership_of};
@@ -33,11 +32,9 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
     if let Some(first) = jobs.first() {
         removed_bindings::send_ahead(local, *first, NodeSet::only(to), out);
     }
-    let knows_ownership = local.nodes.with_ownership().contains(to);
-    // Whether the receiver supports the two phases.
-    let reserves = local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to);
+    let knows_ownership = local.nodes.current_members().contains(to);
     let (two_phase, others): (Vec<JobIndex>, _) =
-        jobs.iter().partition(|index| reserves && local.store.jobs[**index].is_at_most_once());
+        jobs.iter().partition(|index| knows_ownership && local.store.jobs[**index].is_at_most_once());
     two_phase.into_iter().for_each(|index| reserve_at(local, index, to, out));
     let (mark, mut records, mut images) = (out.images_mark(), 0, 0);
     for index in others {
@@ -46,12 +43,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
             knows_ownership && images == 0 && local.store.jobs[index].replicas().confirmed().contains(to);
         local.store.confirm_replicas(index, NodeSet::only(to));
         let is_at_most_once = local.store.jobs[index].is_at_most_once();
-        local.store.issue_term(
-            index,
-            (to, local.nodes.with_ownership().contains(to)),
-            Stage::Waiting,
-            UnixMillis::NEVER,
-        );
+        local.store.issue_term(index, (to, knows_ownership), Stage::Waiting, UnixMillis::NEVER);
         if has_replica {
             report(local, NodeSet::only(to), index);
             records += 1;
@@ -84,7 +76,7 @@ pub(crate) fn bytes_to_send(store: &Store, index: JobIndex, to: NodeIndex) -> u6
 pub(super) fn repeat_with_job(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effects) -> bool {
     let is_answer =
         local.store.jobs[index].transferred_at().is_some_and(|at| local.store.now.since(at) < BID_TIMEOUT)
-            && local.nodes.with_ownership().intersection(local.nodes.expected_targets()).contains(to);
+            && local.nodes.current_members().intersection(local.nodes.expected_targets()).contains(to);
     if is_answer {
         removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
         let mark = out.images_mark();
@@ -101,13 +93,7 @@ fn reserve_at(local: &mut Local, index: JobIndex, to: NodeIndex, out: &mut Effec
     local.store.set_due(index, Due::In(RESERVATION_TIMEOUT));
     local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);
     local.store.jobs.marks(index).flags_mut().insert(JobFlags::HANDED_ON);
-    let image = image_of(
-        local,
-        index,
-        Span32::ZERO,
-        Report::attached_if(local.nodes.with_ownership().contains(to)),
-        out,
-    );
+    let image = image_of(local, index, Span32::ZERO, Report::Attached, out);
     local.nodes.send(to, Outgoing::ReplJob { image, no_reply: false, late_holder: false }, out);
 }
 
@@ -143,25 +129,25 @@ pub(in crate::engine::replication) fn hand_over(
         return false;
     }
     removed_bindings::send_ahead(local, index, NodeSet::only(to), out);
-    let knows_ownership = local.nodes.with_ownership().contains(to);
+    let knows_ownership = local.nodes.current_members().contains(to);
     // A node without a link, or on a new link, is neither current nor RC1, and cannot take the job.
     if !(knows_ownership
-        || local.nodes.without_ownership().contains(to) && rc1::hand_over(local, index, to, &record, out))
+        || local.nodes.rc1_members().contains(to) && rc1::hand_over(local, index, to, &record, out))
     {
         return false;
     }
-    // Such an old node would never confirm the term, so no stub is kept.
-    if is_at_most_once && !local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to) {
+    // RC1 would never confirm the term, so no stub is kept.
+    if is_at_most_once && !knows_ownership {
         local.store.drop_record(index);
         return true;
     }
     if is_new {
         local.store.activate(index);
     }
-    local.store.issue_term(index, (to, local.nodes.with_ownership().contains(to)), record.stage, record.due);
+    local.store.issue_term(index, (to, knows_ownership), record.stage, record.due);
     if is_at_most_once {
         local.store.jobs.marks(index).set_term_repeats(0);
-        repeat_term(local, index, out);
+        repeat_term(local, index);
     } else {
         report(local, local.store.jobs[index].holders(), index);
         local.store.emit(Event::BecameReplica(id));
@@ -169,7 +155,7 @@ pub(in crate::engine::replication) fn hand_over(
     true
 }
 
-/// Transfers a job to a random reachable node that has confirmed its replica, preferring newer protocols. Returns
+/// Transfers a job to a random reachable node that has confirmed its replica, preferring one that is not RC1. Returns
 /// whether it did.
 pub(in crate::engine::replication) fn hand_to_any(
     local: &mut Local,
@@ -180,17 +166,13 @@ pub(in crate::engine::replication) fn hand_to_any(
         .replicas()
         .confirmed()
         .intersection(placement::candidates(local, Replication::Sync));
-    let tiers = [
-        capable.intersection(local.nodes.with_ownership()),
-        capable.intersection(local.nodes.with_batches()),
-        capable,
-    ];
+    let tiers = [capable.intersection(local.nodes.current_members()), capable];
     let best = tiers.into_iter().find(|nodes| !nodes.is_empty()).unwrap_or(NodeSet::EMPTY);
     placement::choose(local, best, 1).iter().next().is_some_and(|to| hand_over(local, index, to, out))
 }
 
 /// Sends the new owner of a stub's job its term, and schedules the next repetition.
-pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects) {
+pub(super) fn repeat_term(local: &mut Local, index: JobIndex) {
     debug_assert!(local.store.jobs[index].is_stub());
     let mut job = local.store.jobs.marks(index);
     let Some(owner) = job.owner() else { return local.store.drop_record(index) };
@@ -200,7 +182,6 @@ pub(super) fn repeat_term(local: &mut Local, index: JobIndex, out: &mut Effects)
     // The term may leave only once the AOF has it, or a restart could find the job owned here again.
     if !local.store.disk.fails {
         report(local, NodeSet::only(owner), index);
-        rc1::release(local, index, owner, out);
     }
 }
 
@@ -215,13 +196,12 @@ impl Replicator {
     ) -> bool {
         debug_assert!(!local.store.jobs[index].holders().contains(NodeIndex::MYSELF));
         let (id, is_at_most_once) = (local.store.jobs[index].id, local.store.jobs[index].is_at_most_once());
-        let lacks_replicas = local.lacks_replicas(index);
         let (job, queue) = (&local.store.jobs[index], local.store.jobs[index].queue);
         // The new owner counts the job as imported, so this node counts it as added. An RC1 owner counts it as added
         // itself.
         let is_counted_here = job.delay().is_zero()
             && !local.store.jobs.is_parked_job(index)
-            && local.nodes.with_ownership().contains_all(job.holders());
+            && local.nodes.current_members().contains_all(job.holders());
         // `open` creates the queue if it does not exist.
         local.store.queues.open(queue, local.store.now);
         if !hand_to_any(local, index, out) {
@@ -231,9 +211,6 @@ impl Replicator {
             local.store.queues.open(queue, local.store.now).count_passed_on();
         }
         if !is_at_most_once {
-            if lacks_replicas {
-                rc1::ask_for_repair(local, index, out);
-            }
             holders::give_up_replica(local, index, out);
         }
         self.bids.settle(&mut local.store, &id);

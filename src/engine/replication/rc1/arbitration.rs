@@ -1,23 +1,20 @@
 //! Handles the messages by which RC1 nodes, which know no owners, agree on who queues a job. `mod.rs` calls the
 //! handlers.
 //!
-//! QUEUED, WORKING and HELDBACK make their sender the owner in this node's record. ENQUEUE, TAKEJOBS, RELEASE and
-//! YOURJOBS pass the job to this node.
+//! QUEUED and WORKING make their sender the owner in this node's record. ENQUEUE and YOURJOBS pass the job to this node.
 
 use std::cmp::Ordering;
 
 use super::super::Replicator;
 use super::super::ownership::{self, live_job, rules};
 use super::announce;
-use crate::bus::{Counts, Message, Notice, Totals, compare_for_job};
-use crate::engine::api::{Effects, Hold};
+use crate::bus::{Counts, Notice, Totals, compare_for_job};
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::ownership_of;
-use crate::engine::replication::ends::cancel;
 use crate::engine::replication::send;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Phase, Store};
-use crate::engine::timeouts::HAND_OFF_TIMEOUT;
 use crate::types::ownership::Stage;
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -35,13 +32,12 @@ pub(super) fn will_queue(local: &mut Local, sender: NodeIndex, id: JobId, out: &
         Phase::Replicating => send::send_notice(local, sender, id, Notice::Working, out),
         // The sender only took this node for an RC1 one, because their link was new. QUEUED has no version, so it
         // could displace a newer owner.
-        _ if local.nodes.with_ownership().contains(sender) => {
+        _ if local.nodes.current_members().contains(sender) => {
             ownership::report(local, NodeSet::only(sender), index)
         }
         // Answer all RC1 holders, since their timers are about to fire too.
         Phase::Queued => {
-            let nodes =
-                job.holders().intersection(local.nodes.without_ownership()).union(NodeSet::only(sender));
+            let nodes = job.holders().intersection(local.nodes.rc1_members()).union(NodeSet::only(sender));
             announce(local, nodes, index, Counts::NONE, out)
         }
         _ => announce(local, NodeSet::only(sender), index, Counts::NONE, out),
@@ -82,13 +78,13 @@ fn update_counters(store: &mut Store, index: JobIndex, counts: Counts, totals: O
 }
 
 /// Returns when this node takes over a job that an RC1 node has just reported, unless it is reported again: after
-/// `span`, but never earlier than already planned.
-fn takeover_time(store: &Store, index: JobIndex, span: Millis) -> UnixMillis {
+/// its retry time, but never earlier than already planned.
+fn takeover_time(store: &Store, index: JobIndex) -> UnixMillis {
     let job = &store.jobs[index];
     // The time that is already planned, if the job has one.
     let earlier = Some(job.requeue_at())
         .filter(|at| !at.is_never() && !job.phase.is_parked() && job.phase != Phase::Queued);
-    (store.now + span).max(earlier.unwrap_or_default())
+    (store.now + job.holder_timeout()).max(earlier.unwrap_or_default())
 }
 
 impl Replicator {
@@ -144,7 +140,7 @@ impl Replicator {
         }
         // With an increment the job was queued again, so any lease that this node knew of has ended.
         let due = if counts == Counts::NONE {
-            takeover_time(&local.store, index, job.holder_timeout())
+            takeover_time(&local.store, index)
         } else {
             now + job.holder_timeout()
         };
@@ -152,72 +148,17 @@ impl Replicator {
         update_counters(&mut local.store, index, counts, totals);
     }
 
-    /// Handles WORKING, and LEASE, which adds the duration of a lease that outlasts the retry time.
+    /// Handles WORKING.
     pub(super) fn leased_elsewhere(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         id: JobId,
-        lease: Option<Millis>,
         out: &mut Effects,
     ) {
         if let Some(index) = job_of_holder_message(local, sender, id, out) {
-            let due =
-                takeover_time(&local.store, index, lease.unwrap_or(local.store.jobs[index].holder_timeout()));
-            self.follow_rc1_owner(
-                local,
-                sender,
-                index,
-                if lease.is_some() { Stage::Leased } else { Stage::Dequeued },
-                due,
-            );
-        }
-    }
-
-    /// Handles HELDBACK: no node may queue the job before `backoff` has passed.
-    pub(super) fn on_backoff_message(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        id: JobId,
-        backoff: Millis,
-        totals: Totals,
-        out: &mut Effects,
-    ) {
-        let Some(index) = job_of_holder_message(local, sender, id, out) else { return };
-        let (job, due) = (&local.store.jobs[index], local.store.now + backoff);
-        // The message counts no attempt that is new to this node.
-        let is_known =
-            totals.nacks <= job.nacks() && totals.additional_deliveries <= job.additional_deliveries();
-        let is_repeated = match job.stage() {
-            // Holders round a backoff down when they repeat it to each other.
-            Stage::BackingOff => job.requeue_at() >= due || job.is_owned(),
-            // The sender was away, and repeats the backoff that preceded this delivery.
-            Stage::Leased => job.is_owned(),
-            _ => false,
-        };
-        // HELDBACK has no field for the stage. A hand-off is recognized by its duration.
-        let is_hand_off = backoff == HAND_OFF_TIMEOUT;
-        if !is_known || !is_repeated || is_hand_off {
-            let stage = if is_hand_off { Stage::HandingOff } else { Stage::BackingOff };
-            self.follow_rc1_owner(local, sender, index, stage, due);
-            update_counters(&mut local.store, index, Counts::NONE, Some(totals));
-        }
-    }
-
-    /// Handles INTRANSIT: the job is on its way to another node's queue, so this node withdraws its bid.
-    pub(super) fn in_transit(&mut self, local: &mut Local, id: JobId) {
-        if self.bids.withdraw(&id)
-            && let Some(index) =
-                local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase == Phase::Standby)
-        {
-            local.store.follow_rc1(
-                index,
-                None,
-                Stage::Waiting,
-                takeover_time(&local.store, index, local.store.jobs[index].holder_timeout()),
-            );
-            self.watch(local, index);
+            let due = takeover_time(&local.store, index);
+            self.follow_rc1_owner(local, sender, index, Stage::Dequeued, due);
         }
     }
 
@@ -227,48 +168,6 @@ impl Replicator {
             local.store.jobs.find(&id).filter(|index| can_accept_transfer(&local.store, *index))
         {
             self.take_from_rc1(local, index, delay);
-        }
-    }
-
-    /// Handles a job of TAKEJOBS, which is for this node's workers. This node has confirmed a replica before.
-    pub(super) fn take_job(&mut self, local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
-        match local.store.jobs.find(&id) {
-            Some(index) if local.store.is_purged(&local.store.jobs[index]) => {
-                cancel::refuse_purged(local, sender, id, out)
-            }
-            None if !local.store.was_removed(&id) => local.rt.outbox.report_missing(sender, id),
-            _ => {
-                if let Some(index) = live_job(local, sender, id, out) {
-                    self.import_from_rc1(local, sender, index, out);
-                }
-            }
-        }
-    }
-
-    /// Handles RELEASE: the sender passes on an at-most-once job of which this node has a replica. The message may be
-    /// repeated.
-    pub(super) fn released_to_me(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        id: JobId,
-        delay: Millis,
-        out: &mut Effects,
-    ) {
-        // RELEASED makes the sender drop its stub, so it must wait until this node's AOF has the job.
-        local.store.journal.hold_replies(Hold::Policy);
-        local.nodes.send_if_supported(NodeSet::only(sender), &Message::Released { job: id }, out);
-        // This node has only the replica so far, so the message is not a repetition.
-        let is_reserved = |index: &JobIndex| {
-            let job = &local.store.jobs[*index];
-            !job.is_owned() && !job.is_stub() && job.phase != Phase::Ended && job.holders().contains(sender)
-        };
-        match local.store.jobs.find(&id).filter(is_reserved) {
-            Some(index) if delay == Millis(0) && !local.store.jobs.is_parked_job(index) => {
-                _ = self.import_from_rc1(local, sender, index, out)
-            }
-            Some(index) => self.take_from_rc1(local, index, delay),
-            None => {}
         }
     }
 

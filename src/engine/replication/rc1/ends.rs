@@ -1,18 +1,18 @@
-//! Translates the end of a job for RC1 nodes (Disque 1.0-rc1, or RC1, and versions before 0.4).
+//! Translates the end of a job for RC1 nodes.
 //!
-//! They send SETACK instead of END. It has a single bit for the reason, so ENDED or CANCELLED may precede it.
+//! They send SETACK instead of END. It names no reason, so the receiver infers one.
 //!
 //! A job in a topic ends as `Distributed` when it fans out.
 
 use super::super::Replicator;
 use super::super::ends::receive::{self, Applied};
 use super::super::ends::{bare_end, collect};
-use crate::bus::{End, Message, Notice};
+use crate::bus::{End, Notice};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::send;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::{JobFlags, Phase, Store, successor_of};
+use crate::engine::store::{JobFlags, Store, successor_of};
 use crate::types::extras::TARGETS;
 use crate::types::{Derivation, EndReason, JobId, NodeIndex, NodeSet};
 
@@ -39,40 +39,7 @@ pub(in crate::engine::replication) fn send_end(
     }
     let job = &local.store.jobs[index];
     let (id, nodes_known, done) = (job.id, job.holders().len(), job.flags.contains(JobFlags::DONE));
-    if let Some(why @ (EndReason::Dropped | EndReason::Unanswered)) = job.end_reason() {
-        send_reason(local, nodes, id, why, out);
-    }
     send::send_notice_to_all(local, nodes, id, Notice::SetAck { nodes_known, digest, done }, out);
-}
-
-/// Sends ENDED, with a reason that SETACK cannot express, to those of `nodes` that support it.
-pub(in crate::engine::replication) fn send_reason(
-    local: &mut Local,
-    nodes: NodeSet,
-    job: JobId,
-    reason: EndReason,
-    out: &mut Effects,
-) {
-    local.nodes.send_if_supported(nodes, &Message::Ended { job, reason }, out);
-}
-
-/// Reports that a worker has completed an at-most-once job that this node does not know. Only SETACK can say that it
-/// was completed. RC1 gets DELJOB.
-pub(in crate::engine::replication) fn send_at_most_once_ack(
-    local: &mut Local,
-    nodes: NodeSet,
-    id: JobId,
-    out: &mut Effects,
-) {
-    let extended = nodes.intersection(local.nodes.with_batches());
-    send::send_notice_to_all(
-        local,
-        extended,
-        id,
-        Notice::SetAck { nodes_known: 0, digest: 0, done: true },
-        out,
-    );
-    send::send_notice_to_all(local, nodes.without(extended), id, Notice::DelJob, out);
 }
 
 /// Sends SETACK for an ended job of which this node no longer has a record.
@@ -106,20 +73,6 @@ pub(crate) fn reason_of(store: &Store, id: &JobId, is_holder: bool, done: bool) 
 }
 
 impl Replicator {
-    /// Handles ENDED, which has the reason for a job's end.
-    pub(super) fn reason_message(&mut self, local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) {
-        // A worker has completed the job, so a dead letter that was made of it is no longer wanted.
-        if why == EndReason::Acknowledged {
-            return self.withdraw_dead_letter(local, &id, out);
-        }
-        if let Some(index) =
-            local.store.jobs.find(&id).filter(|index| local.store.jobs[*index].phase != Phase::Replicating)
-            && local.store.acknowledged_elsewhere(index, Some(why))
-        {
-            collect::collect_later(local, index);
-        }
-    }
-
     /// Handles SETACK. RC1 sends no digest, only the number of holders that it knows. The node that knows the most
     /// collects the confirmations.
     pub(super) fn set_ack(
@@ -142,7 +95,7 @@ impl Replicator {
         if is_news {
             collect::collect_later(local, index);
         }
-        if !is_holder || digest != 0 && local.nodes.with_batches().contains(sender) {
+        if !is_holder || digest != 0 && local.nodes.current_members().contains(sender) {
             // The numbers of holders need no comparison: the sender holds no replica, or has sent a digest.
             receive::confirm(local, sender, index, digest, out);
         } else if local.store.jobs[index].holders().len() <= nodes_known {

@@ -1,7 +1,7 @@
-//! The adapter for RC1 nodes: Disque 1.0-rc1 (RC1) and versions before 0.4 (docs/internals/protocol/jobs.md,
-//! "Older nodes").
+//! The adapter for nodes of Disque 1.0-rc1 (RC1); see docs/internals/protocol/jobs.md, "RC1 nodes". Current nodes use
+//! these messages too, while their link is new.
 //!
-//! Those nodes know no owners. Each holder runs its own timer, sends WILLQUEUE shortly before it queues a job, and
+//! RC1 nodes know no owners. Each holder runs its own timer, sends WILLQUEUE shortly before it queues a job, and
 //! announces what it does. The adapter translates between that and the ownership protocol (`ownership/`).
 //!
 //! # Invariants
@@ -26,15 +26,11 @@ use super::Replicator;
 use crate::bus::{Message, Notice};
 use crate::engine::api::{Effects, PauseState};
 use crate::engine::local::Local;
-use crate::engine::runtime::JobIndex;
-use crate::engine::store::{Phase, Store};
 use crate::types::{JobId, NodeIndex};
 pub(crate) use ends::reason_of;
-pub(super) use ends::{send_at_most_once_ack, send_end, send_end_of_removed_job, send_reason};
+pub(super) use ends::{send_end, send_end_of_removed_job};
 pub(crate) use outgoing::send_pause;
-pub(super) use outgoing::{
-    announce, announce_as_holder, ask_for_repair, hand_over, rc1_holders, release, send_bid, send_no_replica,
-};
+pub(super) use outgoing::{announce, announce_as_holder, hand_over, rc1_holders, send_bid, send_no_replica};
 
 impl Replicator {
     /// Handles a message that only RC1 nodes send.
@@ -47,35 +43,6 @@ impl Replicator {
     ) {
         match message {
             Message::Notice { job, notice } => self.rc1_notice(local, sender, job, notice, out),
-            Message::HeldBack { job, pause, totals } => {
-                self.on_backoff_message(local, sender, job, pause, totals, out)
-            }
-            Message::Lease { job, left } => self.leased_elsewhere(local, sender, job, Some(left), out),
-            Message::InTransit { job } => self.in_transit(local, job),
-            Message::Failures { job, extras } => {
-                if let Some(index) = local.store.jobs.find_live(&job) {
-                    local.store.adopt_failures(index, &extras);
-                }
-            }
-            Message::Progress { job, earlier_attempts, text } => {
-                progress_message(&mut local.store, job, earlier_attempts, &text)
-            }
-            Message::TakeJobs { jobs } => {
-                jobs.into_iter().for_each(|job| self.take_job(local, sender, job, out))
-            }
-            Message::Release { job, delay } => self.released_to_me(local, sender, job, delay, out),
-            // The new owner has confirmed the transfer of an at-most-once job, so the record kept for it can
-            // go.
-            Message::Released { job } => {
-                if let Some(index) = local.store.jobs.find(&job)
-                    && local.store.jobs[index].is_stub()
-                    && local.store.jobs[index].owner() == Some(sender)
-                {
-                    local.store.drop_record(index);
-                }
-            }
-            Message::LacksReplicas { job } => self.repair_soon(local, &job),
-            Message::Ended { job, reason } => self.reason_message(local, job, reason, out),
             Message::Pause { queue, input, output } => {
                 local.policies.set_local_pause(&mut local.store, &queue, PauseState { input, output })
             }
@@ -97,7 +64,7 @@ impl Replicator {
             Notice::Queued { counts, totals } => {
                 self.queued_elsewhere(local, sender, id, counts, totals, out)
             }
-            Notice::Working => self.leased_elsewhere(local, sender, id, None, out),
+            Notice::Working => self.leased_elsewhere(local, sender, id, out),
             Notice::WillQueue => arbitration::will_queue(local, sender, id, out),
             Notice::SetAck { nodes_known, digest, done } => {
                 self.set_ack(local, sender, id, ends::SetAck { nodes_known, digest, done }, out)
@@ -106,16 +73,5 @@ impl Replicator {
                 unreachable!("both protocols have them")
             }
         }
-    }
-}
-
-/// Stores a worker's progress report that an RC1 node has passed on. Ignores it if the next attempt has begun
-/// meanwhile.
-fn progress_message(store: &mut Store, id: JobId, attempts_before: u64, text: &[u8]) {
-    let is_current = |index: &JobIndex| {
-        store.jobs[*index].phase != Phase::Ended && store.jobs.earlier_attempts(*index) <= attempts_before
-    };
-    if let Some(index) = store.jobs.find(&id).filter(is_current) {
-        store.set_progress(index, text);
     }
 }

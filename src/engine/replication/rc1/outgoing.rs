@@ -1,16 +1,15 @@
-//! Sends RC1 nodes, which know no owners, the equivalents of the ownership protocol's messages. RC1 is the oldest of
-//! them.
+//! Sends RC1 nodes, which know no owners, the equivalents of the ownership protocol's messages.
 
 use super::super::send;
-use crate::bus::{Counts, Features, Message, Notice, Totals};
-use crate::engine::api::{Effects, Hold, Outgoing, PauseState};
+use crate::bus::{Counts, Message, Notice, Totals};
+use crate::engine::api::{Effects, Outgoing, PauseState};
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{Report, image_of};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Phase;
-use crate::types::extras::{COMMITTED, DELIVERIES, LAST_ERROR, PROGRESS, TIMEOUTS};
+use crate::types::extras::COMMITTED;
 use crate::types::ownership::{Ownership, Stage};
-use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// What the owner of a job knows when it announces the job's state to RC1 nodes.
 #[derive(Clone, Copy, Debug)]
@@ -21,30 +20,23 @@ struct OwnedJob {
     counts_attempt: bool,
     /// Whether the job was prepared and has been committed.
     is_committed: bool,
-    /// Whether the job is due later than an RC1 holder would assume from its retry time.
-    outlasts_retry: bool,
 }
 
 /// The messages that announce a job's state to RC1 nodes, in the order in which they are sent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Announcement {
-    /// HELDBACK, for the nodes that support it. They get none of the other messages.
-    held_back: bool,
     queued: bool,
     working: bool,
-    lease: bool,
 }
 
-/// Decides which messages announce a job's state. WORKING also stands in for HELDBACK, since it keeps a holder from
+/// Decides which messages announce a job's state. WORKING also announces a backoff, since it keeps a holder from
 /// queueing the job for one more retry time.
 fn announcement(job: OwnedJob) -> Announcement {
     let (is_leased, is_suspended) = (job.stage == Stage::Leased, job.phase == Phase::Suspended);
     let held_back = job.phase.is_held() && !is_suspended || job.stage == Stage::Delayed && job.is_committed;
     Announcement {
-        held_back,
         queued: job.phase == Phase::Queued || job.counts_attempt,
         working: is_leased || (held_back || is_suspended) && !job.counts_attempt,
-        lease: is_leased && job.outlasts_retry,
     }
 }
 
@@ -62,40 +54,19 @@ pub(in crate::engine::replication) fn announce(
     if nodes.is_empty() || !job.is_owned() {
         return;
     }
-    let (id, left, extras) = (job.id, job.requeue_at().since(store.now), store.jobs.extras(job).clone());
+    let id = job.id;
     let totals = Totals { nacks: job.nacks(), additional_deliveries: job.additional_deliveries() };
-    let earlier_attempts = store.jobs.earlier_attempts(index);
-    let Announcement { held_back, queued, working, lease } = announcement(OwnedJob {
+    let Announcement { queued, working } = announcement(OwnedJob {
         phase: job.phase,
         stage: job.stage(),
         counts_attempt: counts != Counts::NONE,
-        is_committed: extras.get(COMMITTED).is_some(),
-        outlasts_retry: left > job.holder_timeout() && !job.is_at_most_once(),
+        is_committed: store.jobs.extras(job).get(COMMITTED).is_some(),
     });
-
-    let mut failures = Extras::NONE;
-    for (tag, value) in extras.iter().filter(|(tag, _)| [TIMEOUTS, DELIVERIES, LAST_ERROR].contains(tag)) {
-        failures.set(tag, value);
-    }
-    if !failures.is_empty() {
-        local.nodes.send_if_supported(nodes, &Message::Failures { job: id, extras: failures }, out);
-    }
-    let held_back_receivers =
-        if held_back { nodes.intersection(local.nodes.members_with_backoff()) } else { NodeSet::EMPTY };
-    local.nodes.send_all(held_back_receivers, &Message::HeldBack { job: id, pause: left, totals }, out);
-    let nodes = nodes.without(held_back_receivers);
     if queued {
         send::send_notice_to_all(local, nodes, id, Notice::Queued { counts, totals: Some(totals) }, out);
     }
     if working {
         send::send_notice_to_all(local, nodes, id, Notice::Working, out);
-    }
-    if lease {
-        local.nodes.send_if_supported(nodes, &Message::Lease { job: id, left }, out);
-    }
-    if let Some(text) = extras.get(PROGRESS) {
-        let message = Message::Progress { job: id, earlier_attempts, text: text.to_vec() };
-        local.nodes.send_if_supported(nodes, &message, out);
     }
 }
 
@@ -117,11 +88,11 @@ pub(in crate::engine::replication) fn send_no_replica(
     out: &mut Effects,
 ) -> bool {
     let message = Message::Holders { job: id, nodes: Vec::new().into() };
-    local.nodes.with_batches().contains(node)
+    local.nodes.current_members().contains(node)
         && local.nodes.send(node, Outgoing::Other(Box::new(message)), out)
 }
 
-/// Sends a queue's pause state to nodes that do not support queue policies.
+/// Sends a queue's pause state to RC1 nodes, which know no queue policies.
 pub(crate) fn send_pause(local: &mut Local, nodes: NodeSet, queue: &[u8], out: &mut Effects) {
     let PauseState { input, output } = local.store.queues.policies.untimed_pause(queue);
     local.nodes.send_all(nodes, &Message::Pause { queue: queue.to_vec().into(), input, output }, out);
@@ -153,13 +124,6 @@ pub(in crate::engine::replication) fn hand_over(
     };
     if !job.is_at_most_once() {
         send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
-    } else if local.nodes.members_with(Features::TWO_PHASE_TRANSFER).contains(to)
-        && job.phase != Phase::Replicating
-    {
-        // This node keeps a stub of the job, which sends RELEASE. A new job needs ENQUEUE too, because its replica does
-        // not list this node as a holder, and only a holder can release it.
-    } else if local.nodes.with_batches().contains(to) && job.phase != Phase::Queued {
-        send::send_notice(local, to, id, Notice::Enqueue { delay }, out);
     } else if delay.is_zero() {
         // RC1 refuses to queue its replica of an at-most-once job. It does queue one that it imports, but only at once.
         let mark = out.images_mark();
@@ -169,33 +133,6 @@ pub(in crate::engine::replication) fn hand_over(
         return false;
     }
     true
-}
-
-/// Sends RELEASE, which makes an RC1 node queue its replica of an at-most-once job. This node repeats it for as long
-/// as it keeps the job's stub (`ownership/transfer.rs`).
-pub(in crate::engine::replication) fn release(
-    local: &mut Local,
-    index: JobIndex,
-    owner: NodeIndex,
-    out: &mut Effects,
-) {
-    let (job, to) =
-        (&local.store.jobs[index], NodeSet::only(owner).intersection(local.nodes.without_ownership()));
-    let delay =
-        if job.stage() == Stage::Waiting { Millis(0) } else { job.requeue_at().since(local.store.now) };
-    let message = Message::Release { job: job.id, delay };
-    // The message waits for the AOF. Otherwise this node could own the job again after a restart.
-    local.store.journal.hold_replies(Hold::Policy);
-    local.nodes.send_if_supported(to, &message, out);
-}
-
-/// Notifies a job's new owner that the job has too few replicas, if that is an RC1 node. Other owners see that in the
-/// report.
-pub(in crate::engine::replication) fn ask_for_repair(local: &mut Local, index: JobIndex, out: &mut Effects) {
-    let job = &local.store.jobs[index];
-    let owner =
-        job.owner().map_or(NodeSet::EMPTY, NodeSet::only).intersection(local.nodes.without_ownership());
-    local.nodes.send_if_supported(owner, &Message::LacksReplicas { job: job.id }, out);
 }
 
 /// Makes this node known as a holder to the RC1 holders among `to`. RC1 adds the sender of WILLQUEUE to its list.
@@ -211,11 +148,11 @@ pub(in crate::engine::replication) fn announce_as_holder(
     }
 }
 
-/// Returns the other holders that are not known to support any extension to RC1.
+/// Returns the other holders that are RC1, or not known to be current.
 pub(in crate::engine::replication) fn rc1_holders(local: &Local, index: JobIndex) -> NodeSet {
     local.store.jobs[index]
         .holders()
-        .without(local.nodes.with_batches().union(NodeSet::only(NodeIndex::MYSELF)))
+        .without(local.nodes.current_members().union(NodeSet::only(NodeIndex::MYSELF)))
 }
 
 #[cfg(test)]
@@ -224,13 +161,7 @@ mod tests {
 
     #[test]
     fn each_state_has_its_rc1_messages() {
-        let job = |phase, stage| OwnedJob {
-            phase,
-            stage,
-            counts_attempt: false,
-            is_committed: false,
-            outlasts_retry: false,
-        };
+        let job = |phase, stage| OwnedJob { phase, stage, counts_attempt: false, is_committed: false };
         let (leased, backing_off) =
             (job(Phase::Leased, Stage::Leased), job(Phase::BackingOff, Stage::BackingOff));
         let (delayed, nothing) = (job(Phase::Delayed, Stage::Delayed), Announcement::default());
@@ -238,15 +169,11 @@ mod tests {
         for (job, expected) in [
             (job(Phase::Queued, Stage::Waiting), Announcement { queued: true, ..nothing }),
             (leased, working),
-            (OwnedJob { outlasts_retry: true, ..leased }, Announcement { lease: true, ..working }),
-            (backing_off, Announcement { held_back: true, ..working }),
-            (
-                OwnedJob { counts_attempt: true, ..backing_off },
-                Announcement { held_back: true, queued: true, ..nothing },
-            ),
+            (backing_off, working),
+            (OwnedJob { counts_attempt: true, ..backing_off }, Announcement { queued: true, ..nothing }),
             (job(Phase::Suspended, Stage::BackingOff), working),
             (delayed, nothing),
-            (OwnedJob { is_committed: true, ..delayed }, Announcement { held_back: true, ..working }),
+            (OwnedJob { is_committed: true, ..delayed }, working),
         ] {
             assert_eq!(announcement(job), expected, "{job:?}");
         }

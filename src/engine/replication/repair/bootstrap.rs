@@ -11,19 +11,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::bus::{Features, Message, ReplicaStatus};
+use crate::bus::{Message, ReplicaStatus};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::replica_receiver::has_capacity_for_replicas;
-use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 const ASK_INTERVAL: Millis = Millis(100);
 /// How many rounds in a row must find no obstacle. A member may answer the first before it has read which replicas
 /// this node lacks.
 const CLEAN_ROUNDS: u8 = 2;
-/// The repair by an earlier release counts as finished when no replica has arrived for the node timeout and this time.
-/// It may begin only when the timeout of the replaced node has passed.
-const QUIET_MARGIN: Millis = Millis(5000);
+/// A wait is overdue once it has lasted for the node timeout and this time.
+const OVERDUE_MARGIN: Millis = Millis(10_000);
 
 /// The progress of this node's bootstrap.
 #[derive(Debug)]
@@ -51,10 +50,6 @@ pub(crate) struct Wait {
     clean_rounds: u8,
     /// What the last complete round has found.
     obstacle: Option<Obstacle>,
-    /// The members of 0.7 that have answered REPAIRED, with the number of nodes that each reaches.
-    repaired: BTreeMap<NodeId, u32>,
-    /// When a replica of a job from before `began` last arrived, or would have been refused.
-    repair_seen_at: UnixMillis,
 }
 
 /// Why the jobs are not known to be safe, with the node concerned.
@@ -63,7 +58,6 @@ enum Obstacle {
     NoReport(NodeId),
     NeedsReplicas(NodeId),
     Unverified(NodeId),
-    EarlierRelease(NodeId),
 }
 
 impl Default for Bootstrap {
@@ -128,7 +122,6 @@ impl Bootstrap {
             is_newcomer: is_new || nodes.is_bootstrapping(),
             ask_at: now,
             round: 1,
-            repair_seen_at: now,
             ..Wait::default()
         });
         nodes.set_bootstrapping(true);
@@ -140,34 +133,13 @@ impl Bootstrap {
         if let Some(wait) = self.wait(local) {
             tracing::warn!(reason = wait.reason(local), "CLUSTER READY has ended the wait for replicas");
         }
+        local.nodes.confirm_release();
         self.finish(local);
     }
 
     fn finish(&mut self, local: &mut Local) {
         *self = Bootstrap::Done;
         local.nodes.set_bootstrapping(false);
-    }
-
-    /// Notes the arrival of a replica. Those of new jobs are no sign of repair.
-    #[inline]
-    pub(in crate::engine::replication) fn replica_arrived(&mut self, created: Ctime, now: UnixMillis) {
-        if let Bootstrap::Waiting(wait) = self
-            && created.millis() < wait.began
-        {
-            wait.repair_seen_at = now;
-        }
-    }
-
-    /// Handles REPAIRED.
-    pub(in crate::engine::replication) fn repaired_message(
-        &mut self,
-        local: &Local,
-        sender: NodeIndex,
-        reached: u32,
-    ) {
-        if let Bootstrap::Waiting(wait) = self {
-            wait.repaired.insert(local.nodes.id(sender), reached);
-        }
     }
 
     /// Records a member's answer. A round without an obstacle ends at once.
@@ -194,11 +166,6 @@ impl Bootstrap {
             return;
         }
         wait.ask_at = now + ASK_INTERVAL;
-        if local.nodes.is_leaving() || !has_capacity_for_replicas(&local.store) {
-            // 0.7 answers REPAIRED to a node that takes no replicas, although its jobs lack them.
-            wait.repaired.clear();
-            wait.repair_seen_at = now;
-        }
         if local.nodes.is_leaving() {
             return;
         }
@@ -210,28 +177,20 @@ impl Bootstrap {
         }
         let request = Message::AskReplicas { round: wait.round, has_lost_jobs: wait.has_lost_jobs };
         local.nodes.send_if_supported(wait.awaited(local), &request, out);
-        local.nodes.send_if_supported(earlier_releases(local), &Message::AskRepaired, out);
     }
 }
 
-/// Returns the members that answer, but do not know ASKREPLICAS.
-fn earlier_releases(local: &Local) -> NodeSet {
-    local.nodes.readiness_sources().without(local.nodes.members_with(Features::REPLICA_STATUS))
-}
-
 impl Wait {
-    /// Whether the wait has lasted for longer than failure detection and the repair by earlier releases explain.
+    /// Whether the wait has lasted for longer than failure detection explains.
     pub(crate) fn is_overdue(&self, local: &Local) -> bool {
-        local.store.now > self.began + local.rt.settings.node_timeout + QUIET_MARGIN + QUIET_MARGIN
+        local.store.now > self.began + local.rt.settings.node_timeout + OVERDUE_MARGIN
     }
 
     /// Says what the node waits for.
     pub(crate) fn reason(&self, local: &Local) -> String {
         let awaited = self.awaited(local).iter().next().map(|node| Obstacle::NoReport(local.nodes.id(node)));
         match self.obstacle.or(awaited) {
-            Some(Obstacle::NeedsReplicas(_) | Obstacle::EarlierRelease(_))
-                if !has_capacity_for_replicas(&local.store) =>
-            {
+            Some(Obstacle::NeedsReplicas(_)) if !has_capacity_for_replicas(&local.store) => {
                 "this node has no room for them; raise its maxmemory or give it more disk space".to_owned()
             }
             Some(Obstacle::NeedsReplicas(id)) => format!("node {id} has more to send"),
@@ -240,17 +199,13 @@ impl Wait {
                 "node {id} may hold the last replica of some jobs; if it is down, start it, or give those jobs up with \
                  disque --cluster remove {id}"
             ),
-            Some(Obstacle::EarlierRelease(id)) => {
-                format!("node {id} runs an earlier release, and may have more to send")
-            }
             None => "the members have not reported on their jobs".to_owned(),
         }
     }
 
     /// Returns the members whose answers the running round lacks.
     fn awaited(&self, local: &Local) -> NodeSet {
-        let able =
-            local.nodes.readiness_sources().intersection(local.nodes.members_with(Features::REPLICA_STATUS));
+        let able = local.nodes.readiness_sources().intersection(local.nodes.current_members());
         able.filter(|node| !self.answers.contains_key(&local.nodes.id(node)))
     }
 
@@ -268,10 +223,11 @@ impl Wait {
         let sender = |test: fn(&ReplicaStatus) -> bool| {
             self.answers.iter().find(|(_, status)| test(status)).map(|(id, _)| *id)
         };
-        let (heard, earlier) = (nodes.readiness_sources(), earlier_releases(local));
+        let heard = nodes.readiness_sources();
         // Newcomers know nothing of earlier losses, so unless another node answers, every member must.
-        let are_all_new =
-            self.is_newcomer && earlier.is_empty() && sender(|status| !status.is_bootstrapping).is_none();
+        let are_all_new = self.is_newcomer
+            && nodes.current_members().contains_all(heard)
+            && sender(|status| !status.is_bootstrapping).is_none();
         let unheard = if are_all_new || heard.is_empty() {
             nodes.returnable_members().without(heard)
         } else {
@@ -285,15 +241,9 @@ impl Wait {
             self.answers.values().flat_map(|status| status.counted.iter().copied()).filter(|id| {
                 *id != nodes.me() && !nodes.find_member(id).is_some_and(|node| heard.contains(node))
             });
-        // Disque 1.0-rc1 does not repair.
-        let mut repairing = ids(earlier.without(nodes.rc1_members())).filter(|id| {
-            self.repaired.get(id).is_none_or(|reached| *reached > heard.len())
-                && local.store.now < self.repair_seen_at + local.rt.settings.node_timeout + QUIET_MARGIN
-        });
         sender(|status| status.needs_receiver)
             .map(Obstacle::NeedsReplicas)
             .or_else(|| sender(|status| status.is_counting).or(unreached.next()).map(Obstacle::NoReport))
             .or_else(|| unverified.next().map(Obstacle::Unverified))
-            .or_else(|| repairing.next().map(Obstacle::EarlierRelease))
     }
 }

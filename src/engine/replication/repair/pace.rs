@@ -14,7 +14,7 @@ use crate::types::{Derivation, EndReason, JobImage, Millis, UnixMillis};
 const JOBS_PER_BATCH: usize = 500;
 /// A new job's replica may wait behind a whole batch on its link, so this bounds what repair adds to a producer's latency.
 const JOBS_PER_BATCH_BESIDE_PRODUCERS: usize = 200;
-/// The pace that needs no answer from the receiver: one small batch in 10 ms, the fixed pace of earlier releases.
+/// The pace that needs no answer from the receiver: one small batch in 10 ms.
 const MIN_JOBS_PER_MILLI: usize = 20;
 /// Producers count as active for this long after a new job.
 const PRODUCER_GAP: Millis = Millis(1000);

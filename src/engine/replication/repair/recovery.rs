@@ -9,7 +9,7 @@
 //! A node also sends LOSTJOBS on a new link if the previous link may have lost a message that nobody confirms: DELJOB,
 //! or the answer that it lacks a job.
 
-use crate::bus::{Features, Message};
+use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -61,7 +61,7 @@ impl Replicator {
     fn ask_about_losses(&mut self, local: &mut Local, node: NodeIndex, out: &mut Effects) {
         let asks = local.nodes.references.take_unanswered(node)
             || self.recovery.ask_until.is_some_and(|until| local.store.now < until);
-        if asks && local.nodes.members_with(Features::LOSSES).contains(node) {
+        if asks && local.nodes.current_members().contains(node) {
             local.nodes.send(node, Outgoing::Other(Box::new(Message::LostJobs)), out);
         }
     }

@@ -286,13 +286,12 @@ fn resync_job(local: &mut Local, index: JobIndex, events: NodeEvents, out: &mut 
             .intersection(events.back.union(events.lost))
             .union(events.holders_to_verify(job));
         ownership::report(local, peers, index);
-        remind_rc1(local, index, peers.intersection(local.nodes.without_ownership()), out);
+        remind_rc1(local, index, peers.intersection(local.nodes.rc1_members()), out);
         super::check_replicas(local, index);
     }
 }
 
-/// Sends RC1 nodes the state of a job, since they may have queued or lost it meanwhile. One that gets the list of
-/// holders and has no replica says so.
+/// Sends RC1 nodes the state of a job, since they may have queued it meanwhile.
 fn remind_rc1(local: &mut Local, index: JobIndex, nodes: NodeSet, out: &mut Effects) {
     if nodes.is_empty() || local.store.jobs[index].is_at_most_once() {
         return;

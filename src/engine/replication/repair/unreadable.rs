@@ -168,7 +168,7 @@ pub(crate) fn send_body(local: &mut Local, id: JobId, node: NodeIndex, reads: &B
             local,
             index,
             replica_sender::delay_for_replicas(&local.store, index),
-            Report::attached_if(local.nodes.with_ownership().contains(node)),
+            Report::attached_if(local.nodes.current_members().contains(node)),
             out,
         );
         local.nodes.send(node, Outgoing::ReplJob { image, no_reply: true, late_holder: false }, out);

@@ -3,7 +3,7 @@
 //! A node asks all members during its bootstrap (`bootstrap.rs`), and otherwise only the unverified ones
 //! (`cluster/unverified.rs`). A healthy cluster sends neither message.
 
-use crate::bus::{Features, Message, ReplicaStatus};
+use crate::bus::{Message, ReplicaStatus};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -25,8 +25,8 @@ impl Replicator {
         }
         self.verify_at = now + ASK_INTERVAL;
         let asked = local.nodes.unverified().intersection(local.nodes.readiness_sources());
-        // An earlier release cannot report, so it only has to be running.
-        for node in asked.without(local.nodes.members_with(Features::REPLICA_STATUS)).iter() {
+        // RC1 cannot report, so it only has to be running.
+        for node in asked.without(local.nodes.current_members()).iter() {
             local.nodes.verify(node, &[], now);
         }
         local.nodes.send_if_supported(asked, &Message::AskReplicas { round: 0, has_lost_jobs: false }, out);
@@ -61,14 +61,5 @@ impl Replicator {
             local.nodes.verify(sender, &status.counted, local.store.now);
         }
         self.bootstrap.note_status(local, sender, status);
-    }
-
-    /// Handles ASKREPAIRED, with which 0.7 bootstraps: answers if no job needs a replica at the sender.
-    pub(crate) fn ask_repaired_message(&self, local: &mut Local, sender: NodeIndex, out: &mut Effects) {
-        let status = self.replica_status(local, sender, 0);
-        if !status.is_counting && !status.needs_receiver {
-            let repaired = Message::Repaired { reached: status.counted.len() as u32 };
-            local.nodes.send_if_supported(NodeSet::only(sender), &repaired, out);
-        }
     }
 }

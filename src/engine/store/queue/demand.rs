@@ -375,11 +375,6 @@ impl Demand {
         usize::from(self.repeats)
     }
 
-    /// Has the next repetition follow after the shortest delay.
-    pub(crate) fn reset_backoff(&mut self) {
-        self.repeats = 0;
-    }
-
     /// Resets what was reported, because another node has become the coordinator.
     pub(crate) fn reset_reports(&mut self) {
         (self.asked, self.offered, self.repeats, self.reported_to) = (0, 0, 0, None);

@@ -66,8 +66,6 @@ pub(crate) struct Traffic {
     pub(crate) providers_asked: Asked,
     /// Nodes that sent or offered jobs, and when they last did.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
-    /// Nodes of version 0.1.0 whose requests found no job, and until when they are notified of new jobs.
-    pub(crate) requesters: Vec<(NodeIndex, UnixMillis)>,
     current: Bucket,
     previous: Bucket,
     /// The supply and demand that is reported to nodes that support queue coordinators.
@@ -88,7 +86,6 @@ impl Traffic {
             held_polls: Vec::new(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
-            requesters: Vec::new(),
             current: bucket,
             previous: bucket,
             demand: Demand::new(now),
@@ -126,20 +123,10 @@ impl Traffic {
         }
     }
 
-    pub(crate) fn add_requester(&mut self, node: NodeIndex, until: UnixMillis) {
-        self.requesters.retain(|(requester, _)| *requester != node);
-        self.requesters.push((node, until));
-    }
-
     /// Whether a client or a node follows the queue from outside its line.
     #[inline]
     pub(crate) fn has_followers(&self) -> bool {
-        self.earmarks > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty() || self.has_requesters()
-    }
-
-    /// Whether any node must be notified of new jobs.
-    pub(crate) fn has_requesters(&self) -> bool {
-        !self.requesters.is_empty()
+        self.earmarks > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty()
     }
 
     pub(crate) fn purge_providers(&mut self, now: UnixMillis) {

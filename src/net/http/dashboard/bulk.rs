@@ -102,7 +102,7 @@ pub(super) async fn ids_to_resume(request: &Request, caller: &Caller, app: &App)
 /// unknown does not stop the others, and `partial` has its error.
 pub(super) async fn run(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let Action { words, ids } = actions::parse(request, parse_action, USAGE)?;
-    let is_mixed = app.event_loop.read(|engine, _| engine.monitoring().has_member_without_id_lists()).await?;
+    let is_mixed = app.event_loop.read(|engine, _| engine.monitoring().has_rc1_member()).await?;
     let commands = match &ids {
         None => vec![words],
         // Older members need one command for each job, which takes far longer.

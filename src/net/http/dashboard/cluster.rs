@@ -238,7 +238,7 @@ impl App {
 
     /// Returns whether some member runs an older release that supports only plain text search and no failure groups.
     pub(super) async fn has_older_member(&self) -> Result<bool, Unavailable> {
-        self.event_loop.read(|engine, _| engine.monitoring().has_member_without_criteria()).await
+        self.event_loop.read(|engine, _| engine.monitoring().has_rc1_member()).await
     }
 
     /// The first matching jobs that the caller may see, from all nodes.

@@ -69,7 +69,7 @@ fn check(frame: &[u8]) {
     }
     let able = Header { features: Some(Features::ALL), ..header };
     same(&said(Some(Features::ALL), &able, &understood), &understood);
-    for message in understood.iter().filter(|message| message.needs().is_none()) {
+    for message in understood.iter().filter(|message| message.audience() == disque::bus::Audience::All) {
         twice(&header, message);
     }
 }

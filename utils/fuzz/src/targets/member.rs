@@ -199,9 +199,9 @@ impl World {
                 Message::Pause { queue: queue(input)?.into(), input: input_paused, output }
             }
             11 => Message::Holders { job: self.id(input)?, nodes: nodes(input)?.into() },
-            12 => Message::HaveJobs { queue: queue(input)?.into() },
+            12 => Message::AskNames { prefix: queue(input)?.into() },
             13 => Message::LostJobs,
-            14 => Message::TakeJobs { jobs: vec![self.id(input)?, self.id(input)?] },
+            14 => Message::LackJobs { jobs: vec![self.id(input)?, self.id(input)?] },
             15 => Message::LackJobs { jobs: vec![self.id(input)?, self.id(input)?] },
             _ => Message::Notice { job: self.id(input)?, notice: notice(input)? },
         })

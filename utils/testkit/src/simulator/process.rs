@@ -171,7 +171,7 @@ impl World {
                 conn.pipes[0].last_at = conn.pipes[0].last_at.max(state.segments.ready_at);
             }
         }
-        if let Message::YourJobs { .. } | Message::TakeJobs { .. } = &message {
+        if let Message::YourJobs { .. } = &message {
             handed_over(&message).iter().for_each(|job| self.ledger.moved(job));
         }
         match hold.filter(|_| outgoing.is_promise()) {
@@ -678,7 +678,6 @@ fn copies_in(message: &Message<'_>) -> Vec<Id> {
 fn handed_over(message: &Message<'_>) -> Vec<Id> {
     match message {
         Message::YourJobs { jobs } => jobs.iter().map(|job| job.id.text()).collect(),
-        Message::TakeJobs { jobs } => jobs.iter().map(|job| job.text()).collect(),
         Message::Notice { job, notice: Notice::Enqueue { .. } } => vec![job.text()],
         _ => Vec::new(),
     }

@@ -15,7 +15,6 @@ mod views;
 use std::collections::BTreeMap;
 
 use crate::bus::Message;
-use crate::bus::level::Level;
 use crate::engine::api::request::ShowGlobal;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
@@ -78,8 +77,7 @@ impl Inquiry {
             None if owner == Some(local.nodes.me()) => NodeSet::EMPTY,
             None => local.nodes.members(),
         };
-        let (missing, able) =
-            (needed.without(self.answered), local.nodes.members_possibly_at(Level::SHOW_GLOBAL));
+        let (missing, able) = (needed.without(self.answered), local.nodes.current_members());
         let awaited = missing.intersection(able).intersection(local.nodes.query_recipients());
         // An at-most-once job has no replicas, so it can move from a node that answers late to one that has answered early.
         let may_have_moved = finding.basis().is_some() || !self.first.is_at_least_once() && self.round == 1;

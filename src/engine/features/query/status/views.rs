@@ -147,7 +147,7 @@ fn status_of(store: &Store, job: &Job) -> JobStatus {
 
 /// Returns the node that knows the status of an unfinished job, if this one can tell. RC1 holders do not agree on an owner.
 fn owner_of(local: &Local, job: &Job) -> Option<NodeId> {
-    let has_rc1_holders = !job.holders().intersection(local.nodes.without_ownership()).is_empty();
+    let has_rc1_holders = !job.holders().intersection(local.nodes.rc1_members()).is_empty();
     match job.phase {
         Phase::Queued | Phase::Leased | Phase::Replicating => Some(local.nodes.me()),
         _ if has_rc1_holders || job.is_contested() => None,
