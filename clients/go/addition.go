@@ -92,7 +92,7 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 	began := time.Now()
 	err := a.client.retry(ctx, func() (err error) {
 		// A large body is written in parts, each of which gets more time.
-		route := route{via: a.client.master, endsOnlyAtDeadline: !a.isCancellable && len(body) < largeReply}
+		route := route{endsOnlyAtDeadline: !a.isCancellable && len(body) < largeReply}
 		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
 		if losses > 0 {
 			route = a.client.untilDeadline(ctx)

@@ -33,10 +33,6 @@ type Client struct {
 	policies  policyCache
 	// warned has a key for each warning that is logged only once.
 	warned sync.Map
-
-	mutex sync.Mutex
-	// nodes has the pools for single nodes, by address.
-	nodes map[string]*pool
 }
 
 // Open returns a client for an address such as "localhost" or "disque://user:password@queue-1:7711,queue-2".
@@ -56,17 +52,16 @@ func Open(address string, options ...Option) (*Client, error) {
 		chosen.tls = &tls.Config{}
 	}
 	c := &Client{
-		settings: chosen, nodes: map[string]*pool{},
+		settings:  chosen,
 		producers: make(lane, 32), loneWaits: make(lane, 256), renewals: make(lane, 16), reports: make(lane, 32),
 		abandoned: make(lane, 256),
 	}
 	c.dialer = &dialer{
 		seeds: parsed.seeds, login: login{parsed.user, parsed.password, connectionName()}, tls: chosen.tls,
-		avoidedAt: map[string]time.Time{},
+		versions: versionCheck{logger: chosen.logger}, avoidedAt: map[string]time.Time{},
 	}
 	c.dialer.open, c.close = context.WithCancel(context.Background())
 	c.master = newPool(c.dialer, parsed.seeds[0])
-	c.master.followsMaster = true
 	c.waits = newWaits(c)
 	return c, nil
 }
@@ -75,11 +70,6 @@ func Open(address string, options ...Option) (*Client, error) {
 func (c *Client) Close() error {
 	c.close()
 	c.master.close()
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	for _, node := range c.nodes {
-		node.close()
-	}
 	return nil
 }
 
@@ -130,16 +120,6 @@ func connectionName() string {
 	var random [4]byte
 	rand.Read(random[:])
 	return fmt.Sprintf("%s-%x:%d", host, random, os.Getpid())
-}
-
-// node returns the pool for one node, for what only that node knows.
-func (c *Client) node(address string) *pool {
-	c.mutex.Lock()
-	defer c.mutex.Unlock()
-	if c.nodes[address] == nil {
-		c.nodes[address] = newPool(c.dialer, address)
-	}
-	return c.nodes[address]
 }
 
 func (c *Client) warnOnce(logger *slog.Logger, message, queue string) {

@@ -26,7 +26,6 @@ var errCallTimeout = errors.New("the call's timeout has passed")
 
 // A route says how a command is sent.
 type route struct {
-	via *pool
 	// blocks is how long the node may take to reply, beyond silenceLimit.
 	blocks time.Duration
 	// awaitsReply makes a command that is already written outlast its context, until the reply or the node's silence.
@@ -53,14 +52,14 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 		if c.isClosed() {
 			return nil, ErrClosed
 		}
-		taken, isNew, err := route.via.get(ctx)
+		taken, isNew, err := c.master.get(ctx)
 		if err != nil && c.isClosed() {
 			return nil, ErrClosed
 		} else if err != nil {
 			return nil, err
 		}
 		if ctx.Err() != nil {
-			route.via.put(taken)
+			c.master.put(taken)
 			break
 		}
 		var reply any
@@ -71,12 +70,12 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 			reply, err = taken.exchange(timeout, command, arguments...)
 		}
 		if finish != nil {
-			c.abandon(route.via, taken, command, finish)
+			c.abandon(taken, command, finish)
 			return nil, &endedError{ErrReplyLost, ctx.Err()}
 		}
 		// The node may have closed a connection while that was idle. The next one is tried at once.
 		if err == nil || isReply(err) || taken.socket.isWritten || isNew {
-			return reply, c.settle(route.via, taken, err)
+			return reply, c.settle(taken, err)
 		}
 		taken.close()
 	}
@@ -85,30 +84,30 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 
 // abandon lets a command whose caller has left finish in the background, within its timeout. Closing the connection
 // would cost a new one, and would make the node drop the jobs that it is still replicating.
-func (c *Client) abandon(pool *pool, used *connection, command string, finish func() error) {
+func (c *Client) abandon(used *connection, command string, finish func() error) {
 	if slices.Contains(waitingCommands, strings.ToUpper(command)) || !c.abandoned.tryEnter() {
 		used.abort()
 		return
 	}
 	go func() {
 		defer c.abandoned.leave()
-		c.settle(pool, used, finish())
+		c.settle(used, finish())
 	}()
 }
 
 // settle keeps or closes the connection of a command that has ended, and returns the error of send.
-func (c *Client) settle(pool *pool, used *connection, err error) error {
+func (c *Client) settle(used *connection, err error) error {
 	if err == nil {
 		c.dialer.noteReply()
-		pool.put(used)
+		c.master.put(used)
 		return nil
 	}
 	if isReply(err) {
 		c.dialer.noteReply()
 		if hasCode(err, unfitNode...) {
-			pool.retire(used)
+			c.master.retire(used)
 		}
-		pool.put(used)
+		c.master.put(used)
 		if hasCode(err, "IOERR") {
 			return fmt.Errorf("%w: %w", ErrReplyLost, err)
 		}
@@ -121,7 +120,7 @@ func (c *Client) settle(pool *pool, used *connection, err error) error {
 	case c.isClosed():
 		return ErrClosed
 	case isWritten:
-		pool.discard(used, err)
+		c.master.discard(used, err)
 		return fmt.Errorf("%w: %w", ErrReplyLost, err)
 	}
 	return fmt.Errorf("%w: %w", ErrUnreachable, err)
@@ -130,14 +129,14 @@ func (c *Client) settle(pool *pool, used *connection, err error) error {
 // sendUnrepeatable waits for the reply until the deadline of ctx. A PING first finds a connection that works, because
 // a command on a dead one would have to count as lost.
 func (c *Client) sendUnrepeatable(ctx context.Context, command string, arguments ...any) (any, error) {
-	if _, err := c.send(ctx, route{via: c.master}, "PING"); err != nil && !isReply(err) {
+	if _, err := c.send(ctx, route{}, "PING"); err != nil && !isReply(err) {
 		return nil, unsent(ctx, err)
 	}
 	return c.send(ctx, c.untilDeadline(ctx), command, arguments...)
 }
 
 func (c *Client) untilDeadline(ctx context.Context) route {
-	return route{via: c.master, blocks: timeLeft(ctx)}
+	return route{blocks: timeLeft(ctx)}
 }
 
 // unsent turns the lost reply to a preliminary command into an error that says that the call has had no effect.
@@ -197,7 +196,7 @@ func (c *Client) retry(ctx context.Context, try func() error, isRepeatable func(
 // ask sends a command that is safe to repeat, until it has an answer or ctx ends.
 func (c *Client) ask(ctx context.Context, command string, arguments ...any) (reply any, err error) {
 	err = c.retry(ctx, func() (err error) {
-		reply, err = c.send(ctx, route{via: c.master}, command, arguments...)
+		reply, err = c.send(ctx, route{}, command, arguments...)
 		return err
 	}, isTemporary)
 	return reply, err

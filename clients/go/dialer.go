@@ -32,9 +32,10 @@ type login struct{ user, password, name string }
 // Every node serves every command, so it takes another node if the preferred one fails. That also makes it work behind
 // a load balancer, where the nodes' own addresses are unreachable.
 type dialer struct {
-	seeds []string
-	login login
-	tls   *tls.Config
+	seeds    []string
+	login    login
+	tls      *tls.Config
+	versions versionCheck
 	// open ends when the client is closed, and all connections end with it.
 	open context.Context
 	// foundNoNode says that no node has answered the last attempt to connect, nor any command since.
@@ -202,6 +203,7 @@ func (d *dialer) dialNode(ctx context.Context, address string) (*connection, err
 		return nil, err
 	}
 	opened := newConnection(address, socket, d.login)
+	opened.client.AddHook(helloHook{&d.versions, address})
 	// go-redis logs in before the first command.
 	others, err := opened.exchange(silenceLimit, "SENTINEL", "SENTINELS", masterName)
 	if err == nil || hasCode(err, unfitNode...) {

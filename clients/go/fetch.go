@@ -22,7 +22,7 @@ func (s *session) fetch(request *request) {
 
 // getJobs keeps trying through an outage. After a stop it still awaits a reply, so that its jobs can be returned.
 func (s *session) getJobs(request *request) ([]*Job, error) {
-	route := route{via: s.client.master, blocks: request.timeout, awaitsReply: true}
+	route := route{blocks: request.timeout, awaitsReply: true}
 	words := request.words()
 	var rows any
 	err := s.client.retry(s.fetching, func() (err error) {

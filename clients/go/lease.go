@@ -84,7 +84,7 @@ func (l *lease) renew(ctx context.Context, token int64, progress *string) error 
 	if progress != nil {
 		words = append(words, "PROGRESS", *progress)
 	}
-	reply, err := l.client.sendIn(ctx, l.client.renewals, route{via: l.client.master, awaitsReply: true}, "WORKING", words...)
+	reply, err := l.client.sendIn(ctx, l.client.renewals, route{awaitsReply: true}, "WORKING", words...)
 	if l.namesLength || runsAtMostOnce(l.job.ID) {
 		return err
 	}

@@ -15,14 +15,11 @@ const showTimeout = time.Second
 func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
 	var reply any
 	err := c.retry(ctx, func() (err error) {
-		route := route{via: c.master, blocks: showTimeout}
+		route := route{blocks: showTimeout}
 		reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY")
 		return err
 	}, func(err error) bool { return isTemporary(err) && !hasCode(err, "PARTIAL") })
 	switch {
-	case hasText(err, "wrong number of arguments", "too old"):
-		// This is not remembered, because nodes get upgraded.
-		return c.search(ctx, id)
 	case hasCode(err, "PARTIAL"):
 		return finding{}, fmt.Errorf("%w: %w", ErrReplyLost, err)
 	case err != nil:

@@ -15,13 +15,12 @@ const (
 	reviewInterval = 5 * time.Second
 )
 
-// A pool keeps the idle connections to the Sentinel master, or to one node.
+// A pool keeps the idle connections to the Sentinel master.
 //
 // go-redis has a Sentinel mode, but that closes busy connections when the master changes, and gives up if the master
 // refuses the login. A pool only ever closes connections that are idle.
 type pool struct {
-	dialer        *dialer
-	followsMaster bool
+	dialer *dialer
 	// dials limits the attempts to connect, which may outlast their callers.
 	dials lane
 
@@ -96,11 +95,7 @@ func (p *pool) dial() (opened *connection, err error) {
 	p.mutex.Lock()
 	preferred := p.address
 	p.mutex.Unlock()
-	if p.followsMaster {
-		opened, err = p.dialer.dialMaster(preferred)
-	} else {
-		opened, err = p.dialer.dialAny(preferred, p.dialer.dialNode)
-	}
+	opened, err = p.dialer.dialMaster(preferred)
 	p.dialer.foundNoNode.Store(errors.Is(err, ErrUnreachable))
 	if err == nil {
 		p.adopt(opened)
@@ -112,7 +107,7 @@ func (p *pool) dial() (opened *connection, err error) {
 func (p *pool) adopt(opened *connection) {
 	p.mutex.Lock()
 	defer p.mutex.Unlock()
-	if p.followsMaster && opened.address != p.address {
+	if opened.address != p.address {
 		p.address = opened.address
 		p.retireLocked()
 	}
@@ -164,7 +159,7 @@ func (p *pool) close() {
 
 // startReview needs the lock.
 func (p *pool) startReview() {
-	if !p.followsMaster || p.isReviewing {
+	if p.isReviewing {
 		return
 	}
 	p.isReviewing = true

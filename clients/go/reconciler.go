@@ -301,5 +301,5 @@ func (r *reconciler) deleteUndeclared(ctx context.Context, listed map[string]fie
 
 // administer sends a command that may wait for other nodes, once. The next round makes up for a failure.
 func (c *Client) administer(ctx context.Context, command string, arguments ...any) (any, error) {
-	return c.send(ctx, route{via: c.master, blocks: defaultEnqueueTimeout}, command, arguments...)
+	return c.send(ctx, route{blocks: defaultEnqueueTimeout}, command, arguments...)
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"time"
 )
@@ -24,21 +23,10 @@ func (d *delivery) report(result []byte, failed *failure) {
 		return
 	}
 	d.refuseTakeOver()
-	options := d.judge(ctx, failed)
-	hook := d.finalHooks[d.queue.name]
-	// This must precede the NACK, after which the server no longer shows the job's limit to the hook either.
-	seemsFinal := hook != nil && d.seemsFinal(ctx, options)
-	verdict := d.nack(ctx, failed.reason, options...)
-	if hook != nil && (verdict == deadLettered || verdict == unconfirmed && seemsFinal) {
+	isDead := d.nack(ctx, failed.reason, d.judge(ctx, failed)...)
+	if hook := d.finalHooks[d.queue.name]; hook != nil && isDead {
 		hook.run(ctx, d.logger, d.job, failed.err)
 	}
-}
-
-// seemsFinal predicts whether a NACK with these options dead-letters the job.
-func (d *delivery) seemsFinal(ctx context.Context, options []any) bool {
-	limit, _ := d.job.MaxAttempts(ctx)
-	isCounted := !slices.Contains(options, "NOCOUNT")
-	return slices.Contains(options, "DEAD") || isCounted && limit > 0 && d.job.Attempt >= limit
 }
 
 // giveBack returns a job that has not started, and uses up no attempt.
@@ -99,17 +87,8 @@ func (d *delivery) judge(ctx context.Context, failed *failure) []any {
 	return nil
 }
 
-// A verdict says whether a NACK has dead-lettered its job.
-type verdict int
-
-const (
-	notDeadLettered verdict = iota
-	deadLettered
-	// unconfirmed is the answer for a job whose node is older than 0.10.0.
-	unconfirmed
-)
-
-func (d *delivery) nack(ctx context.Context, reason string, options ...any) verdict {
+// nack returns the job, and reports whether that has dead-lettered it.
+func (d *delivery) nack(ctx context.Context, reason string, options ...any) (isDead bool) {
 	words := append([]any{"TOKEN", d.currentToken(), "WITHSTATE"}, options...)
 	if reason != "" {
 		words = append(words, "REASON", reason)
@@ -118,22 +97,19 @@ func (d *delivery) nack(ctx context.Context, reason string, options ...any) verd
 	if state == "dead" || state == "already-dead" && wasRepeated {
 		line, _, _ := strings.Cut(reason, "\n")
 		d.logger.Error("job is dead-lettered", "id", d.job.ID, "queue", d.job.Queue, "error", line)
-		return deadLettered
+		return true
 	}
 	if err != nil && (isTemporary(err) || !hasCode(err, "STALE", "CANCELLED")) {
 		d.logger.Error("cannot return the job, so it waits for its lease to end", "id", d.job.ID, "queue", d.job.Queue, "error", err)
 	}
-	if state == "accepted" {
-		return unconfirmed
-	}
-	return notDeadLettered
+	return false
 }
 
 // persist sends a command for the job through an outage, because the job would otherwise run again, or late.
 func (d *delivery) persist(ctx context.Context, command string, options []any) (reply any, wasRepeated bool, err error) {
 	client, words := d.client, append([]any{d.job.ID}, options...)
 	err = client.retry(ctx, func() (err error) {
-		reply, err = client.sendIn(ctx, client.reports, route{via: client.master, awaitsReply: true}, command, words...)
+		reply, err = client.sendIn(ctx, client.reports, route{awaitsReply: true}, command, words...)
 		wasRepeated = wasRepeated || errors.Is(err, ErrReplyLost) || hasText(err, "did not answer")
 		return err
 	}, isTemporary)

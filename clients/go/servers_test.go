@@ -164,7 +164,12 @@ func (s *server) freeze() {
 func (s *server) try(command string, arguments ...any) (any, error) {
 	client := must(Open(":" + s.password + "@" + s.address))
 	defer client.Close()
-	return client.send(context.Background(), route{via: client.node(s.address), blocks: patience}, command, arguments...)
+	opened, err := client.dialer.dialNode(context.Background(), s.address)
+	if err != nil {
+		return nil, err
+	}
+	defer opened.close()
+	return opened.exchange(patience, command, arguments...)
 }
 
 // ask sends a command to this node.

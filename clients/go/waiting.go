@@ -90,7 +90,7 @@ func (w *waits) await(ctx context.Context, id string) (row any, err error) {
 
 func (w *waits) awaitAlone(ctx context.Context, id string) (row any, err error) {
 	client := w.client
-	route := route{via: client.master, blocks: waitTimeout}
+	route := route{blocks: waitTimeout}
 	for err == nil && (row == nil || isOpen(row)) {
 		err = client.retry(ctx, func() error {
 			rows, err := client.sendIn(ctx, client.loneWaits, route, "WAITJOB", "TIMEOUT", waitTimeout.Milliseconds(), id)
@@ -181,7 +181,7 @@ func (w *waits) ask(named []*wait, timeout time.Duration, options ...any) {
 		words = append(words, job.id)
 	}
 	client := w.client
-	reply, err := client.send(context.Background(), route{via: client.master, blocks: timeout}, "WAITJOB", words...)
+	reply, err := client.send(context.Background(), route{blocks: timeout}, "WAITJOB", words...)
 	if isTemporary(err) {
 		sleep(client.dialer.open, longestPause/2)
 		return

@@ -8,7 +8,7 @@
 const { randomBytes } = require('node:crypto');
 
 const { Refused, ReplyLost } = require('./errors.js');
-const { isNoReplicas, isUnknownForm, wasAdmitted } = require('./replies.js');
+const { wasAdmitted } = require('./replies.js');
 const { atMost } = require('./timing.js');
 const { duration, milliseconds } = require('./words.js');
 
@@ -82,10 +82,6 @@ async function addJob(cluster, adding) {
     if (wasAdmitted(error) && sendings.hasMoved && adding.key !== 'own') {
       return send(cluster, { ...adding, timeout: adding.deadline?.fit(adding.timeout) ?? adding.timeout }, {});
     }
-    // Nodes before 0.2.0 refuse the key, and take no replicas of jobs that have one.
-    const mayBeDueToKey =
-      adding.key === 'generated' && (isUnknownForm(error) || (isNoReplicas(error) && !wasAdmitted(error)));
-    if (mayBeDueToKey) return addJob(cluster, { ...adding, key: 'none' });
     throw error;
   }
 }

@@ -35,13 +35,14 @@ class AfterSupport {
   async add({ queue, count = 1, options, attributes }, send) {
     /** @type {string[] | undefined} */
     const memberIds = options[CALL]?.memberIds;
-    if (!memberIds) return sendPlainly(send, afterOption(options.after), attributes);
+    if (!memberIds) return send(afterOption(options.after), attributes);
     const ids = [...new Set(memberIds)];
     if (canHold(ids, count, options) && performance.now() >= (this.#refusedUntil.get(queue) ?? 0)) {
       try {
         return await send(afterOption(ids), { ...attributes, [HELD_BY_SERVER]: 'server' });
       } catch (error) {
-        const isLasting = (error instanceof Refused && error.code === 'NOPERM') || says(error, /syntax error|AFTER/);
+        // A cluster with a node of Disque 1.0-rc1 refuses AFTER by name.
+        const isLasting = (error instanceof Refused && error.code === 'NOPERM') || says(error, /AFTER/);
         // The job's own attributes may leave no room for ours.
         if (!isLasting && !says(error, /attributes/)) throw error;
         // If the refusal had another cause, it comes again here.
@@ -77,23 +78,5 @@ const withoutMark = (attributes) => ({ ...attributes, [HELD_BY_SERVER]: undefine
 
 /** @type {(error: unknown, text: RegExp) => error is Refused} */
 const says = (error, text) => error instanceof Refused && error.code === 'ERR' && text.test(error.message);
-
-/**
- * The option `after` of a plain job has no fallback, because no worker checks those jobs.
- *
- * @template T
- * @param {(after: (string | number)[], attributes: Attributes) => Promise<T>} send
- * @param {(string | number)[]} after
- * @param {Attributes} attributes
- */
-async function sendPlainly(send, after, attributes) {
-  try {
-    return await send(after, attributes);
-  } catch (error) {
-    if (after.length > 0 && says(error, /syntax error/))
-      error.message += '; the option after needs servers of version 0.7.0 or newer';
-    throw error;
-  }
-}
 
 module.exports = { HELD_BY_SERVER, AfterSupport, afterOption };

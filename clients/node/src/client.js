@@ -9,17 +9,18 @@ const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
-const { checkRedrive, listDeadLetters } = require('./dead-letters.js');
+const { listDeadLetters } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
-const { CommitUnconfirmed, DisqueError, JobFailed, Unsupported } = require('./errors.js');
+const { CommitUnconfirmed, JobFailed } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { CALL, CAPTURE, CLUSTER, NACK_REPORT, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
 const { exactJson } = require('./json.js');
-const { parseData, withoutMarker } = require('./markers.js');
+const { parseData } = require('./markers.js');
+const { nackWords } = require('./nack.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown, warnOfUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
-const { end, fields, isUnknownForm, pairs, schedule } = require('./replies.js');
+const { end, fields, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
@@ -32,8 +33,6 @@ const LONGEST_WAIT = 30_000;
 const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
-/** The options of GETJOB that older servers refuse, oldest first. */
-const FETCH_EXTRAS = { WITHATTRS: ['WITHTOKEN', 'WITHATTRS'], WITHATTEMPT: ['WITHATTEMPT'] };
 
 class Job {
   #disque;
@@ -136,8 +135,6 @@ class Job {
 class Disque {
   #cluster;
   #policies;
-  /** Options that the servers turned out not to know. */
-  #lacking = new Set();
   #after = new AfterSupport();
 
   constructor(nodes, options) {
@@ -169,29 +166,13 @@ class Disque {
     const generated = call?.window ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
     const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, ...call, deadline: this.#deadline(timeout, call) };
-    const send = (after, attributes) => this.#add({ ...adding, options: [...adding.options, ...after] }, attributeOptions({ attributes }));
+    const send = (after, attributes) => (rerun ? addForRerun : addJob)(this.#cluster, { ...adding, options: [...adding.options, ...after, ...attributeOptions({ attributes })] });
     return tracing.tracer.send({ queue, attributes }, (attributes) => this.#after.add({ queue, options, attributes }, send));
   }
 
   /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
   #deadline(timeout, call) {
     return call?.deadline ?? (timeout > 0 && !this.#cluster.isPersistent ? new Deadline(Number(timeout) + this.#cluster.replyTimeout) : undefined);
-  }
-
-  async #add(adding, extras) {
-    const send = adding.rerun ? addForRerun : addJob;
-    if (extras.length > 0 && !this.#lacking.has('ATTR')) {
-      try {
-        return await send(this.#cluster, { ...adding, options: [...adding.options, ...extras] });
-      } catch (error) {
-        if (!isSyntaxError(error)) throw error;
-      }
-      // If it was this option, the job is added without it; any other mistake is found again.
-      const id = await send(this.#cluster, adding);
-      this.#lacking.add('ATTR');
-      return id;
-    }
-    return send(this.#cluster, adding);
   }
 
   async addMany(queue, bodies, options) {
@@ -246,22 +227,12 @@ class Disque {
       // A worker at a node that is cut off would get nothing, or repeat the jobs that others run. The fetch does not wait for this.
       this.#cluster.compareViews();
       const now = performance.now();
-      const extras = Object.keys(FETCH_EXTRAS).filter((name) => !this.#lacking.has(name));
-      const words = ['COUNT', count, 'WITHCOUNTERS'];
+      const words = ['COUNT', count, 'WITHCOUNTERS', 'WITHTOKEN', 'WITHATTRS', 'WITHATTEMPT'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      for (const name of extras) words.push(...FETCH_EXTRAS[name]);
       words.push('FROM', ...names);
-      let answer;
-      try {
-        answer = await (now < until
-          ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
-          : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
-      } catch (error) {
-        if (extras.length === 0 || !isSyntaxError(error)) throw error;
-        this.#lacking.add(extras.at(-1));
-        continue;
-      }
-      const { reply, node } = answer;
+      const { reply, node } = await (now < until
+        ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
+        : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
       if (reply || !(performance.now() < until)) return Array.from(reply ?? [], (row) => new Job(this, row, node));
     }
   }
@@ -280,8 +251,8 @@ class Disque {
     }
   }
 
-  async #onJobs(name, ids, options = { repeatable: true }) {
-    return ids.length === 0 ? 0 : Number(await this.#send([name, ...ids], options));
+  async #onJobs(name, ids) {
+    return ids.length === 0 ? 0 : Number(await this.#send([name, ...ids], { repeatable: true }));
   }
 
   ack(...ids) {
@@ -321,7 +292,7 @@ class Disque {
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
       const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
       const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
-      for (const [at, id] of open.entries()) ends.set(id, withoutMarker({ ...end(reply[at]), id }));
+      for (const [at, id] of open.entries()) ends.set(id, { ...end(reply[at]), id });
       if (!(performance.now() < until)) break;
     }
     return names.map((id) => ends.get(id));
@@ -345,31 +316,9 @@ class Disque {
   }
 
   async nack(ids, all) {
-    const { delay, reason, dead = false, count: counts = true, token, [ROUTE]: route } = checked(all, ['delay', 'reason', 'dead', 'count', 'token']);
+    const options = checked(all, ['delay', 'reason', 'dead', 'count', 'token']);
     const names = [ids].flat();
-    const options = fence(token);
-    if (delay !== undefined) options.push('DELAY', duration(delay));
-    if (dead) options.push('DEAD');
-    if (reason !== undefined) options.push('REASON', reason);
-    // The lack of NOCOUNT is not remembered, since the nodes may be upgraded.
-    const forms = counts === false && !dead ? [[...options, 'NOCOUNT']] : [];
-    if (options.length > 0 && !this.#lacking.has('NACK')) forms.push(options);
-    if (token && forms.length > 0 && all[NACK_REPORT]) {
-      const count = await all[NACK_REPORT].read(this.#send(['NACK', ...names, ...forms[0], 'WITHSTATE'], route));
-      if (count !== undefined) return count;
-    }
-    for (const form of forms) {
-      try {
-        return Number(await this.#send(['NACK', ...names, ...form], route));
-      } catch (error) {
-        // Servers without these options take their words for IDs.
-        if (!isSyntaxError(error) && error.code !== 'BADID') throw error;
-      }
-    }
-    if (dead) throw new Unsupported('this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own');
-    const count = await this.#onJobs('NACK', names, { ...route });
-    if (options.length > 0) this.#lacking.add('NACK');
-    return count;
+    return names.length === 0 ? 0 : Number(await this.#send(nackWords(names, options), options[ROUTE]));
   }
 
   async working(id, options) {
@@ -377,13 +326,7 @@ class Disque {
     const words = ['WORKING', id, ...fence(token)];
     if (lease !== undefined) words.push('FOR', duration(lease));
     if (progress !== undefined) words.push('PROGRESS', String(progress));
-    try {
-      return 1000 * Number(await this.#send(words, { repeatable: true, ...route }));
-    } catch (error) {
-      // Older servers do not take TOKEN together with FOR.
-      if (!token || !isUnknownForm(error)) throw error;
-      return this.working(id, { lease, progress, [ROUTE]: route });
-    }
+    return 1000 * Number(await this.#send(words, { repeatable: true, ...route }));
   }
 
   enqueue(...ids) {
@@ -498,10 +441,7 @@ class Disque {
     if (['contains', 'where'].some((name) => options?.[name] !== undefined)) refuseUnknown(options, ['find']);
     const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
-    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT }).then(async (count) => {
-      if (count === 0) await checkRedrive(this.#cluster, queue, () => this.deadLetters(queue, { count: 1 }));
-      return count;
-    });
+    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
   }
 
   command(...words) {
@@ -517,7 +457,6 @@ class Disque {
   }
 }
 
-/** Older servers give tokens only to jobs of groups. */
 function fence(token) {
   return token ? ['TOKEN', token] : [];
 }
@@ -527,10 +466,6 @@ function resultOption(result) {
   if (result === undefined || result === null) return [];
   const isOpaque = textOrBytes(result) === undefined && typeof result === 'object' && (!result.toString || /\[object \w+\]/.test(String(result)));
   return ['RESULT', isOpaque ? exactJson(result) : (textOrBytes(result) ?? result)];
-}
-
-function isSyntaxError(error) {
-  return error instanceof DisqueError && /syntax error/i.test(error.message);
 }
 
 module.exports = { Job, Disque };

@@ -8,6 +8,7 @@ const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
 
 const { Refused } = require('./errors.js');
 const { lookup } = require('./lookup.js');
+const { checkVersion } = require('./server-version.js');
 const { tlsOptions } = require('./tls.js');
 
 /**
@@ -104,7 +105,7 @@ class Connection {
     this.#client = template.duplicate(/** @type {any} */ (options));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
-    this.greeting = this.#handshake(connectTimeout, settings.name);
+    this.greeting = this.#handshake(`${host}:${port}`, connectTimeout, settings.name);
     this.greeting.catch(() => {});
   }
 
@@ -114,14 +115,16 @@ class Connection {
   }
 
   /**
+   * @param {string} node
    * @param {number} timeout
    * @param {string} [name]
    */
-  async #handshake(timeout, name) {
+  async #handshake(node, timeout, name) {
     try {
       const hello = this.#connect().then(() => {
         // A refusal of the name does no harm.
         if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
+        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node);
         return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
       });
       const reply = await this.#track(hello, timeout);

@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { Refused, Unsupported } = require('./errors.js');
+const { Refused } = require('./errors.js');
 const { deadLetter } = require('./replies.js');
 
 /** @typedef {import('./index.d.ts').DeadLetter} DeadLetter */
@@ -35,23 +35,6 @@ async function listDeadLetters(cluster, queue, deadQueue, count) {
   const named = [deadQueue, ...(await namedDeadQueues(cluster, prefix))].filter((name) => name !== 'default');
   const listAt = (/** @type {Address} */ node) => newestOfPrefix(cluster, node, prefix, named, count);
   return newest(await fromAllNodes(cluster, listAt, (name) => name.startsWith(prefix)), count);
-}
-
-/**
- * Throws if a redrive has found nothing only because the server took a prefix for the name of a queue.
- *
- * @param {Cluster} cluster
- * @param {string} queue
- * @param {() => Promise<DeadLetter[]>} list
- */
-async function checkRedrive(cluster, queue, list) {
-  if (queue === '*' || !isPrefix(queue)) return;
-  // A user who may redrive need not be allowed to look.
-  const info = String(await cluster.send(['INFO', 'server'], { repeatable: true }).catch(noneIfDenied));
-  if (!/^disque_version:0\.(\d|10)\./m.test(info)) return;
-  const [letter] = await list().catch(noneIfDenied);
-  if (letter && letter.queue !== queue)
-    throw new Unsupported(`servers before 0.11.0 redrive no prefix: name each queue, such as ${letter.queue}`);
 }
 
 /**
@@ -170,4 +153,4 @@ async function replicasAt(cluster, node, isOrigin, deadQueue) {
   return found;
 }
 
-module.exports = { checkRedrive, listDeadLetters };
+module.exports = { listDeadLetters };

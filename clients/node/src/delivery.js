@@ -2,25 +2,16 @@
 
 'use strict';
 
-const {
-  GiveUp,
-  JobAborted,
-  Refused,
-  ReplyLost,
-  ResultDiscarded,
-  Snooze,
-  TryAgain,
-  Unsupported,
-} = require('./errors.js');
+const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain } = require('./errors.js');
 const { failureText, logText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, NACK_REPORT, ROUTE, STATE } = require('./internal.js');
+const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
-const { NackReport } = require('./nack-report.js');
+const { isUnchanged, nackWithState, nackWords } = require('./nack.js');
 const { warnOnce } = require('./options.js');
-const { isOutage, isUnknownForm } = require('./replies.js');
+const { isOutage } = require('./replies.js');
 const { Running } = require('./running.js');
 const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
 const { Then } = require('./then.js');
@@ -84,14 +75,10 @@ const isAbort = (error) => error instanceof JobAborted || error?.name === 'Abort
  * @param {Job} job
  */
 async function putBack(cluster, job) {
-  const route = { prefer: job[STATE].node };
   try {
-    await cluster.send(['NACK', job.id, ...(job.token ? ['TOKEN', job.token] : []), 'NOCOUNT'], route);
+    await cluster.send(nackWords([job.id], { token: job.token, count: false }), { prefer: job[STATE].node });
   } catch (error) {
-    // A server without NOCOUNT would count a failure for any NACK.
-    if (isUnknownForm(error) || (error instanceof Refused && error.code === 'BADID'))
-      await cluster.send(['ENQUEUE', job.id], route);
-    else if (!isOutdated(error)) throw error;
+    if (!isOutdated(error)) throw error;
   }
 }
 
@@ -370,22 +357,22 @@ class Delivery {
 
   /** @param {(token: number) => Promise<any>} send An acknowledgement. */
   async #settle(send) {
-    await this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), isOutage);
+    await this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped));
     this.#ending = 'succeeded';
   }
 
   /**
    * Keeps trying through an outage, because the job would otherwise run again, or wait for its lease to end.
    *
-   * @param {() => Promise<unknown>} send
-   * @param {(error: unknown) => boolean} isRepeatable
+   * @template T
+   * @param {() => Promise<T>} send
    */
-  async #persist(send, isRepeatable) {
+  async #persist(send) {
     for (let attempt = 1; ; attempt++) {
       try {
         return await send();
       } catch (error) {
-        if (!isRepeatable(error) || this.#context.closing.aborted) throw error;
+        if (!isOutage(error) || this.#context.closing.aborted) throw error;
         if (attempt === 1) this.report(error);
         await sleep(ACK_RETRY, this.#context.closing);
       }
@@ -430,29 +417,29 @@ class Delivery {
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
-    const next = dead || failure.count === false ? {} : await afterFailure(disque, this.#job, this.#task?.options);
+    const next =
+      dead || failure.count === false || !this.#task ? {} : await afterFailure(disque, this.#job, this.#task.options);
     Object.assign(failure, next.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? next.delay });
-    const report = new NackReport();
-    try {
-      const nack = () => disque.nack(this.id, { ...this.#options(), ...failure, [NACK_REPORT]: report });
-      // Without a token, a second NACK could take the job from its next worker.
-      if (
-        !(await this.#persist(
-          nack,
-          (refusal) => isOutage(refusal) && (this.token > 0 || !(refusal instanceof ReplyLost)),
-        ))
-      )
-        return;
-    } catch (refusal) {
-      if (!(refusal instanceof Unsupported)) throw refusal;
-      await disque.add(`${this.#job.queue}.dead`, this.#job.body, { attributes: this.#job.attributes });
-      await this.#complete(undefined);
-    }
-    if (!report.isDead(Boolean(failure.dead || next.isLast)))
-      return void (this.#ending = failure.count === false ? 'returned' : 'failed');
+    const state = await this.#nack(failure);
+    if (isUnchanged(state)) return;
+    if (state !== 'dead') return void (this.#ending = failure.count === false ? 'returned' : 'failed');
     this.#ending = 'dead_lettered';
     logDeadLetter(this.#job, failure.reason);
     await this.#task?.afterDeadLetter(this.#job, error);
+  }
+
+  /** Resolves to the job's state. It is `dead` if this delivery has caused that. @param {import('./index.d.ts').NackOptions} failure */
+  async #nack(failure) {
+    let hasLostReply = false;
+    const send = () => {
+      const { token, [ROUTE]: route } = this.#options();
+      return nackWithState(this.#context.disque[CLUSTER], this.id, { ...failure, token }, route).catch((error) => {
+        hasLostReply ||= error instanceof ReplyLost;
+        throw error;
+      });
+    };
+    const state = await this.#persist(send);
+    return state === 'already-dead' && hasLostReply ? 'dead' : state;
   }
 }
 

@@ -24,7 +24,7 @@ class Refused extends DisqueError {
   }
 }
 
-/** The server is too old for this. */
+/** A node of the cluster is too old for this. */
 class Unsupported extends DisqueError {}
 
 /** Thrown by a handler: the job is to be delivered again, after `delay` milliseconds if given. Only a `cause` is logged. */

@@ -9,7 +9,7 @@ const { deliveryNumber } = require('./attempts.js');
 const { Refused } = require('./errors.js');
 
 /**
- * Outside groups the token is the number of the delivery, or 0 from older servers. In a group it counts microseconds.
+ * Outside groups the token is the number of the delivery. In a group it counts microseconds.
  *
  * @param {{ token: number } & import('./attempts.js').Counters} job As it was fetched.
  */

@@ -19,23 +19,14 @@ const isSameId = (a, b) => urlSafe(a) === urlSafe(b);
 const isAtLeastOnce = (id) => Number.parseInt(id.slice(-1), 16) % 2 === 1;
 
 /** Computes the ID that the server gives to the dead letter of a job. @param {string} id */
-const deadLetterId = (id) => derive(id, 'dead-letter');
-
-/** Computes the ID that a job has after MOVE, and a dead letter after its redrive. @param {string} id */
-const movedId = (id) => derive(id, 'move');
-
-/**
- * @param {string} id
- * @param {string} cause
- */
-function derive(id, cause) {
+function deadLetterId(id) {
   const node = id.slice(2, 10);
   const packed = Buffer.concat([
     Buffer.from(node, 'hex'),
     Buffer.from(id.slice(11, 35), 'base64'),
     Buffer.from(id.slice(36), 'hex'),
   ]);
-  const hash = createHash('sha256').update('disque/derive\0').update(packed).update(`${cause}\0`).digest();
+  const hash = createHash('sha256').update('disque/derive\0').update(packed).update('dead-letter\0').digest();
   return `D-${node}-${hash.subarray(0, 18).toString('base64')}-${isAtLeastOnce(id) ? 'ffff' : 'fffe'}`;
 }
 
@@ -45,4 +36,4 @@ const ttlMinutes = (id) => Number.parseInt(id.slice(-4), 16);
 /** Whether the TTL is above the server's default of a day. @param {string} id */
 const hasLongTtl = (id) => ttlMinutes(id) > 24 * 60 + 1;
 
-module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId, movedId, ttlMinutes };
+module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId, ttlMinutes };

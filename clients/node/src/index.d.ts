@@ -60,7 +60,7 @@ export interface AddOptions {
   asynchronous?: boolean;
   /** Wait until all copies are on disk. */
   sync?: boolean;
-  /** Texts beside the body, which old servers leave out. */
+  /** Texts beside the body. */
   attributes?: Record<string, string>;
   /**
    * There is only one job with this key in the queue until it is over, or for `window`; adding another one resolves to its ID. Since that does
@@ -87,7 +87,7 @@ export interface AddOptions {
 }
 
 export interface AfterOption {
-  /** The IDs of jobs in any queues. The job waits until they have ended, however they end. Servers before 0.7.0 refuse it. */
+  /** The IDs of jobs in any queues. The job waits until they have ended, however they end. */
   after?: readonly string[];
 }
 
@@ -210,9 +210,9 @@ export interface NackOptions {
   /** Deliver it again after so long. */
   delay?: number;
   reason?: string;
-  /** No other try will help. Rejects with `Unsupported` if the server keeps no dead jobs. */
+  /** No other try will help. */
   dead?: boolean;
-  /** `false` counts no failure towards `maxDeliveries`, and applies no backoff. Servers without NOCOUNT count one. */
+  /** `false` counts no failure towards `maxDeliveries`, and applies no backoff. */
   count?: boolean;
 }
 
@@ -229,7 +229,7 @@ export interface Job<T = any> {
   readonly additionalDeliveries: number;
   /** 1 when it is delivered for the first time. It also grows with a snooze, a deploy or a failover; see `failures`. */
   readonly attempt: number;
-  /** How many earlier attempts have failed or lost their lease. With a server before 0.6.0, `attempt - 1`. Only a test double lacks it. */
+  /** How many earlier attempts have failed or lost their lease. Only a test double lacks it. */
   readonly failures?: number;
   /** Grows with each delivery of the job, or in its group. `ack`, `nack` and `working` send it to the server. */
   readonly token: number;
@@ -281,7 +281,7 @@ export class Disque {
   ): Promise<T>;
   /**
    * Up to `count` jobs of the first queue that has any. `timeout`: how long to wait for one; 0 is not at all. `lease`: how long you need
-   * at most, instead of the job's `retry`; servers before 0.2.0 refuse it.
+   * at most, instead of the job's `retry`.
    */
   fetch<T = any>(
     queues: string | string[],
@@ -359,7 +359,7 @@ export class Disque {
   deadLetters(queue: string, options?: { count?: number }): Promise<DeadLetter[]>;
   /**
    * Sends the dead letters of `queue` back to it, and resolves to their number. `find` selects by ID, or by text in the attributes, the last
-   * error or the start of the body. A name that ends with `*` is a prefix, for which servers before 0.11.0 reject with `Unsupported`.
+   * error or the start of the body. A name that ends with `*` is a prefix.
    */
   redrive(queue: string, options?: { find?: string }): Promise<number>;
   /** Sends any command, once. Texts in the reply are buffers. */
@@ -521,7 +521,7 @@ export class ReplyLost extends DisqueError {}
 export class Refused extends DisqueError {
   readonly code: string;
 }
-/** The server is too old for this. */
+/** A node of the cluster is too old for this. */
 export class Unsupported extends DisqueError {}
 /** Thrown by a handler: the job is to be delivered again, after `delay` ms if given. */
 export class TryAgain extends Error {

@@ -10,8 +10,6 @@ const POLICIES = Symbol('policies');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
-/** In the options of a worker's `nack`: the `NackReport` that gets the job's state. */
-const NACK_REPORT = Symbol('nackReport');
 /** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key and a callback's `memberIds`. */
 const CALL = Symbol('call');
 /** The options and the schema of a task. */
@@ -46,7 +44,6 @@ module.exports = {
   POLICIES,
   STATE,
   ROUTE,
-  NACK_REPORT,
   CALL,
   DECLARATION,
   PREPARE,

@@ -1,12 +1,11 @@
-// Asks the cluster about a job with SHOW … GLOBAL. Where the server is too old for that, job-search.js answers. A refusal is
-// not remembered, because nodes get upgraded.
+// Asks the cluster about a job with SHOW … GLOBAL. A lookup rejects with `Unsupported` if it needs the answer of a node of
+// Disque 1.0-rc1.
 
 'use strict';
 
-const { Refused, ReplyLost } = require('./errors.js');
+const { Refused, ReplyLost, Unsupported } = require('./errors.js');
 const { isSameId } = require('./ids.js');
-const search = require('./job-search.js');
-const { fields, hasEnded, isRuledOut, isUnknownForm } = require('./replies.js');
+const { fields, hasEnded } = require('./replies.js');
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -26,6 +25,9 @@ class Unanswered extends ReplyLost {
   }
 }
 
+/** @param {unknown} error */
+const isDenied = (error) => error instanceof Refused && error.code === 'NOPERM';
+
 /**
  * Resolves to a job as one of its holders shows it.
  *
@@ -36,8 +38,7 @@ class Unanswered extends ReplyLost {
  */
 async function show(cluster, id, deadline) {
   try {
-    const shown = await ask(cluster, id, [], deadline);
-    return shown === undefined ? await search.show(cluster, id, deadline) : { shown, hasAllAnswers: true };
+    return { shown: await ask(cluster, id, [], deadline), hasAllAnswers: true };
   } catch (error) {
     if (error instanceof Unanswered) return { shown: null, hasAllAnswers: false };
     throw error;
@@ -45,7 +46,7 @@ async function show(cluster, id, deadline) {
 }
 
 /**
- * Like `show`. A job that this user may not read counts as unknown.
+ * Like `show`. A job that this user may not read, or that cannot be looked up, counts as unknown.
  *
  * @param {Cluster} cluster
  * @param {string} id
@@ -54,12 +55,12 @@ async function show(cluster, id, deadline) {
 const showIfPermitted = (cluster, id, deadline) =>
   show(cluster, id, deadline).then(
     ({ shown }) => shown,
-    (error) => (isRuledOut(error) ? null : Promise.reject(error)),
+    (error) => (isDenied(error) || error instanceof Unsupported ? null : Promise.reject(error)),
   );
 
 /**
- * Resolves to the latest job that redrives have made of a job, or to that job itself. Without `needsState`, the `status` of an
- * unfinished job may be wrong, and one that this user may not read counts as unknown.
+ * Resolves to the latest job that redrives have made of a job, or to that job itself. Without `needsState`, one that this user
+ * may not read counts as unknown.
  *
  * @param {Cluster} cluster
  * @param {string} id
@@ -69,9 +70,8 @@ const showIfPermitted = (cluster, id, deadline) =>
  */
 async function latest(cluster, id, deadline, { needsState = false } = {}) {
   const job = await ask(cluster, id, ['FOLLOW'], deadline).catch((error) =>
-    !needsState && isRuledOut(error) ? null : Promise.reject(error),
+    !needsState && isDenied(error) ? null : Promise.reject(error),
   );
-  if (job === undefined) return search.latest(cluster, id, deadline, needsState);
   return job && { ...job, id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) };
 }
 
@@ -86,10 +86,9 @@ async function possiblyUnfinished(cluster, ids) {
   for (const [at, id] of ids.entries()) {
     try {
       const job = await send(cluster, id, []);
-      if (job === undefined) return await search.possiblyUnfinished(cluster, ids.slice(at));
       if ((job && !hasEnded(job)) || performance.now() > until) return ids.slice(at);
     } catch (error) {
-      if (error instanceof Unanswered || error instanceof Refused) return ids.slice(at);
+      if (error instanceof Unanswered || error instanceof Refused || error instanceof Unsupported) return ids.slice(at);
       throw error;
     }
   }
@@ -105,7 +104,6 @@ async function possiblyUnfinished(cluster, ids) {
  */
 async function history(cluster, id) {
   const job = await ask(cluster, id, []).catch((error) => (error instanceof Unanswered ? null : Promise.reject(error)));
-  if (job === undefined) return search.history(cluster, id);
   // Of a failed job without an outcome, only its dead letter is left.
   return !job || (job.letter && !job['ended-at']) ? null : job.history;
 }
@@ -119,13 +117,11 @@ async function ask(cluster, id, options, deadline) {
 }
 
 /**
- * Resolves to undefined if this node is too old, or one that may know the job is.
- *
  * @param {Cluster} cluster
  * @param {string} id
  * @param {string[]} options
  * @param {Deadline} [deadline]
- * @returns {Promise<Shown | null | undefined>}
+ * @returns {Promise<Shown | null>}
  */
 async function send(cluster, id, options, deadline) {
   try {
@@ -135,7 +131,7 @@ async function send(cluster, id, options, deadline) {
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     if (error.code === 'PARTIAL') throw new Unanswered(`a node that may know job ${id} did not answer`);
-    if (isUnknownForm(error) || error.message.includes('too old')) return undefined;
+    if (error.message.includes('too old')) throw new Unsupported(`job ${id} cannot be looked up: ${error.message}`);
     throw error;
   }
 }

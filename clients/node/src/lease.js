@@ -4,7 +4,7 @@
 
 const { Refused } = require('./errors.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { fields, isUnknownForm } = require('./replies.js');
+const { fields } = require('./replies.js');
 const { SERVER_LEASE } = require('./tasks/options.js');
 const { startTimer } = require('./timing.js');
 
@@ -50,8 +50,6 @@ class Lease {
   #isRefused = false;
   /** @type {string | undefined} The handler's latest report, which every renewal carries. */
   #progress;
-  /** Options of WORKING that an older server has refused. @type {string[]} */
-  #lacking = [];
   /** @type {NodeJS.Timeout | undefined} */
   #next;
   /** When `#next` fires; in the past during a renewal. */
@@ -187,24 +185,15 @@ class Lease {
    * @param {Address} node
    * @returns {Promise<unknown>}
    */
-  async #working(node) {
+  #working(node) {
     const { id, token } = this.#holder;
     const all = {
       TOKEN: token || undefined,
       FOR: this.#namesLength ? `${this.#length}ms` : undefined,
       PROGRESS: this.#progress,
     };
-    const options = Object.entries(all).filter(([name, value]) => value !== undefined && !this.#lacking.includes(name));
-    try {
-      return await this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);
-    } catch (error) {
-      // Older servers know no PROGRESS, and do not take TOKEN together with FOR.
-      const dispensable = this.#namesLength ? ['PROGRESS', 'TOKEN'] : ['PROGRESS'];
-      const refused = dispensable.find((name) => options.some(([sent]) => sent === name));
-      if (!refused || !isUnknownForm(error)) throw error;
-      this.#lacking.push(refused);
-      return this.#working(node);
-    }
+    const options = Object.entries(all).filter(([, value]) => value !== undefined);
+    return this.#cluster.sendTo(node, ['WORKING', id, ...options.flat().map(String)], this.#stopping?.signal);
   }
 
   /** Renewals continue after the expiry, since they may still prevent a second run. @param {number} ms */

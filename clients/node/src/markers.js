@@ -25,10 +25,4 @@ function parseData(text) {
   });
 }
 
-/** Removes the marker of a missing result, which servers before 0.8.0 return. @param {import('./index.d.ts').End} end */
-function withoutMarker(end) {
-  const { result, ...rest } = end;
-  return result?.toString('latin1', 0, NO_RESULT.length) === NO_RESULT ? rest : end;
-}
-
-module.exports = { NO_RESULT, TYPED, parseData, unsetFields, withoutMarker };
+module.exports = { NO_RESULT, TYPED, parseData, unsetFields };

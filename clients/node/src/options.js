@@ -18,7 +18,7 @@ function given(options) {
 }
 
 /**
- * Adds what a task's call passes to the client. It is not enumerable, so an override or a mock sees only the options.
+ * Adds what a task's call passes to the client.
  *
  * @template {object} T
  * @param {T} options It is changed, and so must not be an object of the application.

@@ -4,13 +4,6 @@
 
 const { Refused, ReplyLost, Unreachable } = require('./errors.js');
 
-/** Whether the server does not know an option of the command. @param {unknown} error */
-const isUnknownForm = (error) =>
-  error instanceof Refused && /syntax error|wrong number of arguments/i.test(error.message);
-
-/** Whether the server does not know the command in this form, or the user may not send it. @param {unknown} error */
-const isRuledOut = (error) => error instanceof Refused && ['NOPERM', 'ERR'].includes(error.code);
-
 /** @param {Record<string, any>} shown The reply to SHOW. */
 const hasEnded = ({ state }) => state === 'done' || state === 'acked';
 
@@ -120,8 +113,6 @@ function deadLetter(reply) {
 }
 
 module.exports = {
-  isUnknownForm,
-  isRuledOut,
   hasEnded,
   isOutage,
   isConnectionLimit,

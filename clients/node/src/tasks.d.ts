@@ -70,7 +70,7 @@ export interface Task<Data, Result> {
 
 /** What a test double of a handle needs. Real handles are `JobHandle`s. */
 export interface TaskHandle<Result> {
-  /** The job's ID. That of a job which `enqueue` has added to a server of version 0.6.0 or newer is safe in a URL. */
+  /** The job's ID. That of a job which `enqueue` has added is safe in a URL. */
   readonly id: string;
   /** Waits 30 seconds by default. Rejects with `TimedOut`, `JobFailed`, or `ResultExpired` if no node remembers the job. */
   result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;

@@ -10,7 +10,7 @@ const { given } = require('./options.js');
 /** @typedef {import('./connection.js').Word} Word */
 
 /**
- * Milliseconds as the server reads them. Whole seconds have no unit, which older servers need.
+ * Milliseconds as the server reads them.
  *
  * @param {number} ms
  */

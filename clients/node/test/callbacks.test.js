@@ -3,7 +3,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
-import { deadLetterId, movedId } from '../src/ids.js';
 import { Then, Worker } from '../src/index.js';
 import { capture } from '../src/testing.js';
 import { cluster, eventually, freePort } from './servers.js';
@@ -167,11 +166,11 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
       const bottom = await add('bottom', await add('left', top), await add('right', top));
       serve(t, worker);
       await assert.rejects(bottom.result(), { name: 'JobFailed' });
-      const resumed = disque.task('bottom').handle(movedId(deadLetterId(bottom.id)));
       await redrive(first);
-      if (first === 'bottom') await wasPutOff(disque, resumed);
+      const [, id] = await disque.command('SHOW', bottom.id, 'GLOBAL', 'FOLLOW');
+      if (first === 'bottom') await wasPutOff(disque, { id: String(id) });
       await redrive(first === 'left' ? 'bottom' : 'left');
-      assert.equal(await resumed.result(), 'bottom(left(top()),right(top()))');
+      assert.equal(await bottom.result(), 'bottom(left(top()),right(top()))');
       assert.deepEqual(runs.sort(), ['bottom', 'left', 'left', 'right', 'top']);
     });
 

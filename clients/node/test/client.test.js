@@ -31,7 +31,7 @@ test('a job goes through its life', async (t) => {
   assert.equal(await disque.length('q'), 1);
   let [job] = await disque.fetch(['other', 'q']);
   assert.deepEqual([job.id, job.queue, job.json(), job.attempt], [id, 'q', { hello: 'world' }, 1]);
-  assert.ok([undefined, 'blue'].includes(job.attributes.tenant), 'old servers have none');
+  assert.equal(job.attributes.tenant, 'blue');
   assert.equal(await job.working(), 600_000);
   assert.equal(await job.nack({ reason: 'no' }), 1);
   [job] = await disque.fetch('q');
@@ -129,7 +129,7 @@ test('an add whose reply was lost is not sent again', async (t) => {
       if (request.includes('ADDJOB')) {
         adds++;
         socket.destroy();
-      } else if (/^\*1\r\n\$5\r\nHELLO/.test(request)) socket.write('*2\r\n:1\r\n$1\r\na\r\n');
+      } else if (request.includes('HELLO')) socket.write('*2\r\n:1\r\n$1\r\na\r\n'.repeat(request.match(/HELLO/g).length));
       else socket.write('+OK\r\n'.repeat(request.match(/\*\d+\r\n/g)?.length ?? 1));
     });
   });

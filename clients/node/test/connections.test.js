@@ -135,7 +135,9 @@ test('a blocked event loop is not taken for a frozen node', async (t) => {
   // A server in another process could really be silent for a second.
   const server = createServer((socket) => {
     socket.on('error', () => {});
-    socket.on('data', (request) => socket.write(request.includes('HELLO') ? '*2\r\n:1\r\n$1\r\na\r\n' : '+PONG\r\n'));
+    socket.on('data', (request) =>
+      socket.write('*2\r\n:1\r\n$1\r\na\r\n'.repeat(String(request).split('HELLO').length - 1) || '+PONG\r\n'),
+    );
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
   t.after(() => server.close());

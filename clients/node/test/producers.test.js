@@ -97,13 +97,6 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     );
   });
 
-  test('a server without keys gets the job without one', async (t) => {
-    const { disque } = await scripted(t, {
-      add: (words) => (words.includes('DEDUP') ? new Error('ERR syntax error') : ID),
-    });
-    assert.equal((await disque.task('q').enqueue(1)).id, ID);
-  });
-
   test('after NOREPL, a job is cancelled and sent to a node that reaches more members', async (t) => {
     const cutOff = { priorities: [1, 10, 10], add: () => new Error('NOREPL Timeout reached before replicating') };
     const { nodes, disque } = await scripted(

@@ -170,8 +170,6 @@ final class Batch
     /**
      * Sends ENQUEUE and then the commands in `$after`, and returns all replies.
      *
-     * A node before 0.11.0 refuses PREPARED as a job ID. There, a plain ENQUEUE is safe to repeat.
-     *
      * @param list<string> $ids
      * @param list<list<string>> $after
      * @return list<mixed>
@@ -179,9 +177,6 @@ final class Batch
     private static function sendCommit(array $ids, array $after, Socket $socket, float $timeout): array
     {
         $replies = $socket->pipeline([['ENQUEUE', ...$ids, 'PREPARED'], ...$after], new Deadline($timeout));
-        if ($replies[0] instanceof Refused && $replies[0]->startsWith('BADID')) {
-            $replies = $socket->pipeline([['ENQUEUE', ...$ids], ...$after], new Deadline($timeout));
-        }
         return $replies[0] instanceof Refused ? throw $replies[0] : $replies;
     }
 

@@ -254,17 +254,15 @@ final class Connection
     private function probe(Socket $socket, #[SensitiveParameter] array $credentials, Deadline $deadline): bool
     {
         $login = $credentials ? [['AUTH', ...$credentials]] : [];
-        $socket->send([...$login, ['HELLO'], ['SENTINEL', 'MASTER', 'disque']], $deadline);
+        $socket->send([...$login, ['HELLO'], ServerVersion::COMMAND, ['SENTINEL', 'MASTER', 'disque']], $deadline);
         try {
             if ($login) {
                 $socket->receive($deadline);
             }
             $hello = $socket->receive($deadline);
+            ServerVersion::check($socket, $deadline);
             $socket->receive($deadline);
         } catch (Refused $refusal) {
-            if ($refusal->startsWith('ERR unknown command')) {
-                throw new Refused('ERR The server is not disque 0.8.0 or later');
-            }
             return $refusal->startsWith('IDONTKNOW') ? false : throw $refusal;
         }
         return (self::priorities($hello)[$hello[1]] ?? 0) !== self::LEAVING_PRIORITY;

@@ -21,8 +21,6 @@ final class Jobs
     private const RETURN_SECONDS = 1;
 
     private readonly Connection $connection;
-    /** @var array<string, Statistics> by queue */
-    private array $statistics = [];
     private bool $mayNack = false;
 
     /**
@@ -109,11 +107,11 @@ final class Jobs
      * NACK returns a job to the front, where one that is released again and again holds up all others. So it serves
      * only while the cluster accepts no copy, as when the queue is full. The job then keeps its old body.
      *
-     * @param bool $asFailure whether a delayed copy is to have the state `retrying`, with the error and its trace
+     * With an `$error`, a delayed copy has the state `retrying`, and shows that error with its trace.
      */
-    public function release(Delivery $job, string $body, float $delay, ?Throwable $error, bool $asFailure): ?string
+    public function release(Delivery $job, string $body, float $delay, ?Throwable $error): ?string
     {
-        $isNacked = $asFailure && $error && $delay > 0 && $this->mayNack();
+        $isNacked = $error && $delay > 0 && $this->mayNack();
         $options = $this->copyOptions($job, $delay, $error, $isNacked);
         $replacement = new ReplaceRequest($job, $body, $options);
         $id = $job->isAcknowledged
@@ -147,7 +145,7 @@ final class Jobs
 
     public function statistics(string $queue): Statistics
     {
-        return $this->statistics[$queue] ??= new Statistics($this->connection, $this->serverName($queue));
+        return new Statistics($this->connection, $this->serverName($queue));
     }
 
     public function purge(string $queue): void

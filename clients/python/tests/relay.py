@@ -1,6 +1,7 @@
-"""A TCP relay in front of one node, which records the commands and can lose a reply."""
+"""A TCP relay in front of one node, which records the commands, and can change the traffic or lose a reply."""
 
 import contextlib
+import re
 import socket
 import threading
 
@@ -13,6 +14,8 @@ class Relay:
         self.adds = []
         #: So many further replies to ADDJOB are lost with their connection.
         self.losses = 0
+        #: Patterns to replace in both directions.
+        self.replacements = {}
         threading.Thread(target=self._accept, args=(port,), daemon=True).start()
 
     def __enter__(self):
@@ -32,7 +35,7 @@ class Relay:
         with contextlib.suppress(OSError), client, socket.create_connection(("127.0.0.1", port)) as server:
             threading.Thread(target=self._forward, args=(client, server, is_lost), daemon=True).start()
             while (reply := server.recv(65536)) and not is_lost.is_set():
-                client.sendall(reply)
+                client.sendall(self._replace(reply))
             client.shutdown(socket.SHUT_RDWR)
 
     def _forward(self, client, server, is_lost):
@@ -43,5 +46,10 @@ class Relay:
                     if self.losses:
                         self.losses -= 1
                         is_lost.set()
-                server.sendall(request)
+                server.sendall(self._replace(request))
             server.shutdown(socket.SHUT_WR)
+
+    def _replace(self, data):
+        for pattern, replacement in self.replacements.items():
+            data = re.sub(pattern, replacement, data)
+        return data

@@ -103,17 +103,6 @@ class Control(ServerTest):
                     connection.drain_events(timeout=PATIENCE)
                 self.assertEqual(received, ["one", "two"])
 
-    def test_a_command_arrives_once_while_a_stopped_worker_of_an_earlier_release_is_still_announced(self):
-        server = self.server()
-        announcement = '[{"type": "fanout", "ttl": 45}, "", null, "a.celery.pidbox"]'
-        self.client(server).add(ANNOUNCEMENTS, announcement)
-        connection = self.connect(server)
-        _, received = self.listen(connection)
-        self.broadcast(server, "one", "two")
-        for _ in range(2):
-            connection.drain_events(timeout=PATIENCE)
-        self.assertEqual(received, ["one", "two"])
-
     def test_commands_for_a_stopped_process_expire_although_its_queue_has_no_ttl(self):
         server = self.server()
         self.fork(lambda: self.listen(self.connect(server))[1])()

@@ -669,20 +669,6 @@ class Threads(ChunkTest):
         links = {link.attributes["messaging.message.id"]: link.context.span_id for link in call.links}
         self.assertEqual(links, {span.attributes["messaging.message.id"]: span.context.span_id for span in sends})
 
-    def test_an_overridden_client_sees_every_acknowledgement(self):
-        completed = []
-
-        class Client(self.package.Disque):
-            def complete(self, id, result, *, token=0):
-                completed.append(id)
-                return super().complete(id, result, token=token)
-
-        self.with_slots(1, client=lambda: Client(self.node.address))
-        handles = self.task().enqueue_many(docs(5))
-        self.start()
-        self.assertEqual(results(handles), list(range(5)))
-        self.assertCountEqual(completed, [handle.id for handle in handles])
-
 
 class Asyncio(Threads):
     package = aio

@@ -148,7 +148,7 @@ class LostReplies(unittest.TestCase):
                         connection.close()
                         break
                     # The greeting, and what the library says about itself.
-                    connection.sendall(b"*2\r\n:1\r\n$1\r\na\r\n" if b"$5\r\nHELLO" in request else b"+OK\r\n" * request.count(b"*"))
+                    connection.sendall(b"*2\r\n:1\r\n$1\r\na\r\n" * request.count(b"HELLO") if b"$5\r\nHELLO" in request else b"+OK\r\n" * request.count(b"*"))
 
         with socket.create_server(("127.0.0.1", 0)) as listener:
             threading.Thread(target=serve, args=(listener,), daemon=True).start()

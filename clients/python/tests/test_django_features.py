@@ -199,22 +199,6 @@ class Backend(WorkerTest):
         self.disque.add("django.results", json.dumps(fields), key=id, delay=600)
         self.start()
         self.assertEqual(finished(repeat.get_result(id)).return_value, "aa")
-        record = self.disque.command("SHOW", "KEY", "django.results", id)
-        self.assertEqual(json.loads(record[record.index(b"body") + 1])["status"], "SUCCESSFUL")
-
-    def test_an_earlier_release_finds_new_results_while_it_has_records(self):
-        def old_status(result):
-            record = self.disque.command("SHOW", "KEY", "django.results", result.id) or []
-            return b"body" in record and json.loads(record[record.index(b"body") + 1])["status"]
-
-        self.enter(mock.patch("disque.django._records.LEGACY_CHECK", 0))
-        old = self.disque.add("django.results", json.dumps({"task": repeat.module_path}), key="old", delay=600)
-        results = [repeat.enqueue("a", 2), fail.enqueue()]
-        self.assertEqual(list(map(old_status, results)), ["READY"] * 2)
-        self.start()
-        self.assertEqual([old_status(finished(each)) for each in results], ["SUCCESSFUL", "FAILED"])
-        self.disque.cancel(old)
-        self.assertFalse(old_status(finished(repeat.enqueue("a", 2))))
 
     def test_a_running_task_and_its_progress(self):
         self.start()

@@ -52,7 +52,7 @@ class Diamond(WorkerTest):
         request = urllib.request.Request(f"http://127.0.0.1:{self.http_port}/api/order", action, headers)
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as answer:
             self.assertEqual(json.load(answer)["jobs"], 1)
-        return self.tasks[handle.queue].handle(_ids.of_moved_job(_ids.of_dead_letter(handle.id)))
+        return self.tasks[handle.queue].handle(_ids._derive(_ids.of_dead_letter(handle.id), b"move"))
 
 
 class EitherOrder(Diamond):

@@ -5,10 +5,10 @@
 const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
 const { isAtLeastOnce } = require('../ids.js');
-const { CLUSTER, NACK_REPORT, POLICIES } = require('../internal.js');
-const { NackReport } = require('../nack-report.js');
+const { CLUSTER } = require('../internal.js');
+const { isUnchanged, nackWithState } = require('../nack.js');
 const { fields, pairs } = require('../replies.js');
-const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter, serverLimit } = require('../tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter } = require('../tasks/limits.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -40,15 +40,14 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   const message = `the process ${how}`;
   const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
   const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
-  const shown = queue === '' ? undefined : await show(disque, job);
-  const report = new NackReport();
-  const count = await disque
-    .nack(id, { token, reason, count: isCounted, dead, [NACK_REPORT]: report })
-    .catch((error) => (isOutdated(error) ? 0 : Promise.reject(error)));
-  if (count === 0 || !shown) return undefined;
-  const isDead = report.isDead(dead || (isCounted && shown.isLastAttempt));
+  const row = queue === '' ? undefined : await readRow(disque, job);
+  const state = await nackWithState(disque[CLUSTER], id, { token, reason, count: isCounted, dead }).catch((error) =>
+    isOutdated(error) ? 'unchanged' : Promise.reject(error),
+  );
+  if (isUnchanged(state) || !row) return undefined;
+  const isDead = state === 'dead';
   if (isDead) logDeadLetter(job, reason);
-  const loss = { row: shown.row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
+  const loss = { row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
   /** @type {import('./link.js').Order[]} */
   const orders = [];
   // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
@@ -66,25 +65,20 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
  *
  * @param {Disque} disque
  * @param {Leftover} job
- * @returns {Promise<{ row: import('./link.js').Row, isLastAttempt: boolean }>}
+ * @returns {Promise<import('./link.js').Row>}
  */
-async function show(disque, { id, queue, token }) {
+async function readRow(disque, { id, queue, token }) {
   const reply = await disque[CLUSTER].send(['SHOW', id, 'HISTORY'], { repeatable: true }).catch(() => null);
   const shown = fields(reply);
-  if (shown?.state !== 'active') return { row: [queue, id, '', 'token', token], isLastAttempt: false };
-  const failures = countFailures(shown);
+  if (shown?.state !== 'active') return [queue, id, '', 'token', token];
   const details = {
     token,
     nacks: shown.nacks,
     'additional-deliveries': shown['additional-deliveries'],
     attributes: shown.attributes,
-    attempt: failures + 1,
+    attempt: countFailures(shown) + 1,
   };
-  const policy = await disque[POLICIES].of(queue).catch(() => ({}));
-  return {
-    row: [queue, id, Buffer.from(pairs(reply).body ?? '').toString('base64'), ...Object.entries(details).flat()],
-    isLastAttempt: !shown['dead-letter'] && failures + 1 >= serverLimit(shown, policy),
-  };
+  return [queue, id, Buffer.from(pairs(reply).body ?? '').toString('base64'), ...Object.entries(details).flat()];
 }
 
 module.exports = { giveBack };

@@ -5,7 +5,7 @@
 
 const { HELD_BY_SERVER } = require('../after.js');
 const { deliveryNumber } = require('../attempts.js');
-const { GiveUp, Snooze } = require('../errors.js');
+const { GiveUp, Snooze, Unsupported } = require('../errors.js');
 const { CLUSTER } = require('../internal.js');
 const { possiblyUnfinished } = require('../job-lookup.js');
 const { hasEnded, isOutage } = require('../replies.js');
@@ -53,8 +53,8 @@ async function checkBatch(disque, job, batch) {
       return members;
     }
   } catch (error) {
-    if (!isOutage(error)) throw error;
-    // An outage is no failure of the callback.
+    if (!isOutage(error) && !(error instanceof Unsupported)) throw error;
+    // An outage, or a node that is too old, is no failure of the callback.
     why += `, and cannot check it: ${error}`;
   }
   throw new Snooze(why, { delay: Math.min(LONGEST_PAUSE, PAUSE_STEP * deliveryNumber(job)) });

@@ -89,18 +89,16 @@ function workerLimit(task, ofJob, ofQueue) {
 }
 
 /**
- * Resolves to the options for the NACK of an attempt that has failed, and to whether it is expected to reach the
- * server's limit. Servers before 0.10.0 do not report that.
+ * Resolves to the options for the NACK of an attempt that has failed.
  *
  * @param {Disque} disque
  * @param {Job} job
- * @param {Options | undefined} task
- * @returns {Promise<{ dead?: boolean, delay?: number, isLast?: boolean }>}
+ * @param {Options} task
+ * @returns {Promise<{ dead?: boolean, delay?: number }>}
  */
 async function afterFailure(disque, job, task) {
   const record = await readRecord(disque, job, task);
-  if (!record) return {};
-  if (record.failures + 1 >= record.serverLimit) return { isLast: !record.shown['dead-letter'] };
+  if (!record || record.failures + 1 >= record.serverLimit) return {};
   if (record.failures + 1 >= record.workerLimit) return { dead: true };
   if (record.backoff == null) return {};
   const bounds =
@@ -131,8 +129,6 @@ async function screen(disque, job, task, mode) {
   }
   const { shown, history, failures, serverLimit, workerLimit } = record;
   const isTimeout = history.at(-1)?.cause === 'timeout';
-  // A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
-  const hasTimedOut = isTimeout && history.at(-1)?.attempt >= job.failures - 1;
   if (failures >= workerLimit && workerLimit < serverLimit) {
     return {
       finalError: isTimeout
@@ -147,7 +143,7 @@ async function screen(disque, job, task, mode) {
   const isSuspect =
     isMarked ||
     (wasInCrash && deliveryNumber(job) >= FIRST_DELIVERY_ALONE) ||
-    (hasTimedOut && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE));
+    (isTimeout && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE));
   return { isSuspect, isMarked, wasInCrash, isLastChance };
 }
 
@@ -166,7 +162,6 @@ module.exports = {
   RUN_ALONE,
   logDeadLetter,
   countFailures,
-  serverLimit,
   showJob,
   hasOwnOptions,
   afterFailure,

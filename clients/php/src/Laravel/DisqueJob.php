@@ -75,10 +75,7 @@ final class DisqueJob extends Job implements JobContract
         if ($this->delivery->isReleased) {
             return;
         }
-        $seconds = $this->secondsUntil($delay);
-        // Unless the server counts retrying jobs, the copy stays a delayed one, so that `size` includes it.
-        $asFailure = $this->exception && $seconds > 0 && $this->jobs->statistics($this->queue)->countsRetries();
-        $this->jobs->release($this->delivery, $this->delivery->body, $seconds, $this->exception, $asFailure);
+        $this->jobs->release($this->delivery, $this->delivery->body, $this->secondsUntil($delay), $this->exception);
     }
 
     /**

@@ -148,7 +148,7 @@ class DisqueTransport implements TransportInterface, MessageCountAwareInterface
         $error = $error instanceof HandlerFailedException ? $error->getPrevious() ?? $error : $error;
         $job = $received->delivery;
         try {
-            $id = $event->willRetry() ? $this->jobs->release($job, $body, $delay, $error, asFailure: true) : null;
+            $id = $event->willRetry() ? $this->jobs->release($job, $body, $delay, $error) : null;
             return $id ?? $this->jobs->add($this->queue, $body, $delay);
         } catch (Refused | Unavailable $refusal) {
             $received->unsavedFailure = $job->isAcknowledged ? throw $refusal : $error;

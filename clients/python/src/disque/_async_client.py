@@ -61,7 +61,7 @@ class Disque:
     ) -> list[Job]:
         """Up to `count` jobs of the first queue that has any. Waits for one; `None` is for ever, 0 not at all.
 
-        `lease`: how long you need at most, instead of the job's `retry`. Servers before 0.2.0 refuse it.
+        `lease`: how long you need at most, instead of the job's `retry`.
         """
         return await self._run(self._core.fetch(queues, count, timeout, lease))
 
@@ -245,7 +245,7 @@ class Disque:
         """Sends the dead letters of `queue` back to it, and returns their number.
 
         `find` selects by ID, or by text in the attributes, the last error or the start of the body.
-        A name that ends with `*` is a prefix, for which servers before 0.11.0 raise `Unsupported`.
+        A name that ends with `*` is a prefix.
         """
         return await self._run(_features.redrive(self._core, queue, find))
 

@@ -9,11 +9,10 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from contextvars import ContextVar
 from functools import partial
-from typing import Any
+from typing import Any, Literal
 
-from ._client import _nack_state, _rerun, _resending, _tracing
+from ._client import _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._defaults import QueuePolicies
@@ -22,7 +21,7 @@ from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, du
 from ._connection._pool import Pool, Wire
 from ._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
 from ._results import Then
-from .errors import BadJobId, JobFailed, NotEnoughCopies, Refused, ReplyLost, Unsupported, is_unavailable
+from .errors import JobFailed, NotEnoughCopies, Refused, ReplyLost, is_unavailable
 from .jobs import End, Job
 
 #: The default of `rounds`. A client with more is to wait for a node, so that its `add` has no deadline.
@@ -35,15 +34,8 @@ TIMER_SLACK = 0.01
 SHARED_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
-#: The options of GETJOB that older servers refuse, oldest first.
-FETCH_EXTRAS = {"WITHATTRS": ["WITHTOKEN", "WITHATTRS"], "WITHATTEMPT": ["WITHATTEMPT"]}
 
-#: The job ID, token, node and progress of a worker's renewal, which an override of `Disque.working` does not pass on.
-renewal: ContextVar[tuple[str, int, Address | None, str | None] | None] = ContextVar("renewal", default=None)
-#: The job ID and result of a worker's acknowledgement, which an override of `Disque.ack` does not pass on.
-completion: ContextVar[tuple[str, bytes] | None] = ContextVar("completion", default=None)
-#: The jobs whose NACK is to count no failure, which an override of `Disque.nack` does not pass on.
-uncounted: ContextVar[Sequence[str]] = ContextVar("uncounted", default=())
+NackKind = Literal["failure", "uncounted", "dead"]
 
 
 class Core:
@@ -56,8 +48,8 @@ class Core:
         #: By the kind of request. All requests of one batch succeed or fail together, so they must be alike.
         self._pipelines: dict[object, object] = {}
         self._exclusive_waits: set[object] = set()
-        #: Options that the servers turned out not to know.
-        self.lacking: set[str] = set()
+        #: The commands that the user turned out to have no permission for.
+        self.denied: set[str] = set()
         self.policies = QueuePolicies(self.command)
         self.after = AfterSupport()
 
@@ -70,7 +62,7 @@ class Core:
         """A core with the same settings and knowledge, and its own connections."""
         pool = self.pool
         core = Core(pool.wire, pool.topology, pool.reply_timeout, pool.rounds, pool.refresh, pool.connections)
-        core.lacking = self.lacking
+        core.denied = self.denied
         return core
 
     def command(
@@ -139,12 +131,13 @@ class Core:
         """A plain `add` has as long in all as it waits for one reply."""
         return _deadline.within(timeout + self.pool.reply_timeout if timeout and self.pool.rounds <= ROUNDS else 0)
 
-    def add(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[str]:
+    def add(self, queue: str, body: str | bytes, timeout: Duration | None, options: AddOptions, label: str | None = None) -> Call[str]:
+        """With a `label`, the job gets a generated key that contains it, and is sent again if its reply is lost."""
         with self.deadline_of_add(timeout := add_timeout(timeout)):
             others = (yield from self.policies.apply(queue, options)).copy()
             attributes = others.pop("attributes", None)
             window = None
-            if _resending.label.get() is not None:
+            if label is not None:
                 asks_policy = others.get("retry") is None or ("keep" in options and "keep" not in others)
                 window = _resending.window_for(others, (yield from self.policies.of(queue)) if asks_policy else {})
             send: Callable[[list[Word]], Call[str]]
@@ -152,32 +145,15 @@ class Core:
                 send, others = partial(_rerun.add, self.command, queue, body, timeout, others), _rerun.shared_options(body, others)
             elif isinstance(others.get("key"), _resending.StoredKey):
                 send = partial(_resending.add_stored, self.command, queue, body, timeout)
+            elif window:
+                send = partial(_resending.add, self, queue, body, timeout, window, label or "")
             else:
-                send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None, window=window)
+                send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None)
             with _tracing.tracer.send(queue, attributes) as sending:
-                id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, partial(self._add, send))
+                id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, lambda all: send(option_words(**all)))
         return id
 
-    def _add(self, send: Callable[[list[Word]], Call[str]], options: AddOptions) -> Call[str]:
-        others = options.copy()
-        attributes = others.pop("attributes", None)
-        words = option_words(**others)
-        if attributes and "ATTR" not in self.lacking:
-            try:
-                return (yield from send([*words, *option_words(attributes=attributes)]))
-            except Refused as error:
-                if "syntax error" not in str(error):
-                    raise
-            # If it was this option, the job is added without it; any other mistake is found again.
-            id = yield from send(words)
-            self.lacking.add("ATTR")
-            return id
-        return (yield from send(words))
-
-    def _send_job(self, queue: str, body: str | bytes, timeout: float, options: list[Word], *, has_key: bool, window: float | None) -> Call[str]:
-        """`window`: that of a generated key, if the job is to have one."""
-        if window and (id := (yield from _resending.add(self, queue, body, timeout, window, options))):
-            return id
+    def _send_job(self, queue: str, body: str | bytes, timeout: float, options: list[Word], *, has_key: bool) -> Call[str]:
         # The second one with a key finds the first.
         return _text((yield from self.command(["ADDJOB", queue, body, milliseconds(timeout), *options], patience=timeout, repeatable=has_key)))
 
@@ -193,17 +169,9 @@ class Core:
             wait = LONGEST_WAIT if until is None else min(LONGEST_WAIT, until - time.monotonic())
             words: list[Word] = ["GETJOB"]
             words += ["TIMEOUT", milliseconds(wait)] if wait > 0 else ["NOHANG"]
-            words += ["COUNT", count, "WITHCOUNTERS"]
+            words += ["COUNT", count, "WITHCOUNTERS", "WITHTOKEN", "WITHATTRS", "WITHATTEMPT"]
             words += ["LEASE", duration(lease)] if lease is not None else []
-            extras = [name for name in FETCH_EXTRAS if name not in self.lacking]
-            words += [word for name in extras for word in FETCH_EXTRAS[name]]
-            try:
-                rows = yield from self.command([*words, "FROM", *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
-            except Refused as error:
-                if extras and "syntax error" in str(error):
-                    self.lacking.add(extras[-1])
-                    continue
-                raise
+            rows = yield from self.command([*words, "FROM", *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
             # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
             if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
                 return [to_job(row) for row in rows or []]
@@ -211,8 +179,6 @@ class Core:
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         if not ids:
             return 0
-        if result is None and (current := completion.get()) and list(ids) == [current[0]]:
-            result = current[1]
         return int((yield from self.command(ack_words(ids, token, result), repeatable=True)))
 
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
@@ -264,64 +230,28 @@ class Core:
             raise JobFailed(id, "unknown")
         return end.result
 
-    def on_jobs(self, name: str, ids: Sequence[str], *, repeatable: bool = True) -> Call[int]:
+    def on_jobs(self, name: str, ids: Sequence[str]) -> Call[int]:
         if not ids:
             return 0
-        return int((yield from self.command([name, *ids], repeatable=repeatable)))
+        return int((yield from self.command([name, *ids], repeatable=True)))
 
     def nack(self, ids: Sequence[str], delay: Duration | None, reason: str | None, dead: bool, token: int) -> Call[int]:
-        options = _fence(token)
-        options += ["DELAY", duration(delay)] if delay is not None else []
-        options += ["DEAD"] if dead else []
-        options += ["REASON", reason] if reason is not None else []
-        is_uncounted = bool(ids) and not dead and list(ids) == uncounted.get()
-        if token and (report := _nack_state.current.get()) and list(ids) == [report.id]:
-            if (count := (yield from report.send(self.command, [*options, "NOCOUNT"] if is_uncounted else options))) is not None:
-                return count
-        if is_uncounted:
-            try:
-                return int((yield from self.command(["NACK", *ids, *options, "NOCOUNT"])))
-            except Refused as error:
-                # An earlier release counts the failure. This is not remembered, since its nodes may be upgraded.
-                if not isinstance(error, BadJobId) and "syntax error" not in str(error):
-                    raise
-        if options and "NACK" not in self.lacking:
-            try:
-                return int((yield from self.command(["NACK", *ids, *options])))
-            except (BadJobId, Refused) as error:
-                # Servers without these options take their words for IDs.
-                if not isinstance(error, BadJobId) and "syntax error" not in str(error):
-                    raise
-                given_back = None if dead else (yield from self.on_jobs("NACK", ids, repeatable=False))
-                self.lacking.add("NACK")
-                if given_back is not None:
-                    return given_back
-        if dead:
-            raise Unsupported("this server keeps no dead jobs: acknowledge the job, and add it to a queue of your own")
-        return (yield from self.on_jobs("NACK", ids, repeatable=False))
+        if not ids:
+            return 0
+        return int((yield from self.command(nack_words(ids, delay, reason, token, "dead" if dead else "failure"))))
 
     def put_back(self, id: str, token: int) -> Call[None]:
         """Queue a job again that no handler has started. Unlike ENQUEUE, NACK needs no permission beyond `@consume`."""
-        try:
-            yield from self.command(["NACK", id, *_fence(token), "NOCOUNT"])
-        except Refused as error:
-            # A server without NOCOUNT would count a failure for any NACK.
-            if not isinstance(error, BadJobId) and "syntax error" not in str(error):
-                raise
-            yield from self.on_jobs("ENQUEUE", [id])
+        yield from self.command(nack_words([id], None, None, token, "uncounted"))
 
     def snooze(self, ids: Sequence[str], delay: Duration, reason: str | None, token: int) -> Call[int]:
-        previous = uncounted.set(list(ids))
-        try:
-            return (yield from self.nack(ids, delay, reason, False, token))
-        finally:
-            uncounted.reset(previous)
+        if not ids:
+            return 0
+        return int((yield from self.command(nack_words(ids, delay, reason, token, "uncounted"))))
 
     def working(
         self, id: str, lease: float | None, token: int = 0, node: Address | None = None, progress: str | None = None
     ) -> Call[float]:
-        if (current := renewal.get()) and current[0] == id:
-            token, node, progress = current[1], current[2], current[3] if progress is None else progress
         words: list[Word] = ["WORKING", id, *_fence(token)]
         words += ["FOR", duration(lease)] if lease is not None else []
         words += ["PROGRESS", progress] if progress is not None else []
@@ -364,8 +294,15 @@ def ack_words(ids: Sequence[str], token: int, result: str | bytes | None) -> lis
     return words if result is None else [*words, "RESULT", result]
 
 
+def nack_words(ids: Sequence[str], delay: Duration | None, reason: str | None, token: int, kind: NackKind) -> list[Word]:
+    words: list[Word] = ["NACK", *ids, *_fence(token)]
+    words += ["DELAY", duration(delay)] if delay is not None else []
+    words += ["DEAD"] if kind == "dead" else []
+    words += ["REASON", reason] if reason is not None else []
+    return [*words, "NOCOUNT"] if kind == "uncounted" else words
+
+
 def _fence(token: int) -> list[Word]:
-    """Older servers give tokens only to jobs of groups."""
     return ["TOKEN", token] if token else []
 
 
@@ -382,7 +319,7 @@ def to_job(row: list[Any]) -> Job:
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
     )
-    return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
+    return job._with_failures(int(told["attempt"]) - 1)
 
 
 def plain(value: Any) -> Any:

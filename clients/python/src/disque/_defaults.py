@@ -47,8 +47,7 @@ class QueuePolicies:
         except ReplyLost:
             return fields
         except Refused as error:
-            # The user may not read policies, or the server has none.
-            if error.code in ("ERR", "NOPERM"):
+            if error.code == "NOPERM":
                 self._cached[queue] = math.inf, {}
             return fields
         fields = {to_text(name): to_text(value) for name, value, origin in rows if origin != b"default"}

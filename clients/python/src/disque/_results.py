@@ -51,17 +51,13 @@ class Then:
         self._trace = _tracing.tracer.current()
 
 
-class JsonResult(bytes):
-    """A result that was returned as an object."""
-
-
 def encode(result: object) -> bytes | None:
     """Raise `TypeError` or `ValueError` for a value that is not text, bytes or JSON."""
     if result is None:
         return None
     if isinstance(result, (str, bytes, bytearray, memoryview)):
         return result.encode() if isinstance(result, str) else bytes(result)
-    return JsonResult(json.dumps(result, default=_fields, allow_nan=False, separators=(",", ":")).encode())
+    return json.dumps(result, default=_fields, allow_nan=False, separators=(",", ":")).encode()
 
 
 def check_length(result: str | bytes) -> None:

@@ -21,7 +21,6 @@ from ._worker._child import StopRequests, enable_loggers
 from ._worker._delivery import Outcome
 from ._nodes import Tls
 from ._client._options import Duration
-from ._worker._overrides import WorkerCore
 from ._worker._process import WorkerProcess
 from ._worker._registry import DEPLOY_WINDOW, REPORT_TIMEOUT, Functions, logging_other_errors
 from ._supervision._supervisor import Supervisor
@@ -118,7 +117,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                     cleanup.push_async_callback(lambda hook: _handlers.resolve(hook()), hook)
                 for sender in cleanup.enter_context(self._outbox_senders.running(requests.channel)):
                     await cleanup.enter_async_context(sender)
-                slots = AsyncSlots(disque._wire, WorkerCore(disque), self, self._invoke, self._stopping, process)
+                slots = AsyncSlots(disque._wire, disque._core, self, self._invoke, self._stopping, process)
                 cleanup.push_async_callback(slots.close)
                 log.info("%d tasks wait for jobs of %s", self.tasks, ", ".join(self._queues()))
                 await self._until_drained(slots, requests, process)

@@ -13,7 +13,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import nullcontext, suppress
+from contextlib import suppress
 from functools import cached_property
 from queue import Empty
 from typing import Any
@@ -27,7 +27,7 @@ from kombu.utils import json
 from kombu.utils.scheduling import cycle_by_name, priority_cycle
 
 from ._celery import _messages as _celery_messages, _queues as _celery_queues, _settings as _celery_settings
-from ._client import _resending
+from ._client._options import AddOptions
 from ._connection import _fork, _urls
 from ._celery._bindings import FORGET_AFTER, FRESH, Bindings, Route
 from ._celery._cluster import log, open_client, replication_timeout
@@ -181,19 +181,17 @@ class Channel(virtual.Channel):
             ttl = float(expiration) / 1000
         delay = _celery_messages.seconds_until_eta(message)
         disque = self.disque if self.connection else self._client_after_close
-        # After a lost reply, Kombu would publish the task again, and it would run twice.
-        with _resending.enabled() if _celery_messages.is_task(message) else nullcontext():
-            disque.add(
-                self.prefix + queue,
-                json.dumps(message),
-                timeout=replication_timeout(self.disque),
-                # 0 is served first, as with Redis.
-                priority=-self._get_message_priority(message) or None,
-                delay=delay,
-                retry=retry,
-                ttl=max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
-                replicate=replicate,
-            )
+        options: AddOptions = {
+            # 0 is served first, as with Redis.
+            "priority": -self._get_message_priority(message) or None,
+            "delay": delay,
+            "retry": retry,
+            "ttl": max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
+            "replicate": replicate,
+        }
+        # A task gets a generated key. After a lost reply, Kombu would publish it again, and it would run twice.
+        label = "" if _celery_messages.is_task(message) else None
+        disque._run(disque._core.add(self.prefix + queue, json.dumps(message), replication_timeout(self.disque), options, label))
 
     # --- bindings ---------------------------------------------------------------------------------------------------
 

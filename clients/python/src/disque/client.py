@@ -61,7 +61,7 @@ class Disque:
         `timeout`: how long the copies on other nodes may take. `delay`: the job waits before it is delivered. `at`: or until this time. `retry`: a job
         that is not acknowledged is delivered again after so long; 0 is never. `ttl`: it lives at most so long. `replicate`: on
         how many nodes it is. `max_len`: refuse it if the queue has so many. `asynchronous`: do not wait for copies. `sync`:
-        wait until all copies are on disk. `attributes`: texts beside the body, which old servers leave out.
+        wait until all copies are on disk. `attributes`: texts beside the body.
 
         `key`: there is only one job with this key in the queue until it is over, or for `window` seconds; adding another one returns
         its ID. `replace`: take its place, if no worker has it. `keep`: the nodes remember for so long how it ended; see `wait`.
@@ -71,7 +71,7 @@ class Disque:
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
         `barrier`: the job waits until all earlier jobs of its group have ended, even where the queue runs them in parallel.
 
-        `after`: a list of job IDs, of any queues. The job waits until they have ended, however they end. Servers before 0.7.0 refuse it.
+        `after`: a list of job IDs, of any queues. The job waits until they have ended, however they end.
 
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
         waits between them for a delay that doubles within `(first, longest)`.
@@ -88,7 +88,7 @@ class Disque:
     ) -> list[Job]:
         """Up to `count` jobs of the first queue that has any. Waits for one; `None` is for ever, 0 not at all.
 
-        `lease`: how long you need at most, instead of the job's `retry`. Servers before 0.2.0 refuse it.
+        `lease`: how long you need at most, instead of the job's `retry`.
         """
         return self._run(self._core.fetch(queues, count, timeout, lease))
 
@@ -125,14 +125,14 @@ class Disque:
         return self._run(self._core.on_jobs("FASTACK", ids))
 
     def nack(self, *ids: str, delay: float | None = None, reason: str | None = None, dead: bool = False, token: int = 0) -> int:
-        """Gives jobs back that could not be done. Servers without these options deliver them again at once.
+        """Gives jobs back that could not be done.
 
-        `dead`: no other try will help; raises `Unsupported` if the server keeps no dead jobs.
+        `dead`: no other try will help.
         """
         return self._run(self._core.nack(ids, delay, reason, dead, token))
 
     def snooze(self, *ids: str, delay: Duration = 0, reason: str | None = None, token: int = 0) -> int:
-        """Give jobs back without counting a failure towards `max_deliveries`. Servers without NOCOUNT count one."""
+        """Give jobs back without counting a failure towards `max_deliveries`."""
         return self._run(self._core.snooze(ids, delay, reason, token))
 
     def working(self, id: str, lease: float | None = None, *, progress: str | None = None) -> float:
@@ -265,7 +265,7 @@ class Disque:
         """Sends the dead letters of `queue` back to it, and returns their number.
 
         `find` selects by ID, or by text in the attributes, the last error or the start of the body.
-        A name that ends with `*` is a prefix, for which servers before 0.11.0 raise `Unsupported`.
+        A name that ends with `*` is a prefix.
         """
         return self._run(_features.redrive(self._core, queue, find))
 

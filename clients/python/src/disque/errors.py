@@ -104,7 +104,7 @@ class Loading(Refused):
 
 
 class Unsupported(DisqueError):
-    """The server is too old for this."""
+    """A node of the cluster is too old for this."""
 
 
 class JobFailed(DisqueError):

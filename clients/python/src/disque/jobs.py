@@ -26,15 +26,6 @@ class End:
     #: What its worker said came out.
     result: bytes | None = None
 
-    def __post_init__(self) -> None:
-        if isinstance(self.result, bytes) and self.result.startswith(_markers.NO_RESULT):
-            self.__dict__.update(result=None, _marker=self.result)
-
-    @property
-    def _stored(self) -> bytes | None:
-        """The result, or else the marker that says why a task has none."""
-        return self.__dict__.get("_marker") or self.result
-
 
 @dataclass(frozen=True)
 class Job:
@@ -59,7 +50,7 @@ class Job:
 
     @property
     def failures(self) -> int:
-        """How many earlier attempts have failed or lost their lease. With a server before 0.6.0, `attempt - 1`."""
+        """How many earlier attempts have failed or lost their lease."""
         # Not a field, so that a job still equals one that a program has made from the same values.
         count: int = self.__dict__.get("_failures", self._turn - 1)
         return count

@@ -119,7 +119,7 @@ class Bindings:
 
     def _announce(self, disque: Disque, route: Route, node: Address | None) -> bool:
         pattern = self._to_pattern(route.key) if route.type == "topic" else None
-        # Earlier versions read exactly four elements, and ignore the first.
+        # Workers of 0.12.0 read exactly four elements.
         body = json.dumps([{"type": route.type, "ttl": route.ttl}, route.key, pattern, route.queue])
         options: list[Word] = ["TTL", int(FORGET_AFTER), "RETRY", 0, "REPLICATE", 1]
         try:
@@ -155,8 +155,6 @@ class Bindings:
         for _, _, body in self.disque._run(self.disque._core.command(words, repeatable=True, refresh=True)) or []:
             with suppress(ValueError, TypeError, KeyError):  # Somebody else has added a job there.
                 about, key, pattern, queue = json.loads(body)
-                if not isinstance(about, dict):  # It is from an earlier version.
-                    about = {"type": "topic" if pattern else "direct", "ttl": FORGET_AFTER}
                 routes.append(Route(exchange, about["type"], key, queue, about["ttl"]))
         return routes
 

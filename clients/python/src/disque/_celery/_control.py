@@ -5,7 +5,7 @@ has a *private* queue, with a random part in its name: workers with the same nam
 those of an earlier one. A worker that reconnects keeps that queue, and so gets the revocations that it has missed.
 The binding names the private queue in its routing key, which a fanout exchange ignores.
 
-The shared queue serves publishers before 0.11.0, and users whose permissions do not cover the private one.
+The shared queue serves users whose permissions do not cover the private one.
 
 A thread moves the commands into memory as they arrive. So none expires while a task blocks the worker, and the worker
 has them before it starts the next task.

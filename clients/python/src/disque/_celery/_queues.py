@@ -17,10 +17,7 @@ GLOBAL_WAIT = 1.0
 
 def length(disque: Disque, queue: str) -> int:
     """How many messages wait on the nodes that answer."""
-    try:
-        reply = disque._run(disque._core.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))
-    except Refused:  # Older servers know no GLOBAL.
-        return disque.length(queue)
+    reply = disque._run(disque._core.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))
     return int(reply[0])
 
 
@@ -61,7 +58,7 @@ def _has_messages(disque: Disque, queue: str, node: Address | None) -> bool:
             cursor, ids = disque._run(scan)
         except Loading:
             raise
-        except Refused:  # The user may not run JSCAN, or an older server does not know these states.
+        except Refused:  # The user may not run JSCAN.
             return False
         if ids:
             return True

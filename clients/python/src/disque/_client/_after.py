@@ -21,7 +21,7 @@ REFUSAL_CACHE = 60.0
 
 
 class CallbackBody(str):
-    """The body of a callback. It carries the members' IDs, so that an override of `Disque.add` sees no new option."""
+    """The body of a callback. It carries the members' IDs, for AFTER."""
 
     member_ids: Sequence[str] = ()
 
@@ -37,7 +37,7 @@ class AfterSupport:
     ) -> Call[T]:
         """Add jobs with `send`. If they are callbacks, which all have the same members, try AFTER first."""
         if not isinstance(body := bodies[0], CallbackBody):
-            return (yield from _send_plainly(send, options))
+            return (yield from send(options))
         # An application may pass on the attributes of another callback.
         if HELD_BY_SERVER in (attributes := options.get("attributes") or {}):
             attributes = {name: text for name, text in attributes.items() if name != HELD_BY_SERVER}
@@ -46,16 +46,17 @@ class AfterSupport:
         if isinstance(ttl := options.get("ttl"), Fallback | Default):  # The default TTL must outlast the members.
             options = {**options, "ttl": ttl + 60 * max(map(_ids.ttl_minutes, filter(_ids.is_id, ids)), default=0)}
         if not _can_hold(ids, len(bodies), options) or time.monotonic() < self._refused_until.get(queue, 0):
-            return (yield from _send_plainly(send, options))
+            return (yield from send(options))
         try:
             return (yield from send({**options, "after": ids, "attributes": {**attributes, HELD_BY_SERVER: "server"}}))
         except Refused as error:
-            is_lasting = error.code == "NOPERM" or "syntax error" in str(error) or "AFTER" in str(error)
+            # A cluster with a node of Disque 1.0-rc1 refuses AFTER by name.
+            is_lasting = error.code == "NOPERM" or "AFTER" in str(error)
             # The job's own attributes may leave no room for ours.
             if not (is_lasting or "attributes" in str(error)):
                 raise
         # If the refusal had another cause, it comes again here.
-        added = yield from _send_plainly(send, options)
+        added = yield from send(options)
         if is_lasting:
             if len(self._refused_until) >= CACHED_QUEUES:
                 self._refused_until.clear()
@@ -67,13 +68,3 @@ def _can_hold(ids: Sequence[str], jobs: int, options: AddOptions) -> bool:
     has_conflict = options.get("group") is not None or options.get("prepared") is not None
     fits = 0 < len(ids) <= MAX_MEMBERS and jobs * len(ids) <= MAX_MEMBERS_PER_COMMAND
     return fits and not has_conflict and all(map(_ids.is_id, ids))
-
-
-def _send_plainly(send: Callable[[AddOptions], Call[T]], options: AddOptions) -> Call[T]:
-    """The option `after` has no fallback, because no worker checks those jobs."""
-    try:
-        return (yield from send(options))
-    except Refused as error:
-        if options.get("after") and "syntax error" in str(error):
-            raise Refused(f"{error}; the option after needs servers of version 0.7.0 or newer") from None
-        raise

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import logging
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import datetime, timedelta, timezone
 from typing import Any
@@ -11,7 +10,7 @@ from typing import Any
 from .._connection._protocol import Call, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable, Unsupported
+from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _captured, _lookup, _tracing
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -20,8 +19,6 @@ log = logging.getLogger("disque")
 
 #: Extra seconds for a command that visits every job on every node.
 SCAN_TIMEOUT = 60.0
-#: The first version of the server whose bulk commands take a prefix.
-TAKES_PREFIXES = (0, 11)
 
 
 def add_many(
@@ -194,33 +191,11 @@ def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
 
 
 def redrive(core: Core, queue: str, find: str | None) -> Call[int]:
-    count = yield from in_state(core, "ENQUEUE", queue, "dead", find)
-    # An older server takes a prefix for the name of a queue, and answers 0.
-    if not count and queue != "*" and _is_prefix(queue):
-        for letter in (yield from _left_by_older_server(core, queue)):
-            if letter.queue != queue:
-                raise Unsupported(f"servers before 0.11.0 redrive no prefix: name each queue, such as {letter.queue}")
-    return count
-
-
-def _left_by_older_server(core: Core, prefix: str) -> Call[list[DeadLetter]]:
-    """Return one dead letter of a server that takes no prefixes. A user who may redrive need not be allowed to look."""
-    try:
-        return (yield from dead_letters(core, prefix, 1)) if (yield from _version(core)) < TAKES_PREFIXES else []
-    except Refused as error:
-        if error.code != "NOPERM":
-            raise
-        return []
+    return in_state(core, "ENQUEUE", queue, "dead", find)
 
 
 def _is_prefix(queue: object) -> bool:
     return isinstance(queue, str) and queue.endswith("*")
-
-
-def _version(core: Core) -> Call[tuple[int, ...]]:
-    info = to_text((yield from core.command(["INFO", "server"], repeatable=True)))
-    match = re.search(r"^disque_version:(\d+)\.(\d+)", info, re.MULTILINE)
-    return tuple(map(int, match.groups())) if match else ()
 
 
 def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:

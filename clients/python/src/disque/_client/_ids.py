@@ -22,11 +22,6 @@ def of_dead_letter(id: str) -> str:
     return _derive(id, b"dead-letter")
 
 
-def of_moved_job(id: str) -> str:
-    """The ID that a job has after MOVE, and a dead letter after its redrive."""
-    return _derive(id, b"move")
-
-
 def _derive(id: str, cause: bytes) -> str:
     _, node, random, minutes = for_server(id).split("-")
     packed = bytes.fromhex(node) + base64.b64decode(random) + bytes.fromhex(minutes)

@@ -1,6 +1,6 @@
-"""Asks the cluster about a job with SHOW … GLOBAL. Where the server is too old for that, `_search` answers.
+"""Asks the cluster about a job with SHOW … GLOBAL.
 
-A refusal is not remembered, because nodes get upgraded.
+A lookup raises `Unsupported` if it needs the answer of a node of Disque 1.0-rc1.
 """
 
 from __future__ import annotations
@@ -12,8 +12,8 @@ from typing import Any
 
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
-from ..errors import Refused, ReplyLost
-from . import _ids, _search
+from ..errors import Refused, ReplyLost, Unsupported
+from . import _ids
 
 log = logging.getLogger("disque")
 
@@ -32,22 +32,20 @@ class Unanswered(ReplyLost):
 
 def show(core: Core, id: str) -> Call[Fields]:
     """Return a job as one of its holders shows it."""
-    job = yield from _ask(core, id)
-    return (yield from _search.show(core, id)) if job is None else job
+    return _ask(core, id)
 
 
 def latest(core: Core, id: str, *, needs_state: bool) -> Call[Fields]:
     """Return the latest job that redrives have made of a job, or that job itself.
 
-    Without `needs_state`, an unfinished job may lack `status`, and one that this user may not see counts as unknown.
+    Without `needs_state`, one that this user may not see counts as unknown.
     """
     try:
-        job = yield from _ask(core, id, "FOLLOW")
+        return (yield from _ask(core, id, "FOLLOW"))
     except Refused as error:
-        if needs_state or error.code not in ("NOPERM", "ERR"):
+        if needs_state or error.code != "NOPERM":
             raise
         return {}
-    return (yield from _search.latest(core, id, needs_state=needs_state)) if job is None else job
 
 
 def id_of(job: Mapping[str, Any], first: str) -> str:
@@ -65,10 +63,8 @@ def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
     for at, id in enumerate(ids):
         try:
             job = yield from _send(core, id)
-        except (Refused, Unanswered):
+        except (Refused, Unanswered, Unsupported):
             return ids[at:]
-        if job is None:
-            return (yield from _search.possibly_unfinished(core, ids[at:]))
         if is_unfinished(job) or time.monotonic() > until:
             return ids[at:]
     return []
@@ -81,22 +77,19 @@ def history(core: Core, id: str) -> Call[list[Any] | None]:
     except Unanswered as error:
         log.warning("%s", error)
         return None
-    if job is None:
-        return (yield from _search.history(core, id))
     # Of a failed job without an outcome, only its dead letter is left.
     return None if not job or ("letter" in job and "ended-at" not in job) else list(job["history"])
 
 
-def _ask(core: Core, id: str, *options: str) -> Call[Fields | None]:
+def _ask(core: Core, id: str, *options: str) -> Call[Fields]:
     job = yield from _send(core, id, "WORKER", "HISTORY", *options)
-    if job == {}:
+    if not job:
         # GLOBAL hides a job that this user may not read. A plain SHOW raises the reason.
         yield from core.command(["SHOW", id], repeatable=True)
     return job
 
 
-def _send(core: Core, id: str, *options: str) -> Call[Fields | None]:
-    """`None`: this node is too old, or one that may know the job is."""
+def _send(core: Core, id: str, *options: str) -> Call[Fields]:
     try:
         job = to_fields(
             (yield from core.command(["SHOW", id, "GLOBAL", *options], patience=_SERVER_WAIT, repeatable=True))
@@ -104,7 +97,7 @@ def _send(core: Core, id: str, *options: str) -> Call[Fields | None]:
     except Refused as error:
         if error.code == "PARTIAL":
             raise Unanswered(f"a node that may know job {id} did not answer") from error
-        if "wrong number of arguments" in str(error) or "too old" in str(error):
-            return None
+        if "too old" in str(error):
+            raise Unsupported(f"job {id} cannot be looked up: {error}") from None
         raise
     return {**job, "letter": to_fields(job["letter"])} if "letter" in job else job

@@ -136,7 +136,7 @@ def check_options(*, timeout: Duration | None = None, **options: Any) -> None:
 
 @functools.lru_cache(256)
 def duration(span: Duration) -> str:
-    """Seconds as the server reads them: whole ones without a unit, as old servers want them."""
+    """Seconds as the server reads them."""
     if (length := seconds(span)) < 0:
         raise ValueError(f"{length} is no duration")
     return str(int(length)) if length == int(length) else f"{milliseconds(length)}ms"

@@ -7,16 +7,13 @@ import math
 import os
 import time
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
-from contextvars import ContextVar
 from typing import Any, Protocol
 
 from .._connection import _deadline, _reach
-from .._connection._context import Assignment
 from .._connection._pool import Pool
 from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
 from .._nodes import Address
-from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
+from ..errors import DisqueError, NotEnoughCopies, ReplyLost, is_unavailable
 from ._options import duration, milliseconds, parse_duration, seconds
 
 #: The server looks a key with this prefix up only if the command has WITHSTATE. A first sending needs no lookup.
@@ -25,9 +22,6 @@ PREFIX = "disque-resend:"
 WINDOW = 60
 #: No resend begins in the last so many seconds of the window, since the key may be free when it arrives.
 MARGIN = 5
-
-#: Set while a task is being enqueued, to the label for its key. It passes through an override of `Disque.add`.
-label: ContextVar[str | None] = ContextVar("label", default=None)
 
 
 class StoredKey(str):
@@ -42,13 +36,8 @@ class Sender(Protocol):
     ) -> Call[Request]: ...
 
 
-def enabled(text: str = "") -> AbstractContextManager[None]:
-    """Resend the jobs that are added in the block. `text` becomes part of their keys."""
-    return Assignment(label, text)
-
-
 def label_of(key: str) -> str:
-    """The text that `enabled` has put into a key. A key that was not generated is returned whole."""
+    """The label in a generated key. A key that was not generated is returned whole."""
     return key.removeprefix(PREFIX).partition(":")[2] if key.startswith(PREFIX) else key
 
 
@@ -71,10 +60,10 @@ def window_for(options: Mapping[str, Any], policy: Mapping[str, str]) -> float |
 
 
 def add(
-    core: Sender, queue: str, body: str | bytes, timeout: float, window: float, options: Sequence[Word]
-) -> Call[str | None]:
-    """Return the job's ID. `None` means that nothing was added, and that the key may be the reason."""
-    key, is_resend, began = _new_key(), False, time.monotonic()
+    core: Sender, queue: str, body: str | bytes, timeout: float, window: float, label: str, options: Sequence[Word]
+) -> Call[str]:
+    """Return the job's ID. `label` becomes part of its key."""
+    key, is_resend, began = _new_key(label), False, time.monotonic()
     lost: ConnectionFailed | None = None
     refusal: DisqueError | None = None
     for _ in range(SENDINGS):
@@ -92,7 +81,7 @@ def add(
                 # NOREPL means that the job was not added, but a server keeps one that has a key.
                 # Only that node knows the job, and another call may have moved the client away from it.
                 yield from core.send(["CANCEL", "KEY", queue, key], repeatable=True, node=request.address)
-                key, is_resend = _new_key(), False  # The old key now names the cancelled job.
+                key, is_resend = _new_key(label), False  # The old key now names the cancelled job.
             if not (yield from _has_other_node(core.pool, error, sent_at)) or (lost and not is_resend):
                 break
         if lost and time.monotonic() - began > window - MARGIN:
@@ -100,8 +89,6 @@ def add(
         timeout = time_left(timeout)
     if lost or refusal is None:
         raise ReplyLost(f"no reply to ADDJOB: {lost}; the job may have been added or not") from refusal
-    if _may_be_due_to_key(refusal):
-        return None
     raise refusal
 
 
@@ -113,8 +100,8 @@ def add_stored(
     return to_text((yield from command(words, patience=timeout, repeatable=True))[0])
 
 
-def _new_key() -> str:
-    return PREFIX + base64.urlsafe_b64encode(os.urandom(12)).decode() + (f":{text}" if (text := label.get()) else "")
+def _new_key(label: str) -> str:
+    return PREFIX + base64.urlsafe_b64encode(os.urandom(12)).decode() + (f":{label}" if label else "")
 
 
 def time_left(timeout: float) -> float:
@@ -129,10 +116,3 @@ def _has_other_node(pool: Pool, error: DisqueError, sent_at: float) -> Call[bool
     if isinstance(error, NotEnoughCopies):
         return (yield from _reach.has_moved_since(pool, sent_at))
     return is_unavailable(error)
-
-
-def _may_be_due_to_key(error: DisqueError) -> bool:
-    """Nodes before 0.2.0 refuse the option, and take no replicas of jobs with keys."""
-    if isinstance(error, NotEnoughCopies):
-        return not _reach.was_admitted(error)
-    return isinstance(error, Refused) and "syntax error" in str(error)

@@ -10,7 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
-from ..errors import OUTAGES, Refused
+from ..errors import OUTAGES, Refused, Unsupported
 from . import _ids, _lookup
 
 State = Literal[
@@ -82,11 +82,13 @@ def follow_redrives(core: Core, id: str) -> Call[Latest]:
 
 
 def show(core: Core, id: str) -> Call[dict[str, Any]]:
-    """Find a job on any node. One that this user may not read counts as unknown."""
+    """Find a job on any node. One that this user may not read, or that cannot be looked up, counts as unknown."""
     try:
         return (yield from _lookup.show(core, id))
+    except Unsupported:
+        return {}
     except Refused as error:
-        if error.code not in ("NOPERM", "ERR"):
+        if error.code != "NOPERM":
             raise
         return {}
 
@@ -108,15 +110,15 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
         timeout = until - time.monotonic()
         [end] = yield from core.wait([id], timeout, kept=kept)
         if end.state == "open":
-            # A short WAITJOB also calls a forgotten job open. The user may not run SHOW, or the server may be too old.
-            with suppress(Refused):
+            # A short WAITJOB also calls a forgotten job open. The user may not run SHOW, or a node may be too old.
+            with suppress(Refused, Unsupported):
                 if timeout < UNKNOWN_AFTER:
                     return (yield from look(core, id))
             return Snapshot("waiting")
-        ended = Snapshot(_end_state(end.reason), end.reason, end._stored)
-        if end.reason == "acknowledged" and end._stored is None:
+        ended = Snapshot(_end_state(end.reason), end.reason, end.result)
+        if end.reason == "acknowledged" and end.result is None:
             # Only SHOW has the reason why a task has no result.
-            with suppress(Refused, TimeoutError, *OUTAGES):
+            with suppress(Refused, Unsupported, TimeoutError, *OUTAGES):
                 return replace(ended, result=(yield from _lookup.show(core, id)).get("result"))
         if end.reason not in ("dead", "") or not _ids.is_id(id):
             return ended

@@ -65,7 +65,7 @@ class Budget:
 
 UNLIMITED = Budget()
 
-#: It passes through the public methods of a client, which a subclass may override.
+#: It holds for all commands of one call.
 current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
 
 

@@ -19,7 +19,7 @@ import redis
 
 from .._nodes import Address, Node, Topology, View
 from ..errors import AccessDenied, DisqueError, Loading, Unreachable, is_unavailable
-from . import _fork
+from . import _fork, _version
 from ._connector import Attempt, Connector
 from ._deadline import LEAST_SILENCE, SILENCE, UNLIMITED, Budget
 from ._outage import Outage
@@ -434,8 +434,10 @@ class Pool:
         name = self.name if self.name != link.name else None
         naming = [Request(["CLIENT", "SETNAME", name], self.reply_timeout)] if name else []
         link.name = self.name
+        version = None if link.greeted else Request(_version.COMMAND, self.reply_timeout)
+        requests = [request, *naming, *([version] if version else [])]
         try:
-            yield "exchange", link.connection, [request, *naming], Watch(budget.until) if budget.is_limited else None
+            yield "exchange", link.connection, requests, Watch(budget.until) if budget.is_limited else None
             reply = request.result()
         except (ConnectionFailed, Loading):
             self.fail(link)
@@ -444,6 +446,8 @@ class Pool:
             self.drop(link)
             raise
         link.greeted = time.monotonic()
+        if version:
+            _version.check(version, link.address)
         self.topology.mark_healthy(link.address)
         if view := View.parse(reply, link.address):
             link.node_id, link.priority = view.id, view.priority

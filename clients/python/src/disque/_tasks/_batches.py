@@ -15,7 +15,7 @@ from .._client._after import HELD_BY_SERVER, CallbackBody
 from .._connection._protocol import Call
 from .._core import Core
 from .._work import GiveUp, Snooze
-from ..errors import AccessDenied
+from ..errors import AccessDenied, Unsupported
 from ..jobs import Job
 from . import _redrives
 
@@ -143,5 +143,5 @@ def _wait(core: Core, ids: Sequence[str], timeout: float, reasons: dict[str, str
 def _is_shown_unfinished(core: Core, id: str) -> Call[bool]:
     try:
         return _lookup.is_unfinished((yield from _lookup.show(core, id)))
-    except (AccessDenied, _lookup.Unanswered):
+    except (AccessDenied, Unsupported, _lookup.Unanswered):
         return False

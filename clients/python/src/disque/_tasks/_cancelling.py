@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
 
 from .._client import _ids, _lookup, _status
 from .._client._status import Latest
@@ -15,17 +13,14 @@ from .._core import Core
 from .._work import log
 from ..errors import OUTAGES
 
-#: The `cancel` method of a client, which a subclass may override.
-Send = Callable[[str], object]
-
 _CANCELLED = ("cancelled", "replaced")
 #: The most seconds by which the look before a cancellation may hold it up.
 LOOK_SECONDS = 0.5
 
 
-def cancel(core: Core, send: Send, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
+def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
     """Return whether the job is now cancelled, or its dead letter was deleted."""
-    latest = yield from _cancel_latest(core, send, id, is_kept=is_kept)
+    latest = yield from _cancel_latest(core, id, is_kept=is_kept)
     if latest.reason in _CANCELLED:
         return True
     has_letter = latest.dead_since is not None
@@ -34,19 +29,19 @@ def cancel(core: Core, send: Send, id: str, *, discard: bool, is_kept: bool) -> 
             log.warning("job %s is not cancelled, since it has failed; discard=True deletes its dead letter", id)
         return False
     # The dead letter may exist although this user cannot see it.
-    if (yield "call", partial(send, _ids.of_dead_letter(latest.id))):
+    if (yield from core.on_jobs("CANCEL", [_ids.of_dead_letter(latest.id)])):
         return True
     if not has_letter:
         return False
     # Either this node has no replica of the dead letter, or a redrive has just taken it.
-    again = yield from _cancel_latest(core, send, id, is_kept=is_kept)
+    again = yield from _cancel_latest(core, id, is_kept=is_kept)
     return again.id == latest.id or again.reason in _CANCELLED
 
 
-def _cancel_latest(core: Core, send: Send, id: str, *, is_kept: bool) -> Call[Latest]:
+def _cancel_latest(core: Core, id: str, *, is_kept: bool) -> Call[Latest]:
     # A look would let later commands pass the CANCEL, so only a job that needs one gets it.
     was_unfinished = not is_kept and _ids.is_id(id) and (yield from _is_unfinished(core, id))
-    if (yield "call", partial(send, id)):
+    if (yield from core.on_jobs("CANCEL", [id])):
         return Latest(id, "cancelled")
     if not _ids.is_id(id):
         return Latest(id, "")
@@ -57,7 +52,7 @@ def _cancel_latest(core: Core, send: Send, id: str, *, is_kept: bool) -> Call[La
         # The command is on its way to the silent node, but the job does not count as cancelled yet.
         latest = Latest(id, "")
     if latest.reason is None and latest.id != id:
-        yield "call", partial(send, latest.id)
+        yield from core.on_jobs("CANCEL", [latest.id])
     elif latest.reason is not None and not (was_unfinished and latest == Latest(id, "")):
         return latest
     return Latest(latest.id, "cancelled")

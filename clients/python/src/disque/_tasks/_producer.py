@@ -9,9 +9,11 @@ from typing import Any, TypeVar
 
 from .. import _async_client as aio
 from .. import client
-from .._client import _features, _resending
+from .._client import _features
 from .._client._options import Duration, add_timeout
 from .._connection import _deadline
+from .._connection._protocol import Call
+from .._core import Core
 from ..jobs import Job
 from . import _capture
 from ._capture import Runnable
@@ -68,8 +70,8 @@ class Producer:
             if capture._eager:
                 capture.run()
             return id
-        with _resending.enabled(label):
-            return self.blocking().add(queue, body, **options)
+        blocking = self.blocking()
+        return blocking._run(_add(blocking._core, queue, body, options, label))
 
     async def aadd(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> str:
         if capture := _capture.active:
@@ -77,8 +79,8 @@ class Producer:
             if capture._eager:
                 await capture.arun()
             return id
-        with _resending.enabled():
-            return await self.asyncio().add(queue, body, **options)
+        client = self.asyncio()
+        return await client._run(_add(client._core, queue, body, options, ""))
 
     def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
         if (capture := _capture.active) and getattr(task, "_chunking", None):
@@ -148,3 +150,8 @@ class Producer:
             self._clients.setdefault(kind, other)
         found: C = self._clients[kind]
         return found
+
+
+def _add(core: Core, queue: str, body: str, options: Mapping[str, Any], label: str) -> Call[str]:
+    others: Any = dict(options)
+    return core.add(queue, body, others.pop("timeout", None), others, label)

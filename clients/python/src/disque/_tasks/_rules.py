@@ -13,7 +13,7 @@ from .._client._options import JobOptions, parse_duration, seconds
 from .._connection._protocol import Call, to_fields
 from .._core import Core
 from .._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
-from ..errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused
+from ..errors import OUTAGES, AccessDenied, ProcessDied, Refused, Unsupported
 from ..jobs import Job
 from . import _batches
 from ._retry_rule import RetryRule
@@ -35,8 +35,6 @@ class Verdict(NamedTuple):
     is_final: bool
     #: Seconds until the next attempt. `None` leaves them to the server.
     delay: float | None = None
-    #: The failure reaches the server's limit, so a plain NACK dead-letters the job.
-    is_last: bool = False
 
 
 class TaskRules:
@@ -74,8 +72,7 @@ class TaskRules:
         left = yield from self.attempts_left(core, job, shown)
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
-            is_last = yield from _reaches_server_limit(core, job, shown)
-            return Verdict(is_final=not is_last, is_last=is_last)
+            return Verdict(is_final=not (yield from _reaches_server_limit(core, job, shown)))
         has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
         return Verdict(False, None if has_backoff else self._backoff(job.nacks))
 
@@ -117,20 +114,9 @@ class TaskRules:
         return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
 
 
-def is_last_delivery(core: Core, job: Job) -> Call[bool]:
-    """Whether the server dead-letters a handler's job at its next counted failure, as far as this user may know."""
-    if "SHOW" in core.lacking:
-        return False
-    try:
-        shown = yield from core.command(["SHOW", job.id], repeatable=True)
-        return bool(shown) and (yield from _reaches_server_limit(core, job, to_fields(shown)))
-    except DisqueError:
-        return False
-
-
 def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
     policy = yield from core.policies.of(job.queue)
-    failures = job.nacks + expired_leases(shown) if "history" in shown else job.failures
+    failures = job.nacks + expired_leases(shown)
     return 0 < int(shown.get("max-deliveries", policy.get("max-deliveries", 0))) <= failures + 1
 
 
@@ -141,21 +127,20 @@ def is_counted(error: BaseException) -> bool:
 
 def show(core: Core, job: Job) -> Call[Shown]:
     """The job with its history, if the user may see it."""
-    if "SHOW" in core.lacking:
+    if "SHOW" in core.denied:
         return {}
     try:
-        fields = yield from _lookup.show(core, job.id)
-    except _lookup.Unanswered:
+        return (yield from _lookup.show(core, job.id))
+    except (_lookup.Unanswered, Unsupported):
         return {}
     except AccessDenied:
-        core.lacking.add("SHOW")
+        core.denied.add("SHOW")
         log.warning("without the ACL category @inspect, this worker cannot single out a job that kills its process")
         return {}
     except OUTAGES:
         raise
-    except Refused:  # An old server has no history.
+    except Refused:  # The job can run, and be given back, without its history.
         return {}
-    return fields
 
 
 def expired_leases(shown: Shown) -> int:
@@ -171,11 +156,10 @@ def is_marked_to_run_alone(shown: Shown) -> bool:
     return has_lost_its_process(shown) and bool(shown["last-error"].endswith(RUN_ALONE.encode()))
 
 
-def has_lost_its_lease(job: Job, shown: Shown) -> bool:
+def has_lost_its_lease(shown: Shown) -> bool:
     """Whether the worker of the previous attempt fell silent."""
     history = [to_fields(entry) for entry in shown.get("history", ())]
-    # A server before 0.6.0 also numbers uncounted deliveries, and the job may have been given back once since.
-    return bool(history and history[-1]["cause"] == b"timeout" and history[-1]["attempt"] >= job.failures - 1)
+    return bool(history and history[-1]["cause"] == b"timeout")
 
 
 def allow_unknown_field(

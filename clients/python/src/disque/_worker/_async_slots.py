@@ -12,6 +12,7 @@ from functools import partial
 from typing import Any
 
 from .._async_wire import AsyncWire
+from .._connection._pool import process_name
 from .._connection._protocol import Call
 from .._core import Core
 from .._tasks._threads import on_thread
@@ -72,6 +73,7 @@ class AsyncSlots:
     ) -> None:
         self._run = wire.run
         self._core = core
+        core.pool.name = process_name()
         self._functions = functions
         self._invoke = invoke
         self._stopping = stopping

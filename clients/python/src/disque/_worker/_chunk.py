@@ -17,7 +17,6 @@ from ..cancellation import JobAborted
 from ._delivery import FIRST_RENEWAL, Delivery, Outcome
 from ._gathering import Gatherer, Gathering, split
 from ._member import Member
-from ._overrides import WorkerCore
 from ._together import together
 
 C = TypeVar("C", bound="Chunk")
@@ -98,8 +97,7 @@ class Chunk(Delivery):
         outcomes = self._left_out | self._outcomes(outcome)
         while any(member.is_renewing for member in members):
             yield "sleep", POLL / 10
-        if isinstance(core, WorkerCore):
-            yield from _acknowledge_plainly(core, {each: outcomes[each] for each in members if each in outcomes})
+        yield from _acknowledge_plainly(core, {each: outcomes[each] for each in members if each in outcomes})
         left = [member for member in members if not member.settled_as]
         calls = [
             each.settle(core, outcomes[each], is_closed) if each in outcomes else each.put_back(core) for each in left
@@ -112,7 +110,7 @@ class Chunk(Delivery):
     def put_back(self, core: Core) -> Call[None]:
         return self.settle(core, Outcome(is_elsewhere=True), lambda: True)
 
-    def plain_acknowledgement(self, core: WorkerCore, outcome: Outcome) -> None:
+    def plain_acknowledgement(self, core: Core, outcome: Outcome) -> None:
         return None
 
     def warn_unrecorded(self, why: object = "the worker stopped before a node answered") -> None:
@@ -172,7 +170,7 @@ class Chunk(Delivery):
         return {member: Outcome(ending.result, ending.error) for member, ending in endings.items()}
 
 
-def _acknowledge_plainly(core: WorkerCore, outcomes: dict[Member, Outcome]) -> Call[None]:
+def _acknowledge_plainly(core: Core, outcomes: dict[Member, Outcome]) -> Call[None]:
     """Send the acknowledgements that need nothing else in one round trip. One that fails is left to `settle`."""
     requests = {
         each: request for each, outcome in outcomes.items() if (request := each.plain_acknowledgement(core, outcome))

@@ -15,11 +15,9 @@ from functools import partial
 from typing import Any, Literal, NamedTuple
 
 from .. import _results
-from .._client import _nack_state
 from .._client._options import seconds
-from .._connection._context import Assignment
-from .._connection._protocol import Call, Request
-from .._core import Core, ack_words
+from .._connection._protocol import Call, Request, to_text
+from .._core import Core, NackKind, ack_words, nack_words
 from .._results import Then
 from .._tasks import _batches, _exception_groups, _rules
 from .._tasks._failure_text import describe, describe_retry
@@ -30,7 +28,6 @@ from ..jobs import Job
 from . import _procfs, _tracebacks
 from ._job_table import Key
 from ._lease import Lease
-from ._overrides import WorkerCore
 from ._registry import Functions
 
 #: Shorter jobs need no renewal.
@@ -73,11 +70,9 @@ class Outcome:
 class Nack(NamedTuple):
     """How a job is given back."""
 
-    kind: Literal["failure", "uncounted", "dead"]
+    kind: NackKind
     reason: str | None
     delay: float | None = None
-    #: This failure is expected to reach the server's limit. Servers before 0.10.0 do not report that.
-    is_last: bool = False
 
 
 class Delivery:
@@ -86,8 +81,8 @@ class Delivery:
     The caller must not let `renew` overlap or follow `settle`: WORKING would take a job out of its queue again.
     """
 
-    #: Set once the job is being given back.
-    _report: _nack_state.NackReport | None = None
+    #: Whether the reply to a NACK was lost, so that it may have dead-lettered the job.
+    _has_lost_reply = False
     #: The delivery of this job that an isolator has taken.
     handed_over: Key | None = None
 
@@ -156,7 +151,8 @@ class Delivery:
                 return (yield from self._inspect_redelivery(core))
         except DisqueError as error:
             if batch and batch.members:
-                return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if isinstance(error, OUTAGES) else error)
+                may_pass = isinstance(error, (*OUTAGES, Unsupported))
+                return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if may_pass else error)
         return None
 
     def _has_lease(self, core: Core) -> Call[bool]:
@@ -168,7 +164,7 @@ class Delivery:
     def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
         job, shown = self.job, (yield from _rules.show(core, self.job))
         left = (yield from self._rules.attempts_left(core, job, shown)) if self._rules and shown else None
-        has_lost_lease = _rules.has_lost_its_lease(job, shown)
+        has_lost_lease = _rules.has_lost_its_lease(shown)
         if left is not None and left <= 0 and has_lost_lease:
             return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
         # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
@@ -230,19 +226,17 @@ class Delivery:
             except Cancelled:
                 return log.info("the outcome of job %s is discarded, since the job was cancelled", self.job.id)
             except Exception as error:
-                # Without a token, a second NACK could take the job from its next worker.
-                is_safe = outcome.error is None or self.lease.token or not isinstance(error, ReplyLost)
-                if not (isinstance(error, OUTAGES) and is_safe) or is_closed():
+                if not isinstance(error, OUTAGES) or is_closed():
                     return self.warn_unrecorded(error)
                 if attempt == 0:
                     log.warning("the outcome of job %s is recorded once a node answers: %s", self.job.id, error)
             yield "sleep", SETTLE_RETRY
 
-    def plain_acknowledgement(self, core: WorkerCore, outcome: Outcome) -> Request | None:
+    def plain_acknowledgement(self, core: Core, outcome: Outcome) -> Request | None:
         """An ACKJOB that does all that `settle` would, if there is one. The job must be too young for a renewal."""
         is_plain = outcome.error is None and not outcome.is_elsewhere and not isinstance(outcome.result, Then)
         is_young = self.latest is self.job and time.monotonic() < self.fetched_at + FIRST_RENEWAL
-        if not (is_plain and is_young) or (self._rules and self._rules.records_results) or core.has_own_ack():
+        if not (is_plain and is_young) or (self._rules and self._rules.records_results):
             return None
         words = ack_words([self.job.id], self.lease.token, self._result(outcome.result))
         return Request(words, core.pool.reply_timeout, is_repeatable=True)
@@ -341,24 +335,25 @@ class Delivery:
             self._has_judged = True
         if (nack := self._nack) is None:
             return
-        report = self._report = self._report or _nack_state.NackReport(self.job.id)
-        with Assignment(_nack_state.current, report):
-            if nack.kind == "dead":
-                yield from self._dead_letter(core, nack.reason or "")
-            elif nack.kind == "uncounted":
-                yield from core.snooze([self.job.id], nack.delay or 0, nack.reason, self.lease.token)
-            else:
-                yield from core.nack([self.job.id], nack.delay, nack.reason, False, self.lease.token)
+        is_dead = yield from self._send_nack(core, nack)
         self.settled_as = "returned" if nack.kind == "uncounted" else "failed"
-        if report.is_dead(expected=nack.kind == "dead" or nack.is_last):
+        if is_dead:
             self.settled_as = "dead_lettered"
             summary = (nack.reason or type(error).__name__).partition("\n")[0].removeprefix("GiveUp: ")
             log.error("job %s of %s is dead-lettered: %s", self.job.id, self.job.queue, summary)
             if self._rules and nack.kind != "dead":
                 yield from self._rules.on_refused_retry(self.job, error)
             yield from self._functions._after_dead_letter(self.job, error)
-        elif "NACK" in core.lacking:
-            yield "sleep", 0.1  # This server has no backoff, and delivers the job again at once.
+
+    def _send_nack(self, core: Core, nack: Nack) -> Call[bool]:
+        """Return whether this delivery's failure has dead-lettered the job."""
+        words = nack_words([self.job.id], nack.delay, nack.reason, self.lease.token, nack.kind)
+        try:
+            state = to_text((yield from core.command([*words, "WITHSTATE"])))
+        except ReplyLost:
+            self._has_lost_reply = True
+            raise
+        return state == "dead" or (state == "already-dead" and self._has_lost_reply)
 
     def _judge(self, core: Core, error: BaseException) -> Call[Nack | None]:
         job, error = self.job, _exception_groups.unwrap_request(error)
@@ -375,7 +370,7 @@ class Delivery:
             # NACK would take the job from the worker that has it now.
             return Nack("dead", reason) if verdict.is_final else None
         if isinstance(error, JobAborted) and error.reason == "shutdown" and not verdict.is_final:
-            return Nack("uncounted", reason)
+            return Nack("uncounted", reason, 0)
         if self._rules:
             verdict = yield from self._rules.on_failure(core, job, error, is_final=verdict.is_final)
         if verdict.is_final:
@@ -383,23 +378,14 @@ class Delivery:
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
         text = describe_retry(error) if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
-            is_last = verdict.is_last if self._rules else (yield from _rules.is_last_delivery(core, job))
-            return Nack("failure", text, verdict.delay if delay is None else delay, is_last)
-        return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay)
+            return Nack("failure", text, verdict.delay if delay is None else delay)
+        return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay or 0)
 
     def _describe(self, error: BaseException) -> str:
         return describe(error, self.hung_at)
 
     def _gives_up(self, error: BaseException) -> bool:
         return isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(self.job, error))
-
-    def _dead_letter(self, core: Core, reason: str) -> Call[None]:
-        job = self.job
-        try:
-            yield from core.nack([job.id], None, reason, True, self.lease.token)
-        except Unsupported:
-            yield from core.add(f"{job.queue}.dead", job.body, 5.0, {"attributes": job.attributes})
-            yield from core.ack([job.id], self.lease.token)
 
 
 def _log_failure(job: Job, error: BaseException) -> None:

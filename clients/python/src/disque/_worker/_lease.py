@@ -40,8 +40,6 @@ class Lease:
         #: The node that knows the job, if the client's usual one does not.
         self._holder: Address | None = None
         self._has_warned = False
-        #: Options of WORKING that an older server has refused.
-        self._lacking: set[str] = set()
         #: Sent with every renewal.
         self.progress: str | None = None
         self.token = job.token
@@ -94,8 +92,9 @@ class Lease:
             raise
 
     def _request_at(self, core: Core, node: Address | None) -> Call[float]:
+        length = self._seconds if self._names_duration else None
         try:
-            seconds = yield from self._working(core, node)
+            seconds = yield from core.working(self._id, length, self.token, node, self.progress)
         except TooLate:
             if self._names_duration:
                 raise
@@ -108,23 +107,6 @@ class Lease:
             return (yield from self._request_at(core, node))
         self._holder = node
         return seconds
-
-    def _working(self, core: Core, node: Address | None) -> Call[float]:
-        progress = None if "PROGRESS" in self._lacking else self.progress
-        token = 0 if "TOKEN" in self._lacking else self.token
-        try:
-            return (
-                yield from core.working(
-                    self._id, self._seconds if self._names_duration else None, token, node, progress
-                )
-            )
-        except Refused as error:
-            # Older servers know no PROGRESS, and do not take TOKEN together with FOR.
-            option = "PROGRESS" if progress is not None else "TOKEN" if token and self._names_duration else None
-            if not option or not any(text in str(error) for text in ("syntax error", "wrong number of arguments")):
-                raise
-            self._lacking.add(option)
-        return (yield from self._working(core, node))
 
     def _retry_time(self, core: Core) -> Call[float]:
         try:

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
+from .._connection._pool import process_name
 from .._connection._protocol import Call, Request
 from .._tasks._threads import stack_of
 from .._work import IDLE_POLL, WAIT, is_at_most_once, run_in_job_context
@@ -20,7 +21,6 @@ from ..jobs import Job
 from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch
-from ._overrides import WorkerCore
 from ._process import WorkerProcess
 from ._registry import Functions
 
@@ -64,7 +64,8 @@ class Slots:
         process: WorkerProcess | None = None,
     ) -> None:
         self._disque = disque
-        self._core = WorkerCore(disque)
+        self._core = disque._core
+        self._core.pool.name = process_name()
         self._functions = functions
         self._invoke = invoke
         self._stopping = stopping

@@ -9,7 +9,6 @@ from typing import Any, Generic
 from .._connection._protocol import Call, Request, T
 from .._core import Core
 from .._wire import BATCH_REQUESTS
-from ._overrides import WorkerCore
 
 
 class _Strand(Generic[T]):
@@ -38,12 +37,8 @@ class _Strand(Generic[T]):
 
 def together(core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
     """Return their results. Steps other than commands and sleeps run one by one, when no command is left to send."""
-    # An overridden method of the client would run in this context, and miss the variables of its call.
-    if len(calls) < 2 or (isinstance(core, WorkerCore) and core.has_overrides()):
-        results = []
-        for call in calls:
-            results.append((yield from call))
-        return results
+    if len(calls) < 2:
+        return [(yield from calls[0])] if calls else []
     strands = active = list(map(_Strand, calls))
     try:
         for strand in strands:

@@ -213,14 +213,12 @@ class _Outbox:
             _records.update(result, args=args, kwargs=kwargs)
         self._batch = batch
         self._timeout = backend._settings.of(result.task).enqueue_timeout
-        self._is_legacy = False
 
     def send(self, prepared: float | None = None) -> str:
         backend, task = self._backend, self._result.task
         batch = self._batch.of_jobs() if self._batch else None
         with deadline(self._timeout):
-            self._is_legacy = backend._records.may_have_legacy_readers()
-            body, options = _records.encode(self._result, is_legacy=self._is_legacy), backend._job_options(task)
+            body, options = _records.encode(self._result), backend._job_options(task)
             label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
             body = _batches.wrap(batch, body)
             return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
@@ -233,10 +231,6 @@ class _Outbox:
         self._backend.cancel(id)
 
     def announce(self, result: TaskResult) -> None:
-        if self._is_legacy:
-            # A worker may have written a later state.
-            with deadline(self._timeout):
-                self._backend._runner.store(result, is_legacy=True, replace=False)
         task_enqueued.send(type(self._backend), task_result=result)
 
 

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
-from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -14,27 +12,19 @@ from django.utils.module_loading import import_string
 
 from .. import _markers
 from .._client import _ids
-from .._connection._protocol import Word, to_fields, to_text
+from .._connection._protocol import to_fields
 from .._results import LONGEST_RESULT
 from .._tasks import _batches, _capture
 from ..client import Disque
-from ..errors import DisqueError
 
-#: Bodies without this `format` come from a release that reads every state of a result from a keyed job.
+#: Without this `format` in a body, workers of 0.12.0 also store its result as an unfinished job.
 FORMAT = 2
 #: The server's limit for a DEDUP key, less the rest of a generated key.
 LONGEST_SUMMARY = 1024 - 32
-#: Seconds between two searches for records of such a release.
-LEGACY_CHECK = 60.0
-#: One search reads so many pages of JSCAN of this size at most, and then up to `LEGACY_SAMPLE` records.
-LEGACY_PAGES, LEGACY_PAGE, LEGACY_SAMPLE = 5, 2000, 10
 _TIMES = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
 
-#: By client and queue, until when the last search holds, and what it found. Django makes a backend for each thread.
-_legacy_checks: dict[tuple[Disque, str], tuple[float, bool]] = {}
 
-
-def encode(result: TaskResult, *, is_legacy: bool = False) -> str:
+def encode(result: TaskResult) -> str:
     """The body of a task's job is the first state of its result, and the job's result is the last."""
     task = result.task
     times = {name: getattr(result, name) for name in _TIMES} | {"run_after": task.run_after}
@@ -48,9 +38,8 @@ def encode(result: TaskResult, *, is_legacy: bool = False) -> str:
         "errors": [[error.exception_class_path, error.traceback] for error in result.errors],
         "worker_ids": result.worker_ids,
         "return_value": result._return_value,
+        "format": FORMAT,
     }
-    if not is_legacy:
-        fields["format"] = FORMAT
     return _markers.dumps(fields | {name: each and each.isoformat() for name, each in times.items()})
 
 
@@ -105,29 +94,15 @@ class Records:
         self._disque = disque
         self._queue = queue
 
-    def may_have_legacy_readers(self) -> bool:
-        """Whether processes of 0.5.8 may be running, which find a result only in a record that is a job.
-
-        Those processes write a record for every task, and it outlives the task by `result_ttl`.
-        """
-        if _capture.active:
-            return False
-        until, is_found = _legacy_checks.get((self._disque, self._queue), (0.0, False))
-        if time.monotonic() >= until:
-            with suppress(DisqueError):  # The user may lack the permission. An outage is reported by the next command.
-                is_found = self._has_legacy_record()
-            _legacy_checks[self._disque, self._queue] = time.monotonic() + LEGACY_CHECK, is_found
-        return is_found
-
-    def put(self, result: TaskResult, ttl: float, *, as_outcome: bool, replace: bool = True) -> None:
-        """An outcome is no unfinished job, so it takes nothing of `tenant-max-jobs`. It cannot be replaced."""
+    def put(self, result: TaskResult, ttl: float) -> None:
+        """A finished result becomes an outcome, which takes nothing of `tenant-max-jobs`, and cannot be replaced."""
         key, data = _ids.for_server(result.id), encode(result)
         if _capture.active:
             _capture.active._records[key] = data.encode()
             return
         # The job is delayed for its whole life, so that it is not a backlog.
-        options: dict[str, Any] = {"key": key, "replace": replace, "delay": ttl, "ttl": ttl + 1}
-        if as_outcome and len(data) <= LONGEST_RESULT:
+        options: dict[str, Any] = {"key": key, "replace": True, "delay": ttl, "ttl": ttl + 1}
+        if result.is_finished and len(data) <= LONGEST_RESULT:
             self._disque.complete(self._disque.add(self._queue, data, window=ttl, keep=ttl, **options), data)
         else:
             self._disque.add(self._queue, data, **options)
@@ -142,18 +117,5 @@ class Records:
         self._by_key("CANCEL", id)
 
     def _by_key(self, command: str, id: str) -> Any:
-        return self._send(command, "KEY", self._queue, _ids.for_server(id))
-
-    def _has_legacy_record(self) -> bool:
-        cursor = "0"
-        for _ in range(LEGACY_PAGES):
-            reply = self._send("JSCAN", cursor, "COUNT", LEGACY_PAGE, "QUEUE", self._queue)
-            cursor, ids = to_text(reply[0]), reply[1]
-            if ids or cursor == "0":
-                break
-        sample = ids[:: 1 + len(ids) // LEGACY_SAMPLE]
-        bodies = (to_fields(self._send("SHOW", id)).get("body", b"") for id in sample)
-        return any(body.startswith(b'{"task": ') for body in bodies)  # Today's JSON has no spaces.
-
-    def _send(self, *words: Word) -> Any:
+        words = [command, "KEY", self._queue, _ids.for_server(id)]
         return self._disque._run(self._disque._core.command(words, repeatable=True))

@@ -154,8 +154,8 @@ class Runner(TaskRules):
             if end.state == "done":
                 return False
         result = self._attempt(job).result
-        if result and (_is_legacy(job) or len(_records.encode(result)) > LONGEST_RESULT):
-            yield "call", lambda: self.store(result, is_legacy=_is_legacy(job))
+        if result and len(_records.encode(result)) > LONGEST_RESULT:
+            yield "call", lambda: self.store(result)
             self._attempt(job).has_record = False
         return True
 
@@ -198,7 +198,7 @@ class Runner(TaskRules):
         self._attempt(job).recorded = result
         status = TaskResultStatus.FAILED if is_final else TaskResultStatus.READY
         _records.update(result, status=status, finished_at=timezone.now() if is_final else None, _return_value=None)
-        self.store(result, is_legacy=_is_legacy(job))
+        self.store(result)
         if is_final:
             frames = error.__traceback__
             try:
@@ -207,7 +207,7 @@ class Runner(TaskRules):
                 self._announce(result)
             error.__traceback__ = frames  # This frame would form a cycle with the error, and keep the task's variables.
 
-    def store(self, result: TaskResult, *, is_legacy: bool, replace: bool = True) -> None:
+    def store(self, result: TaskResult) -> None:
         """The job matters more than its record, so a failure is only logged."""
         settings = self._settings.of(result.task)
         ttl = seconds(settings.result_ttl)
@@ -215,7 +215,7 @@ class Runner(TaskRules):
             run_after = result.task.run_after
             ttl += seconds(settings.ttl) + (max(0, run_after.timestamp() - time.time()) if run_after else 0)
         try:
-            self._records.put(result, ttl, as_outcome=result.is_finished and not is_legacy, replace=replace)
+            self._records.put(result, ttl)
         except DisqueError as error:
             log.warning("the state %s of task %s was not stored: %s", result.status, result.id, error)
 
@@ -323,8 +323,3 @@ def _call(result: TaskResult, args: list[Any], kwargs: dict[str, Any]) -> object
         if _arguments.bind(result.task, args, kwargs) is None and f"{result.task.func.__qualname__}()" in str(error):
             raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
         raise
-
-
-def _is_legacy(job: Job) -> bool:
-    """Whether a process of 0.5.8 may look for the result, which it finds only in a keyed job."""
-    return "format" not in _records.fields_of(job.body)
