@@ -23,8 +23,13 @@ func (d *delivery) report(result []byte, failed *failure) {
 		return
 	}
 	d.refuseTakeOver()
-	isDead := d.nack(ctx, failed.reason, d.judge(ctx, failed)...)
-	if hook := d.finalHooks[d.queue.name]; hook != nil && isDead {
+	options := d.judge(ctx, failed)
+	hook := d.finalHooks[d.queue.name]
+	if hook != nil {
+		// The job remembers its limit for the hook. After the NACK, the server no longer shows it.
+		d.job.MaxAttempts(ctx)
+	}
+	if isDead := d.nack(ctx, failed.reason, options...); isDead && hook != nil {
 		hook.run(ctx, d.logger, d.job, failed.err)
 	}
 }
