@@ -93,14 +93,14 @@ describe('beside RC1', { concurrency: true, timeout: 60_000 }, () => {
 
   test('a status is unsupported, and a callback runs', async (t) => {
     const { callback, member, endOf } = await setUp(t);
-    const handle = await callback.after([member]).enqueue();
+    const handle = await callback.enqueue(null, { after: [member] });
     await assert.rejects(handle.status(), Unsupported);
     assert.equal(await endOf(handle), 'acknowledged');
   });
 
   test('a callback waits while it cannot follow a failed member', async (t) => {
     const { relay, disque, callback, member, endOf } = await setUp(t);
-    const handle = await callback.after([member], { onlyIfSucceeded: true }).enqueue();
+    const handle = await callback.enqueue(null, { after: [member], onlyIfSucceeded: true });
     await eventually(async () => (await disque.show(handle.id))['additional-deliveries'] > 0, 'it is put off');
     assert.equal((await disque.show(handle.id)).nacks, 0);
     relay.replacements = [];

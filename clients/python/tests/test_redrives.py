@@ -141,7 +141,7 @@ class Handles(ServerTest):
         self.assertRaises(TimeoutError, handle.result, 0.01)
 
     def test_only_one_node_is_asked_for_a_forgotten_job(self):
-        handle = self.task.handle(_ids.of_moved_job(self.task.enqueue().id))
+        handle = self.task.handle(_ids.of_dead_letter(self.task.enqueue().id))
         self.assertEqual(handle.status().state, "unknown")
         reports = [self.client(node).command("INFO", "commandstats") for node in self.nodes]
         calls = [re.findall(rb"cmdstat_show:calls=(\d+)", report) for report in reports]
