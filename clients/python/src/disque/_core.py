@@ -319,7 +319,7 @@ def to_job(row: list[Any]) -> Job:
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
     )
-    return job._with_failures(int(told["attempt"]) - 1)
+    return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
 
 
 def plain(value: Any) -> Any:
