@@ -23,6 +23,9 @@ const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter } = require('../ta
  * @typedef {{ queue: string, ending: import('../delivery.js').Ending, orders?: import('./link.js').Order[] }} Returned `orders` are for the hooks of another process.
  */
 
+/** @param {unknown} error */
+const ignoreOutdated = (error) => (isOutdated(error) ? undefined : Promise.reject(error));
+
 /**
  * Resolves to what has become of the job, or to nothing if it had already ended or moved on.
  *
@@ -40,11 +43,12 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   const message = `the process ${how}`;
   const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
   const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
-  const row = queue === '' ? undefined : await readRow(disque, job);
-  const state = await nackWithState(disque[CLUSTER], id, { token, reason, count: isCounted, dead }).catch((error) =>
-    isOutdated(error) ? 'unchanged' : Promise.reject(error),
-  );
-  if (isUnchanged(state) || !row) return undefined;
+  const failure = { token, reason, count: isCounted, dead };
+  // A job that the process has not read has no token, which WITHSTATE needs. No hook has seen it either.
+  if (queue === '') return void (await disque.nack(id, failure).catch(ignoreOutdated));
+  const row = await readRow(disque, job);
+  const state = await nackWithState(disque[CLUSTER], id, failure).catch(ignoreOutdated);
+  if (!state || isUnchanged(state)) return undefined;
   const isDead = state === 'dead';
   if (isDead) logDeadLetter(job, reason);
   const loss = { row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
