@@ -182,6 +182,7 @@ install_our_packages() {
     own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
     provide go-tests "go cannot build the tests of clients/go" \
         ../../utils/with-go --race go test -C ../../clients/go -vet=off -c -o "$here/.venv/go/package.test" &
+    python_sets sqlmodel &
     provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
     wait
 }
@@ -195,7 +196,7 @@ install_rust_programs() {
 
 install_extended() {
     own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
-    python_sets sqlmodel alembic
+    python_sets alembic
     debian_packages postgresql postgresql
     debian_packages pgbouncer pgbouncer
     provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
