@@ -260,6 +260,12 @@ class EntryPoint(Installed):
             with self.subTest(arguments), container(*arguments):
                 self.check(DATA, "yes", "/dev/shm/disque.sock")
 
+    def test_the_sample_configuration_and_options_keep_the_socket_of_the_health_check(self):
+        # The sample has `unixsocket ""`. A client needs the permission to write.
+        with container(PACKAGED_CONFIG, "--dir", DISK):
+            self.check(DISK, "yes", "/dev/shm/disque.sock")
+            self.assertEqual(Path("/dev/shm/disque.sock").stat().st_mode & 0o022, 0)
+
     def test_naming_the_program_skips_the_defaults(self):
         with container("disque-server"):
             self.check(DATA, "yes", "")
@@ -280,7 +286,7 @@ class EntryPoint(Installed):
             add_job()
         with container(CONFIG) as log:
             self.assertEqual(jobs(), 1)
-            self.assertIn("holds a node, so the server stays there", log)
+            self.assertIn("a dir in an included file has no effect", log)
 
 
 class WithoutDefaultUser(Installed):
