@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # The compatibility tests read earlier releases from the history.
+          # The chart's tests read earlier releases from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v5
@@ -47,7 +47,6 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          fetch-depth: 0
           persist-credentials: false
       - run: rustup toolchain install 1.95 --profile minimal
       - run: cargo +1.95 test --locked --no-fail-fast

@@ -140,13 +140,6 @@ newer_node() {
     [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
 }
 
-# released_server VERSION NAME: links $work/NAME to the programs of a release. They are compiled once, and kept in the user's cache.
-released_server() {
-    local commit folder
-    commit=$(../releases/lookup commit "$1") &&
-        folder=$(../../utils/check-upgrade --build-only --commit "$commit") && ln -s "$folder" "$work/$2"
-}
-
 node_clients() {
     cmp --silent package-lock.json node_modules/installed.json && return
     npm ci --silent && cp package-lock.json node_modules/installed.json
@@ -158,21 +151,8 @@ rust_task_programs() {
     cargo build --quiet --manifest-path rust-tasks/Cargo.toml --target-dir rust-tasks/target
 }
 
-# Unpacks the packages of the releases from 0.6.0 on, and builds the Rust program of values/ where they have tasks.
-released_packages() {
-    local releases release tree
-    releases=$(../releases/lookup versions-from 0.6.0) || return 1
-    for release in $releases; do
-        tree=$here/.venv/releases/$release
-        mkdir -p "$tree" &&
-            git -C ../.. archive "$(../releases/lookup commit "$release")" | tar --extract --directory "$tree" &&
-            .venv/newest/bin/python -m compileall -q "$tree/clients/python/src" &&
-            ln -sfn "$here/.venv/kept/node/node_modules" "$tree/clients/node/node_modules" || return 1
-        [ -d "$tree/src/client/tasks" ] || continue
-        cp "$tree/Cargo.lock" "$tree/tests/clients/rust-tasks" &&
-            cp rust-tasks/src/bin/values.rs "$tree/tests/clients/rust-tasks/src/bin" &&
-            env --chdir "$tree/tests/clients/rust-tasks" cargo build --quiet --bin values --target-dir target || return 1
-    done
+last_release() {
+    ../releases/unpack .venv/last-release && ln -s "$here/.venv/kept/node/node_modules" .venv/last-release/clients/node
 }
 
 install_our_packages() {
@@ -202,17 +182,13 @@ install_extended() {
     provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
     provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     provide go-programs "go cannot build the programs in tests/clients/go" go/build
+    provide last-release "git cannot unpack the last release" last_release
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
     provide node-application "npm cannot install node-application" node_application
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
     provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
-    provide released-server "cargo cannot build the server of $RELEASE_WITHOUT_AFTER" \
-        released_server "$RELEASE_WITHOUT_AFTER" released
-    provide server-without-global "cargo cannot build the server of $RELEASE_WITHOUT_GLOBAL" \
-        released_server "$RELEASE_WITHOUT_GLOBAL" without-global
     install_rust_programs
-    provide released-packages "the packages of the releases cannot be built" released_packages
 }
 
 # debian_packages NEED PACKAGE...: installs these packages, unless they are there.
@@ -276,8 +252,6 @@ install_sentinel() {
     example_libraries failover-tools nftables iproute2 debootstrap haproxy
     provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
     python_sets pytest
-    provide older-server "cargo cannot build the server of $RELEASE_WITHOUT_SENTINEL" \
-        released_server "$RELEASE_WITHOUT_SENTINEL" without-sentinel
 }
 
 install_third_party() {
@@ -289,6 +263,7 @@ install_third_party() {
     python_sets redis8 redis7 hiredis pydisque django-q prometheus hosted-redis
     install_examples
     install_sentinel
+    provide last-release "git cannot unpack the last release" last_release
     provide cargo "cargo cannot build rust" cargo build "${rust[@]}"
     provide redis-rs "cargo cannot build the tests of rust" cargo test --no-run "${rust[@]}"
 }

@@ -12,7 +12,7 @@ import sys
 import tempfile
 
 HERE = pathlib.Path(__file__).parent
-SOURCE = HERE.parent.parent
+SOURCE = pathlib.Path(os.environ.get("DISQUE_PAGES", HERE.parent.parent))
 PAGES = ["docs/guides/clients.md"]
 SECONDS = 100
 

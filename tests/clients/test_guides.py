@@ -19,7 +19,7 @@ import sys
 
 import postgres
 import pytest
-from installations import NODE_PACKAGE, ROOT
+from installations import NODE_PACKAGE, PAGES
 from processes import PATIENCE, wait_until
 from servers import Server, free_port
 
@@ -131,7 +131,7 @@ def sessions_of(page, language):
 
 SESSIONS = [
     pytest.param(steps, id=f"{page.name}:{line}-{language}")
-    for page in [ROOT / "docs/tutorial.md", *sorted(ROOT.glob("docs/guides/*.md"))]
+    for page in [PAGES / "docs/tutorial.md", *sorted(PAGES.glob("docs/guides/*.md"))]
     for language in FENCES
     for line, steps in sessions_of(page, language)
 ]

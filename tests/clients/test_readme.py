@@ -13,8 +13,9 @@ import subprocess
 import sys
 
 import pytest
+from installations import PAGES
 
-README = pathlib.Path(__file__).resolve().parents[2] / "README.md"
+README = PAGES / "README.md"
 PROGRAMS = pathlib.Path(os.environ["DISQUE_SERVER"]).resolve().parent
 JOB_ID = re.compile(r"D-[0-9a-f]{8}-[A-Za-z0-9+/]{24}-[0-9a-f]{4}")
 END = "--- end of output ---"

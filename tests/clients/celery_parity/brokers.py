@@ -47,13 +47,12 @@ class Deployment:
         self.settings |= settings
         self.app.conf.update(settings)
 
-    def celery(self, url, *arguments, package=None):
-        """Start the command `celery`. `package` is a folder with another version of ours."""
+    def celery(self, url, *arguments):
+        """Start the command `celery`."""
         self.started += 1
         log = self.state / f"{self.started}-{arguments[0]}.log"
         settings = json.dumps({**self.settings, "broker_url": url, "result_backend": url})
         environment = {"PARITY_STATE": str(self.state), "PARITY_SETTINGS": settings}
-        environment |= {"PYTHONPATH": str(package)} if package else {}
         with log.open("w") as file:
             command = [sys.executable, "-m", "celery", "-A", "parity_tasks", *arguments]
             process = subprocess.Popen(command, cwd=HERE, env=os.environ | environment, stdout=file, stderr=file)
@@ -62,15 +61,15 @@ class Deployment:
         process.log = log.read_text
         return process
 
-    def command(self, *arguments, package=None):
+    def command(self, *arguments):
         """Run a client in a new process. Return its output, or None if it fails."""
-        process = self.celery(self.client_url, *arguments, package=package)
+        process = self.celery(self.client_url, *arguments)
         return process.log() if process.wait(PATIENCE) == 0 else None
 
-    def work(self, pool, *options, name="a", package=None):
+    def work(self, pool, *options, name="a"):
         """Start a worker that runs one task at a time, and wait until it receives control commands."""
         options = ["-P", pool, "-c", "1", "-n", f"{name}@host", "-l", "info", "--without-mingle", *options]
-        worker = self.celery(self.worker_url, "worker", *options, package=package)
+        worker = self.celery(self.worker_url, "worker", *options)
         wait_until(lambda: " ready." in worker.log() or worker.poll() is not None, "the worker is ready")
         # Under gevent, the control commands have a greenlet and a connection of their own.
         mark = f"mark-{self.started}"

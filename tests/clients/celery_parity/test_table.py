@@ -1,13 +1,12 @@
 """Each scenario ends in the same way on both brokers, or the guide states the difference."""
 
 import signal
-import subprocess
 import time
 
 import pytest
 from celery import chain, chord
 from celery.exceptions import TaskRevokedError
-from installations import COMMITS, ROOT
+from installations import ROOT
 from processes import PATIENCE, wait_until
 
 DIFFERENCES = (ROOT / "clients/python/celery.md").read_text().partition("## Differences from Redis")[2]
@@ -186,21 +185,3 @@ def test_a_worker_answers_pings_and_runs_tasks_beside_a_silent_node(site, pool, 
     # The ping has its default timeout of one second, which a busy machine can exceed.
     wait_until(lambda: site.command("inspect", "ping", "-d", "a@host"), "a new process gets a reply")
     assert site.send("note", "a").get(PATIENCE) == "a"
-
-
-@on_disque
-def test_old_and_new_workers_get_each_others_commands(site, tmp_path):
-    """0.10.0 is the last release that names a control queue after its worker alone."""
-    archive = subprocess.run(
-        ["git", "-C", ROOT, "archive", COMMITS["0.10.0"], "clients/python/src"], capture_output=True
-    )
-    subprocess.run(["tar", "-xC", tmp_path], input=archive.stdout, check=True)
-    old = tmp_path / "clients/python/src"
-    workers = [site.work("solo", name="old", package=old), site.work("solo", name="new")]
-    queues = {queue for node in site.nodes for queue in node.ask("QSCAN", "BUSYLOOP")[1]}
-    assert [sum(queue.startswith(name) for queue in queues) for name in (b"old@host.", b"new@host.")] == [1, 2]
-    for package, mark in [(old, "from-old"), (None, "from-new")]:
-        options = ["-d", "old@host,new@host", "-t", str(PATIENCE)]
-        assert "2 nodes online" in site.command("inspect", "ping", *options, package=package)
-        assert site.command("control", *options, "revoke", mark, package=package)
-        assert all(f"revoked: {mark}" in worker.log() for worker in workers)

@@ -12,6 +12,7 @@ function quotient({ dividend, divisor }) {
 const divide = worker.task('divide', quotient, { maxAttempts: 2 });
 const ping = worker.task('ping', () => 'pong');
 const nothing = worker.task('nothing', () => {});
+worker.task('process_id', () => process.pid);
 const report = worker.task('report', async ({ title }, { batch }) => {
   const statuses = await Promise.all(batch.map((member) => member.status()));
   return [title, ...statuses.map(({ state }) => state), String(await batch[0].result())];

@@ -1,6 +1,7 @@
 """The Python program of test_interoperation.py, which describes it."""
 
 import json
+import os
 import sys
 
 from disque import JobFailed, Worker, current_batch
@@ -30,6 +31,11 @@ def nothing() -> None:
 def report(title: str) -> list[str]:
     batch = current_batch()
     return [title, *(member.status().state for member in batch), str(batch[0].result())]
+
+
+@worker.task
+def process_id() -> int:
+    return os.getpid()
 
 
 def error_of(handle):

@@ -6,20 +6,13 @@ and prints what it has seen as JSON. Go has no callbacks, so its producer adds n
 
 import itertools
 import json
-import pathlib
 import subprocess
 
 import pytest
-from installations import ENVIRONMENT, GO_PROGRAMS, PYTHON, RUST_PROGRAMS
+from installations import ENVIRONMENT
 from processes import PATIENCE, start_cluster
+from programs import INTEROPERATION as PROGRAMS
 
-HERE = pathlib.Path(__file__).resolve().parent
-PROGRAMS = {
-    "python": [PYTHON, HERE / "python_app.py"],
-    "node": ["node", HERE / "node_app.mjs"],
-    "rust": [RUST_PROGRAMS / "interoperation"],
-    "go": [GO_PROGRAMS / "interoperation"],
-}
 EXPECTED = {
     "result": 0.1,
     "attempts": 2,

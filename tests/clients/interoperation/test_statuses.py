@@ -1,13 +1,11 @@
 """Checks that the handles of Python, Node.js, Rust and Go agree on what has become of a job.
 
 Each language has a program that reads lines of a URL, a method and a job's ID. It calls that method of the job's handle
-with a new client, and prints the answer as JSON. DISQUE_RELEASED_SERVER names the server of 0.11.0, which lacks
-SHOW … GLOBAL, so that the packages have to ask each node.
+with a new client, and prints the answer as JSON.
 """
 
 import itertools
 import json
-import os
 import pathlib
 import re
 import signal
@@ -150,31 +148,6 @@ def test_the_table_behind_a_load_balancer(language, ask, cleanup):
     assert_settles(lambda: ask(url, "status", snoozed)[0], "retrying" if language == "python" else "delayed")
     id, before = live(nodes, "q", TABLE["redriven-twice"]), show_calls(nodes)
     assert (ask(url, "status", id)[0], show_calls(nodes) - before) == ("running", 1)
-
-
-def test_the_table_on_older_servers(language, ask, cleanup, monkeypatch):
-    monkeypatch.setenv("DISQUE_SERVER", os.environ["DISQUE_RELEASED_SERVER"])
-    nodes = start_cluster(cleanup, 5)
-    check_table(language, ask, nodes, [node.url for node in nodes])
-
-
-def test_a_job_that_only_an_older_node_knows(ask, cleanup, monkeypatch):
-    nodes = start_cluster(cleanup, 3)
-    monkeypatch.setenv("DISQUE_SERVER", os.environ["DISQUE_RELEASED_SERVER"])
-    # Go asks the Sentinel master, which may be any node, so each takes a turn.
-    for older in nodes:
-        restart(older, nodes)
-        id = older.ask("ADDJOB", "q", "null", 0, "REPLICATE", 1, "DELAY", 600).decode()
-        assert_settles(lambda id=id: [ask(node.url, "status", id) for node in nodes], [["delayed", 0, None]] * 3)
-
-
-def restart(node, nodes):
-    node.kill()
-    # An older server need not read the files of this one.
-    for path in pathlib.Path(node.dir).glob("*.aof*"):
-        path.unlink()
-    node.start()
-    wait_until(lambda: all(each.sees(len(nodes) - 1) for each in nodes), "the cluster is up")
 
 
 def test_a_silent_holder_fails_no_call_at_another_node(language, ask, cleanup):

@@ -59,8 +59,7 @@ class Shop:
         wait_until(self._has_migrated, "the web server is up")
 
     def start_workers(self, processes, *arguments, **environment):
-        package = environment.get("DISQUE_NODE_PACKAGE", NODE_PACKAGE)
-        node = ["node", f"{package}/src/processes/cli.js", "express_app.mjs"]
+        node = ["node", f"{NODE_PACKAGE}/src/processes/cli.js", "express_app.mjs"]
         python = [pathlib.Path(sys.executable).with_name("disque-worker"), "fastapi_app:worker"]
         command = [*(node if self.kind == "node" else python), "--processes", str(processes), *arguments]
         count = len(self.lines("started")) + processes

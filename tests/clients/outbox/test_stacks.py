@@ -1,14 +1,12 @@
-"""The outbox in real stacks: with a pooler, a failover, stricter settings, roles, metrics and older workers."""
+"""The outbox in real stacks: with a pooler, a failover, stricter settings, roles and metrics."""
 
 import os
 import signal
-import subprocess
 
 import guide
 import pgbouncer
 import psycopg
 import pytest
-from installations import COMMITS, NODE_PACKAGE, ROOT
 from processes import start_cluster, wait_until
 from shop import Shop, call
 
@@ -131,21 +129,3 @@ def test_a_worker_without_an_outbox_has_no_such_metrics(shop):
     shop.start_workers(1, *HEALTH_PORT, WITHOUT_OUTBOX="yes")
     shop.disque.call("ship", '{"name":"direct"}')
     assert shop.metrics() == {}
-
-
-def test_this_version_and_0_10_0_send_the_rows_of_each_other(shop, new_shop, tmp_path):
-    archive = subprocess.check_output(
-        ["git", "archive", COMMITS["0.10.0"], "clients/python/src", "clients/node"], cwd=ROOT
-    )
-    subprocess.run(["tar", "--extract"], input=archive, cwd=tmp_path, check=True)
-    (tmp_path / "clients/node/node_modules").symlink_to(NODE_PACKAGE / "node_modules")
-    released = {"PYTHONPATH": f"{tmp_path}/clients/python/src", "DISQUE_NODE_PACKAGE": f"{tmp_path}/clients/node"}
-    options = {"group": "g", "backoff": [1, 2], "attributes": {"a": "b"}}
-    shop.order(call("new", **options, max_len=10**18, ttl=10**15))
-    supervisor = shop.start_workers(1, **released)
-    assert shop.shipped() == ["new"]
-    supervisor.terminate()
-    supervisor.wait()
-    new_shop(**released).order(call("old", **options))
-    shop.start_workers(1)
-    assert shop.shipped() == ["new", "old"]

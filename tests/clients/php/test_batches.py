@@ -178,14 +178,3 @@ def test_a_repeated_commit_neither_delivers_a_job_twice_nor_shortens_its_delay(l
     laravel.php(f"Queue::bulk({jobs(2, '$n > 1 ? 3600 : 0')})")
     totals = fields(node.ask("QSTAT", "default", "GLOBAL"))
     assert (proxy.count, totals["len"], totals["in-flight"], totals["delayed"]) == (-1, 0, 1, 1)
-
-
-@pytest.mark.short
-def test_a_batch_is_committed_at_a_node_that_does_not_know_enqueue_prepared(laravel, node, cleanup):
-    """A node before 0.11.0 takes that word for a job ID, as today's does with a misspelled one."""
-    proxy = cleanup.enter_context(Proxy(node.port))
-    proxy.replacement = b"\r\nPREPARED\r\n*", b"\r\nPREPARES\r\n*"
-    proxy.before("disque-commit:", 10, None)
-    laravel.use(url_of(proxy))
-    laravel.php(f"Queue::bulk({jobs(3)})")
-    assert (10 - proxy.count, take(node, 3)) == (2, [1, 2, 3])

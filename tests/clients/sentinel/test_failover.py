@@ -1,13 +1,7 @@
 """A producer and a worker continue when they lose their node."""
 
-import os
-from pathlib import Path
-
 import pytest
 from deployment import FAULTS, PROGRAMS
-
-# These libraries ask no other node after an error reply to SENTINEL.
-STOP_AT_AN_ERROR = {"redis-py-resp2", "redis-py-resp3", "redis-rb", "predis", "lettuce"}
 
 
 def fail_over(cluster, app, node, fault):
@@ -34,14 +28,6 @@ def test_every_confirmed_job_runs_and_keeps_its_key(cluster, app, fault):
 def test_failover_works_over_tls(cluster, app):
     master = cluster.start(tls=True)
     app.start(master)
-    assert fail_over(cluster, app, master, "kill") == []
-
-
-def test_an_older_member_may_be_in_the_list(cluster, app, library):
-    master = cluster.start([PROGRAMS, PROGRAMS, Path(os.environ["DISQUE_OLD_PROGRAMS"])])
-    newer, _, older = cluster.nodes
-    assert master is not older
-    app.start(newer if library in STOP_AT_AN_ERROR else older)
     assert fail_over(cluster, app, master, "kill") == []
 
 

@@ -1,4 +1,4 @@
-"""Where `tests/clients/run` installs today's packages and those of releases."""
+"""Where `tests/clients/run` installs today's packages and those of the last release."""
 
 import os
 import pathlib
@@ -11,8 +11,9 @@ DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "newest/bin/python")
 NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
 RUST_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_RUST_PROGRAMS", ROOT / "tests/clients/rust-tasks/target/debug"))
 GO_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_GO_PROGRAMS", INSTALLED / "go"))
-#: The commit of each release by version, oldest first.
-COMMITS = dict(re.findall(r"^([^#\s]+) (\w+)$", (ROOT / "tests/releases/list.txt").read_text(), re.M))
-VERSIONS = list(COMMITS)
-RELEASES = {version: INSTALLED / "releases" / version for version in VERSIONS[VERSIONS.index("0.6.0") :]}
+LAST_RELEASE = INSTALLED / "last-release"
+#: The folder with the README and the docs whose examples the tests run.
+PAGES = pathlib.Path(os.environ.get("DISQUE_PAGES", ROOT))
+#: The releases, oldest first.
+VERSIONS = re.findall(r"^([^#\s]+) \w+$", (ROOT / "tests/releases/list.txt").read_text(), re.M)
 ENVIRONMENT = os.environ | {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)}

@@ -1,7 +1,4 @@
-"""A TCP proxy that can close a connection instead of passing on the reply with a job's ID, or the reply `dead`.
-
-It can also make the node refuse `NACK WITHSTATE` with a syntax error, as servers before 0.10.0 do.
-"""
+"""A TCP proxy that can close a connection instead of passing on the reply with a job's ID, or the reply `dead`."""
 
 import contextlib
 import select
@@ -17,8 +14,7 @@ class LossyProxy(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), _Connection)
         self.target = ("127.0.0.1", port)
         self.url = f"disque://127.0.0.1:{self.server_address[1]}"
-        self.loses_next_id = self.loses_next_dead = self.refuses_nack_state = False
-        self.refusals = 0
+        self.loses_next_id = self.loses_next_dead = False
         threading.Thread(target=self.serve_forever, args=(0.05,), daemon=True).start()
 
     def __exit__(self, *_):
@@ -40,8 +36,4 @@ class _Connection(socketserver.BaseRequestHandler):
                 if source is node and proxy.loses_next_dead and data.endswith(b"$4\r\ndead\r\n"):
                     proxy.loses_next_dead = False
                     return
-                if source is client and proxy.refuses_nack_state and b"\r\nNACK\r\n" in data:
-                    data = data.replace(b"\r\nWITHSTATE\r\n", b"\r\nNO-OPTION\r\n")
-                if source is node:
-                    proxy.refusals += data.count(b"-ERR syntax error\r\n")
                 (client if source is node else node).sendall(data)

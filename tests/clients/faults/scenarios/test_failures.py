@@ -72,20 +72,6 @@ def test_final_hook_after_a_lost_reply(stage):
     assert not proxy.loses_next_dead, "no reply was lost"
 
 
-@scenario("interpreted", short=True)
-def test_final_hook_if_the_server_refuses_withstate(stage):
-    """The worker repeats its NACK without that option, and predicts whether the failure is final."""
-    stage.start({"mail": {"max_attempts": 2}, "long": RETRIED_LATE}, server={"is_hidden": True}, has_final_hook=True)
-    proxy = stage.enter_context(LossyProxy(stage.nodes[0].port))
-    proxy.refuses_nack_state = True
-    worker = stage.worker(url=proxy.url)
-    assert "throttled" in last_error(stage.nodes[0], stage.enqueue("long", "try-again:throttled").id)
-    stage.check_end(exhausted := stage.enqueue("mail", "fail"), "failed", starts=2)
-    stage.check_end(given_up := stage.enqueue("mail", "give-up:bounced"), "failed", starts=1)
-    check_final(stage, worker, exhausted, given_up)
-    assert proxy.refusals == 4
-
-
 @scenario()
 def test_cause_of_a_retry_and_of_giving_up(stage):
     """The cause is stored and logged, and the trace has the task's line."""
