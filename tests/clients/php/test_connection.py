@@ -186,16 +186,16 @@ def test_an_unreachable_cluster_is_reported_with_the_cause_at_each_node(laravel,
     laravel.php(PUSH)
 
 
-def test_a_server_without_sentinel_is_reported_as_too_old(laravel, cleanup):
-    listener = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
-
-    def answer():
-        client = cleanup.enter_context(listener.accept()[0])
-        client.sendall(b"*2\r\n:1\r\n$2\r\nid\r\n-ERR unknown command 'SENTINEL'\r\n")
-
-    threading.Thread(target=answer, daemon=True).start()
-    error = error_of(laravel, f"127.0.0.1:{listener.getsockname()[1]}", probe_timeout=5)
-    assert error == r"Disque\Refused: ERR The server is not disque 0.8.0 or later"
+@pytest.mark.short
+@pytest.mark.parametrize(("version", "count"), [("0.11.0", 1), ("0.12.0", 0)])
+def test_an_older_server_gets_one_warning_and_the_jobs(laravel, node, cleanup, version, count):
+    proxy = cleanup.enter_context(Proxy(node.port))
+    own = fields(node.ask("HELLO", 2))["version"]
+    proxy.replacement = b"$%d\r\n%s\r\n" % (len(own), own), b"$6\r\n%s\r\n" % version.encode()
+    for _ in range(2):
+        push(laravel, url_of(proxy))
+    warning = f"the server at {proxy.address} runs version {version}, but this package needs 0.12.0 or later"
+    assert (laravel.producer.log.read_text().count(warning), node.ask("QLEN", "default")) == (count, 2)
 
 
 def test_a_job_whose_reply_is_lost_is_added_once(laravel, node):
