@@ -1,4 +1,4 @@
-"""Producers and workers that keep going while nodes are killed and started, and check that no confirmed job is lost."""
+"""Producers and workers that keep going while nodes are killed and started, and check that no job is refused or lost."""
 
 import contextlib
 import itertools
@@ -17,6 +17,7 @@ class Load:
     def __init__(self) -> None:
         self.confirmed: set[bytes] = set()
         self.delivered: set[bytes] = set()
+        self.refusals: list[bytes] = []
         self.numbers = itertools.count()
         self.has_enough = threading.Event()
         self.is_over = threading.Event()
@@ -31,6 +32,8 @@ class Load:
             raise ConnectionResetError
         if reply.startswith(b"+"):
             self.confirmed.add(body.encode())
+        elif not reply.startswith(b"-LOADING"):
+            self.refusals.append(reply)
 
     def work(self, connection: Connection) -> None:
         jobs = connection.ask("GETJOB", "TIMEOUT", 100, "COUNT", 20, "FROM", QUEUE)
@@ -73,4 +76,5 @@ def steady_load(ports: list[int], finish: Callable[[], None]) -> Iterator[None]:
         load.has_enough.set()
         load.is_over.set()
     assert load.confirmed, "no job was confirmed"
-    print(f"ok: all {len(load.confirmed)} jobs that were confirmed meanwhile were delivered", flush=True)
+    assert not load.refusals, f"{len(load.refusals)} jobs were refused: {set(load.refusals)}"
+    print(f"ok: none was refused, and all {len(load.confirmed)} confirmed jobs were delivered", flush=True)
