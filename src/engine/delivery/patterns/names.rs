@@ -17,7 +17,7 @@ use super::gathering::{MAX_SUPPLIED, may_be_hidden};
 use super::prefixes::{Indexing, Pattern};
 use super::{MAX_LIMITED_QUEUES, MAX_QUEUES, open_queue};
 use crate::bus::Message;
-use crate::engine::api::{Effects, Outgoing};
+use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::delivery::routing::watching::watchable_nodes;
@@ -27,7 +27,7 @@ use crate::engine::store::Store;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::queue::pulls;
 use crate::engine::store::queue_table::prefixes::Position;
-use crate::types::{Millis, NodeIndex, UnixMillis};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The time between two ASKNAMES for a prefix, unless the answers are used up sooner.
 const NAMES_INTERVAL: Millis = Millis(1000);
@@ -182,7 +182,7 @@ impl Delivery {
                 {
                     requester.announcements_left -= 1;
                     let (prefix, names) = (prefix.to_vec().into(), vec![store.queues.name(queue_id).into()]);
-                    nodes.send(node, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
+                    nodes.send_if_supported(NodeSet::only(node), &Message::Names { prefix, names }, out);
                 }
             }
         }
@@ -286,7 +286,7 @@ fn send_page(
     }
     if !names.is_empty() {
         let prefix = prefix.to_vec().into();
-        local.nodes.send(to, Outgoing::Other(Box::new(Message::Names { prefix, names })), out);
+        local.nodes.send_if_supported(NodeSet::only(to), &Message::Names { prefix, names }, out);
     }
     position.filter(|_| local.store.queues.next_by_age(prefix, position, &local.store.jobs).is_some())
 }
