@@ -47,7 +47,7 @@ fn a_new_user_may_do_nothing_and_the_default_user_everything() {
     users.set(b"ann", std::iter::empty()).expect("no rule is wrong");
     assert!(users.are_told());
     let ann = users.get(b"ann").expect("it was made");
-    assert!(COMMANDS.iter().all(|spec| ann.may_run_named(spec.name).is_err()));
+    assert!(COMMANDS.iter().all(|spec| ann.may_run_form(Form::main(spec)).is_err()));
     assert!(users.verify(b"ann", b"", REQUIREPASS).is_none(), "it is off");
 }
 

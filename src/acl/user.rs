@@ -165,7 +165,7 @@ impl User {
     }
 
     #[inline]
-    fn may_run_form(&self, form: &Form) -> Result<(), Denied> {
+    pub(super) fn may_run_form(&self, form: &Form) -> Result<(), Denied> {
         if self.is_on && self.commands.contains(form) {
             return Ok(());
         }

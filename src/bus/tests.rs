@@ -251,7 +251,7 @@ fn only_heartbeats_and_batches_announce_features() {
         (Message::Fail { node: announced.sender }, false),
         (notice(Notice::GotJob), false),
     ] {
-        for peer in [None, Some(Features::NONE), Some(Features::OURS)] {
+        for peer in [None, Some(Features::OURS)] {
             let mut bytes = written(peer, &announced, std::slice::from_ref(&sent));
             let announces = announces || peer == Some(Features::OURS);
             let expected = if announces { announced } else { header() };

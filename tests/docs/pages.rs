@@ -18,8 +18,10 @@ pub fn turn() -> MutexGuard<'static, ()> {
     TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
+/// A file of the source, or of the folder `DISQUE_PAGES`, which `tests/releases/unpack` has filled.
 pub fn path(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+    let root = std::env::var_os("DISQUE_PAGES").unwrap_or_else(|| env!("CARGO_MANIFEST_DIR").into());
+    Path::new(&root).join(name)
 }
 
 pub fn read(name: &str) -> String {

@@ -280,6 +280,7 @@ fn a_message_that_cannot_be_read_ends_its_batch_but_not_the_link() {
         (5, entry[..24].to_vec(), BatchFault::Cut),
         (0, vec![0; 40], BatchFault::Kind),
         (16, vec![16; 40], BatchFault::Kind),
+        (18, vec![18; 40], BatchFault::Kind),
         (30, vec![30; 40], BatchFault::Kind),
         (31, vec![31, 0x80, 1, 5, 0, 0, 0, 1, 2, 3, 4], BatchFault::Cut),
         (6, with_id(6, &[0xff; 10]), BatchFault::Number),
@@ -292,8 +293,8 @@ fn a_message_that_cannot_be_read_ends_its_batch_but_not_the_link() {
         (17, with_id(17, &[3, 0]), BatchFault::Cut),
         (17, with_id(17, &[0x81, 0x80, 4]), BatchFault::TooLong { part: "list of nodes", len: 65_537 }),
         (
-            18,
-            vec![18, 0x81, 0x80, 0x80, 0x80, 2],
+            15,
+            vec![15, 0x81, 0x80, 0x80, 0x80, 2],
             BatchFault::TooLong { part: "queue name", len: (512 << 20) + 1 },
         ),
     ] {

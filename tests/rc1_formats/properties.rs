@@ -1,6 +1,6 @@
 //! What holds for all messages and for all bytes.
 
-use disque::bus::{Features, FrameReader, Gossip, Header, MAX_FRAME_LEN, Message, decode};
+use disque::bus::{Audience, Features, FrameReader, Gossip, Header, MAX_FRAME_LEN, Message, decode};
 use disque::types::{Form, JobImage, NodeId, PolicyRow, UnixMillis};
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -64,37 +64,8 @@ pub fn assert_sound(frame_bytes: &[u8]) {
         let said_again = frame_for(Some(Features::ALL), &header, &message, NOW);
         let (again, same) = only(&said_again, NOW).expect("what was encoded can be decoded");
         assert_eq!((again, same), (header, message.clone()));
-        let is_ours = matches!(
-            message,
-            Message::Holders { .. }
-                | Message::SyncJob { .. }
-                | Message::LostJobs
-                | Message::PolicyDigests { .. }
-                | Message::Policies { .. }
-                | Message::Cancelled { .. }
-                | Message::Match { .. }
-                | Message::Trace { .. }
-                | Message::AskEnd { .. }
-                | Message::AskKey { .. }
-                | Message::KeyIs { .. }
-                | Message::ReplJobs { .. }
-                | Message::GotJobs { .. }
-                | Message::AskNames { .. }
-                | Message::Names { .. }
-                | Message::AskKept { .. }
-                | Message::Kept { .. }
-                | Message::AskFigures { .. }
-                | Message::Figures { .. }
-                | Message::AskPiece { .. }
-                | Message::Piece { .. }
-                | Message::Order { .. }
-                | Message::OrderDone { .. }
-                | Message::Group(_)
-                | Message::Commit { .. }
-                | Message::LackJobs { .. }
-                | Message::NeedMatches { .. }
-        );
-        if !is_ours {
+        // RC1 gets REPLJOBS as several messages.
+        if message.audience() == Audience::All && !matches!(message, Message::ReplJobs { .. }) {
             let told_rc1 = rc1_frame(&header, &message, NOW);
             let (header, message) = only(&told_rc1, NOW).expect("what was encoded can be decoded");
             assert!(

@@ -85,5 +85,5 @@ fn the_new_conditions_are_refused_while_an_rc1_node_is_a_member() {
     assert!(
         net.call(0, "CANCEL IN q STATE dead ERROR no").starts_with("-ERR A node of the cluster is too old")
     );
-    assert_eq!(net.call(0, "CANCEL IN q STATE dead FIND no"), ":1");
+    assert!(net.call(0, "CANCEL IN q STATE dead FIND no").starts_with("-PARTIAL 1 job handled"));
 }

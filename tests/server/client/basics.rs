@@ -198,8 +198,10 @@ fn a_silent_server_causes_a_reply_timeout() {
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a client");
         let mut request = [0; 64];
-        let _ = stream.read(&mut request).expect("a greeting");
-        stream.write_all(b"*0\r\n").expect("the client reads");
+        for _ in ["HELLO", "HELLO 2"] {
+            let _ = stream.read(&mut request).expect("a greeting");
+            stream.write_all(b"*0\r\n").expect("the client reads");
+        }
         std::io::copy(&mut stream, &mut std::io::sink())
     });
     let config = Config::new(&format!("127.0.0.1:{port}")).expect("an address");

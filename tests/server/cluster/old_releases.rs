@@ -83,7 +83,7 @@ impl Pair {
     }
 
     fn has_condition(&self) -> bool {
-        text(&self.server.connect().run("INFO health")).contains("peer-too-old")
+        text(&self.server.connect().run("INFO")).contains("peer-too-old")
     }
 
     fn awaits_supported_member(&self) -> bool {

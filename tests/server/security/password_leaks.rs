@@ -62,7 +62,7 @@ fn errors_about_urls_show_no_password() {
     let (cli, benchmark) = (env!("CARGO_BIN_EXE_disque"), env!("CARGO_BIN_EXE_disque-benchmark"));
     for url in [
         "disque://u:hunter2@localhost:0",
-        "disque://u:hunter2%@localhost",
+        "disque://u:hunter2%@localhost:0",
         "disque://u:a/hunter2@localhost",
         "disque://u:hunter2,a@localhost:0",
         "disque:/u:hunter2@localhost:0",

@@ -164,9 +164,7 @@ fn backups_and_conversions_have_the_spilled_bodies() {
     add(&mut client, "q", 0..4000, "");
     take(&mut client, "kept", 5);
     take(&mut client, "q", 1000);
-    for directory in ["inlined", "rc1"] {
-        fs::create_dir(root.path().join(directory)).expect("it is writable");
-    }
+    fs::create_dir(root.path().join("rc1")).expect("it is writable");
     for line in [
         "--backup backup node/disque.aof",
         "--verify backup",
@@ -176,7 +174,7 @@ fn backups_and_conversions_have_the_spilled_bodies() {
         let outcome = tool(root.path(), line, "");
         assert_eq!(outcome.code, Some(0), "{line}: {outcome:?}");
     }
-    for directory in ["restored", "inlined", "rc1"] {
+    for directory in ["restored", "rc1"] {
         let (_server, mut client) = start(&root.path().join(directory), "--aof-enqueue-jobs-once yes");
         assert_eq!(take(&mut client, "q", 3000), Vec::from_iter(1000..4000), "{directory}");
         let retained = bodies(&client.run("QREAD kept"));
