@@ -83,12 +83,13 @@ impl Pair {
     }
 
     fn has_condition(&self) -> bool {
-        text(&self.server.connect().run("INFO")).contains("peer-too-old")
+        text(&self.server.connect().run("INFO health")).contains("condition_peer_too_old:")
     }
 
     fn awaits_supported_member(&self) -> bool {
         let mut http = TcpStream::connect((Ipv4Addr::LOCALHOST, self.http_port)).unwrap();
-        http.write_all(b"GET /ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").unwrap();
+        http.write_all(b"GET /health/ready HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+            .unwrap();
         let mut response = String::new();
         http.read_to_string(&mut response).unwrap();
         response.contains("no other member has shown that it runs 0.12.0 or later")
