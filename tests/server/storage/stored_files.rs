@@ -191,8 +191,8 @@ fn the_bodies_of_a_topic_are_stored_once() {
     let converted =
         tool(dir.path(), &format!("--to-rc1 {}/disque.aof disque.aof", copy.path().display()), "");
     assert_eq!(converted.code, Some(0), "{converted:?}");
-    for dir in [dir.path(), copy.path()] {
-        let (_server, mut client) = start(dir, "--maxmemory 100mb");
+    for (dir, options) in [(dir.path(), ""), (copy.path(), "--aof-enqueue-jobs-once yes")] {
+        let (_server, mut client) = start(dir, &format!("--maxmemory 100mb {options}"));
         for queue in 0..20 {
             assert_eq!(take(&mut client, &format!("q{queue}"), 400), Vec::from_iter(0..400));
             client.run(&format!("QUNBIND topic q{queue}"));
