@@ -10,12 +10,16 @@ use std::collections::BTreeSet;
 use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
 use super::costs::{check_fan_out_capacity, logged_by_fan_out};
 use super::origin::Origin;
+use crate::engine::api::policy::values::Unmatched;
 use crate::engine::api::{AddJob, PolicyField, Refusal};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::{Job, Store, Usage, is_derived};
-use crate::types::extras::{FAN_OUT_DEFERRED, GROUP, MAX_TARGETS, NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
+use crate::types::extras::{
+    DEAD_LETTER, FAN_OUT_DEFERRED, GROUP, MAX_TARGETS, NO_FAN_OUT, ORIGINAL_RETRY, Pairs, TARGET_TTLS,
+    TARGETS,
+};
 use crate::types::value::Value as _;
 use crate::types::{JsonBody, Millis, Span32, UnixMillis};
 
@@ -111,6 +115,18 @@ pub(super) fn add_targets(
     local.store.agenda.effort.add_jobs(lists.iter().map(Vec::len).sum());
     if targets.len() + ttls.len() > 3 * MAX_TARGETS && origin.obeys_limits() {
         return Err(Refusal::TooManyBindings);
+    }
+    // A dead letter does not become another one. It stays in the topic under its ID, by which others find it.
+    if targets.is_empty() && policy.unmatched == Unmatched::Dead && job.extras.get(DEAD_LETTER).is_some() {
+        local.store.count_unmatched(job.queue, job.body.len());
+        job.extras.set(NO_FAN_OUT, b"");
+        return Ok(None);
+    }
+    // Otherwise the list of bound queues has the retry time that a redrive restores.
+    let may_match_none =
+        targets.is_empty() || matches!(content, Content::Batch) && routes_by_body(&local.store, job.queue);
+    if let Some(retry) = job.retry.filter(|_| may_match_none) {
+        job.extras.set(ORIGINAL_RETRY, &retry.millis().0.to_le_bytes());
     }
     set_targets(job, &targets, &ttls, terms);
     Ok(purged_until)

@@ -28,7 +28,7 @@ use crate::types::extras::{
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
-use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet, Span32, Stamp, after};
+use crate::types::{Derivation, EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, Span32, Stamp, after};
 
 /// How long after an expiry the other holders wait for the responsible holder to queue the dead letter.
 const TAKEOVER_DELAY: Millis = Millis(2000);
@@ -57,16 +57,19 @@ pub(crate) enum DeadLetterReason {
     OutOfTime,
     /// The job's queue was full.
     NoRoom,
+    /// The job matched no binding of its topic.
+    Unmatched,
 }
 
 impl DeadLetterReason {
-    const ALL: [DeadLetterReason; 6] = [
+    const ALL: [DeadLetterReason; 7] = [
         DeadLetterReason::MaxDeliveries,
         DeadLetterReason::Exhausted,
         DeadLetterReason::Rejected,
         DeadLetterReason::Expired,
         DeadLetterReason::OutOfTime,
         DeadLetterReason::NoRoom,
+        DeadLetterReason::Unmatched,
     ];
 
     const fn word(self) -> &'static str {
@@ -75,6 +78,7 @@ impl DeadLetterReason {
             DeadLetterReason::Rejected => "rejected",
             DeadLetterReason::Expired | DeadLetterReason::OutOfTime => "expired",
             DeadLetterReason::NoRoom => "no-room",
+            DeadLetterReason::Unmatched => "unmatched",
         }
     }
 }
@@ -204,15 +208,41 @@ pub(super) fn retry_dead_letter_fan_out(
         }
         return waits;
     }
-    if !handoff::resume_hand_off(local, index, out) {
-        let job = &local.store.jobs[index];
-        let (id, extras) =
-            (successor_of(&job.id, Derivation::Move), local.store.jobs.extras(job).for_another_job());
-        let letter = AddJob { ttl: Some(left), ..admit::derived_job(&local.store, index, &topic, extras) };
-        let letter = admit_successor(local, replicator, index, id, letter);
-        replicator.hand_off(local, index, letter, EndReason::Moved, out);
-    }
+    let extras = local.store.jobs.extras_at(index).for_another_job();
+    replace_in_topic(local, replicator, index, extras, out);
     true
+}
+
+/// Dead-letters a topic's job that matches no binding. A job that can become no dead letter is queued in the topic.
+pub(super) fn keep_unmatched(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) {
+    if !dead_letter(local, replicator, index, DeadLetterReason::Unmatched, out) {
+        let extras = local.store.jobs.extras_at(index).for_another_job().with(NO_FAN_OUT, b"");
+        replace_in_topic(local, replicator, index, extras, out);
+    }
+}
+
+/// Hands a job off to a successor in the same topic, which has these extras.
+fn replace_in_topic(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    extras: Extras<'static>,
+    out: &mut Effects,
+) {
+    if handoff::resume_hand_off(local, index, out) {
+        return;
+    }
+    let job = &local.store.jobs[index];
+    let (id, left) = (successor_of(&job.id, Derivation::Move), job.expires_at().since(local.store.now));
+    let topic = local.store.queues.name(job.queue).to_vec();
+    let next = AddJob { ttl: Some(left), ..admit::derived_job(&local.store, index, &topic, extras) };
+    let next = admit_successor(local, replicator, index, id, next);
+    replicator.hand_off(local, index, next, EndReason::Moved, out);
 }
 
 /// Whether a job may become a dead letter: it is not one already, is committed, and its queue's name fits in the
@@ -228,11 +258,11 @@ pub(super) fn can_dead_letter(store: &Store, job: &Job) -> bool {
 }
 
 /// Returns the retry time that a redrive restores. For a topic job this comes from its bound queues, because its own
-/// retry time only times the takeover of its fan-out.
-fn retry_for_workers(store: &Store, job: &Job) -> Span32 {
-    let targets = Pairs::new(store.jobs.extras(job).get(TARGETS).unwrap_or_default());
-    let retries = targets.filter_map(|(_, retry)| Span32::parse(&[retry]).ok());
-    retries.max_by_key(|retry| retry.millis()).unwrap_or(job.retry())
+/// retry time only times the takeover of its fan-out. Without any, it has `ORIGINAL_RETRY` already if it needs that.
+fn retry_for_workers(store: &Store, job: &Job) -> Option<Span32> {
+    let Some(targets) = store.jobs.extras(job).get(TARGETS) else { return Some(job.retry()) };
+    let retries = Pairs::new(targets).filter_map(|(_, retry)| Span32::parse(&[retry]).ok());
+    retries.max_by_key(|retry| retry.millis())
 }
 
 /// Builds the draft of a job's dead letter. Its extras say why the job failed, and hold what a redrive must restore.
@@ -251,7 +281,7 @@ fn admit_dead_letter(
     let is_failing = match why {
         DeadLetterReason::MaxDeliveries | DeadLetterReason::Rejected | DeadLetterReason::OutOfTime => true,
         DeadLetterReason::Expired => job.stage() == Stage::Leased,
-        DeadLetterReason::Exhausted | DeadLetterReason::NoRoom => false,
+        DeadLetterReason::Exhausted | DeadLetterReason::NoRoom | DeadLetterReason::Unmatched => false,
     };
     let deliveries = store.jobs.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();
@@ -287,8 +317,9 @@ fn admit_dead_letter(
     if ttl.0 > policy.ttl.millis().0 + policy.ttl.millis().0 / 100 {
         extras.set(ORIGINAL_TTL, &ttl.0.to_le_bytes());
     }
-    let retry = retry_for_workers(store, job);
-    if retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis())) {
+    if let Some(retry) = retry_for_workers(store, job)
+        && retry != policy.retry.unwrap_or_else(|| default_retry(policy.ttl.millis()))
+    {
         extras.set(ORIGINAL_RETRY, &retry.millis().0.to_le_bytes());
     }
     let id = successor_of(&job.id, Derivation::DeadLetter);

@@ -98,7 +98,8 @@ extras! {
     /// The producer's original DELAY, in a prepared or waiting job and in a replica that was sent with a shorter
     /// remaining delay. A job's wait for other jobs counts as part of it, and so does its time in a backup.
     31: pub(crate) ORIGINAL_DELAY, Dropped, Common;
-    /// In a dead letter: the original job's own RETRY, which a redrive restores.
+    /// In a dead letter, and in a topic's job that may match no binding: the original job's own RETRY, which a redrive
+    /// restores.
     32: pub(crate) ORIGINAL_RETRY, Inherited, Individual;
     /// In a dead letter that was moved to a queue other than its original one, and is live there: the original
     /// queue.

@@ -301,3 +301,18 @@ fn removed_bindings_precede_only_the_first_job_on_a_link() {
     (0..10).for_each(|_| _ = net.add_job(0, "ADDJOB news x 1000 REPLICATE 3"));
     assert_eq!(net.delivered["POLICIES"], before);
 }
+
+#[test]
+fn a_job_that_matches_no_binding_leaves_one_dead_letter_whenever_its_node_dies() {
+    each(0..8, |lifetime| {
+        let mut net = Net::cluster(3);
+        net.call_ok(0, "QBIND news a WHERE region=eu");
+        net.run(Millis(2000));
+        net.add_job(0, "ADDJOB news lost 1000 DELAY 100ms");
+        net.run(Millis(94 + lifetime));
+        net.kill(0);
+        net.run(Millis(30_000));
+        let letter = net.only_job("news.dead");
+        assert_eq!((net.holders(&letter.id), net.bodies("news.dead")), (2, vec!["lost".to_owned()]));
+    });
+}

@@ -13,7 +13,7 @@ use crate::types::extras::{BARRIER, KEEP};
 use crate::types::value::{ByteSize, Value, ValueError, one};
 use crate::types::{Extras, Millis, Span32, UnixMillis, limits};
 use purge::Purge;
-use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate};
+use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate, Unmatched};
 
 /// Takes rows of this form:
 ///
@@ -182,6 +182,9 @@ fields! {
     /// Suspended while a node is down.
     IdleDelete = "idle-delete", idle_delete: Span32 = Span32::ZERO;
 
+    /// What a topic does with a job that matches no binding: `dead` (dead-letter it) or `drop`.
+    Unmatched = "unmatched", unmatched: Unmatched = Unmatched::Dead;
+
     /// Whether bodies up to 128 KiB are retained too, for `QREAD` and `REPLAY`.
     KeepBody = "keep-body", keep_body: bool = false;
 
@@ -214,9 +217,8 @@ impl PolicyField {
     pub(crate) const fn acts_on_topic(self) -> bool {
         use PolicyField::*;
         match self {
-            Pause | Ttl | Replicate | DeadQueue | DeadTtl | DeadExpired | Keep | KeepBody | PurgedUntil => {
-                true
-            }
+            Pause | Ttl | Replicate | DeadQueue | DeadTtl | DeadExpired | Keep | KeepBody => true,
+            Unmatched | PurgedUntil => true,
             TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => true,
             Retry | Backoff | MaxDeliveries | WorkingLimit | Order | Aging | Rate | InFlight => false,
             GroupInFlight | GroupOrder | Fair | MaxLength | MaxBytes | Overflow | IdleDelete => false,

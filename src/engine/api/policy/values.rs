@@ -195,6 +195,33 @@ impl Value for DeadQueue {
     }
 }
 
+/// What a topic does with a job that matches no binding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unmatched {
+    /// The job becomes a dead letter.
+    Dead,
+    /// The job ends.
+    Drop,
+}
+
+impl Value for Unmatched {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "dead or drop";
+        match one(words, EXPECTED)?.to_ascii_lowercase().as_slice() {
+            b"dead" => Ok(Unmatched::Dead),
+            b"drop" => Ok(Unmatched::Drop),
+            _ => Err(ValueError::Expected(EXPECTED)),
+        }
+    }
+
+    fn show(&self) -> Vec<u8> {
+        match self {
+            Unmatched::Dead => b"dead".to_vec(),
+            Unmatched::Drop => b"drop".to_vec(),
+        }
+    }
+}
+
 /// How the groups of a queue behave during a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GroupOrder {

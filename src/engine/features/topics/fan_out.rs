@@ -12,7 +12,7 @@
 //! A node that was partitioned or alone may accept a job before it knows of a binding. When it learns of the binding,
 //! it hands each such job off to a successor in the same queue, which then fans out.
 //!
-//! The parent lists its bound queues in the extra `TARGETS`.
+//! The parent lists its bound queues in the extra `TARGETS`. If it has none, it becomes a dead letter instead.
 
 use std::collections::BTreeMap;
 use std::hint::black_box;
@@ -22,8 +22,10 @@ use crate::bus::End;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::admission::targets;
+use crate::engine::api::policy::values::Unmatched;
 use crate::engine::api::{AddJob, Effects};
 use crate::engine::features::bulk::moving;
+use crate::engine::features::dead_letter;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::placement::replica_bytes;
 use crate::engine::replication::ends::{NOT_A_HOLDER, collect};
@@ -32,7 +34,7 @@ use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::memory::bodies::MIN_SHARED_LEN;
 use crate::engine::store::{Cause, Due, Job, JobFlags, JobScan, Phase, Store, is_derived};
 use crate::types::extras::ORIGINAL_DELAY;
-use crate::types::extras::{NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
+use crate::types::extras::{DEAD_LETTER_PENDING, NO_FAN_OUT, Pairs, TARGET_TTLS, TARGETS};
 use crate::types::value::Value as _;
 use crate::types::{
     Body, BodyArg, Derivation, EndReason, Extras, JobId, Millis, NodeIndex, Span32, UnixMillis, after,
@@ -127,14 +129,21 @@ pub(crate) fn fan_out(local: &mut Local, replicator: &mut Replicator, index: Job
         local.store.want_bodies_from(index);
         return local.store.set_due(index, Due::In(BODY_RETRY_DELAY));
     };
+    let extras = local.store.jobs.extras_at(index);
+    if Pairs::new(extras.get(TARGETS).unwrap_or_default()).all(|(queue, _)| unmatched.contains(queue)) {
+        // A job whose dead letter has had to wait for disk space is counted already.
+        if extras.get(DEAD_LETTER_PENDING).is_none() {
+            let job = &local.store.jobs[index];
+            let (topic, body_len) = (local.store.queues.name(job.queue).to_vec(), job.body().len());
+            local.store.count_unmatched(&topic, body_len);
+        }
+        if local.store.policy_of(index).unmatched == Unmatched::Dead {
+            return dead_letter::keep_unmatched(local, replicator, index, out);
+        }
+    }
     // After a takeover, the former owner may have created the same jobs.
     let is_first = local.store.jobs[index].term() == 0;
     let jobs = make_bound_jobs(local, replicator, index, None, Millis(0));
-    if Pairs::new(local.store.jobs.extras_at(index).get(TARGETS).unwrap_or_default())
-        .all(|(queue, _)| unmatched.contains(queue))
-    {
-        local.store.count_unmatched(index);
-    }
     // End the parent before queueing. The other holders create their replicas when they receive the end, and only then
     // know the bound jobs.
     let id = local.store.jobs[index].id;

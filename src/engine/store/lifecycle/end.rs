@@ -7,6 +7,7 @@
 //!
 //! Each end is counted once, with its first reason, by the node whose client or timer caused it.
 
+use crate::engine::api::policy::values::Unmatched;
 use crate::engine::api::{JobBody, JobState};
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
@@ -81,14 +82,17 @@ impl Store {
         }
     }
 
-    /// Counts and logs a topic job that matched no binding.
+    /// Counts a job that matched no binding of its topic. Logs it too, unless the topic has filtered it out on purpose.
     #[cold]
-    pub(crate) fn count_unmatched(&mut self, index: JobIndex) {
+    pub(crate) fn count_unmatched(&mut self, topic: &[u8], body_len: usize) {
         self.statistics.unmatched_jobs += 1;
-        let is_large = self.jobs[index].body().len() > crate::types::JsonBody::MAX_LEN;
+        let is_large = body_len > crate::types::JsonBody::MAX_LEN;
+        if !is_large && self.queues.policy_named(topic).unmatched == Unmatched::Drop {
+            return;
+        }
         let losses =
             if is_large { &mut self.statistics.unmatched_large } else { &mut self.statistics.unmatched };
-        let log_at = losses.add(self.queues.name(self.jobs[index].queue), self.now);
+        let log_at = losses.add(topic, self.now);
         self.agenda.work_by(log_at);
     }
 

@@ -71,9 +71,9 @@ impl Losses {
         for (topic, jobs) in by_topic {
             let topic = String::from_utf8_lossy(&topic);
             if are_large {
-                tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped; filters find no fields in a body over 1 MiB");
+                tracing::warn!(%topic, jobs, "jobs matched no binding of their topic; filters find no fields in a body over 1 MiB");
             } else {
-                tracing::warn!(%topic, jobs, "jobs matched no binding and were dropped");
+                tracing::warn!(%topic, jobs, "jobs matched no binding of their topic");
             }
         }
         if in_others > 0 {

@@ -105,7 +105,9 @@ fn unit(field: PolicyField) -> &'static str {
         Field::Rate | Field::TenantRate => "jobs per second, minute or hour, such as 100/s",
         Field::DeadExpired | Field::Fair | Field::KeepBody => "yes or no",
         Field::DeadQueue => "the name of a queue",
-        Field::Pause | Field::Order | Field::GroupOrder | Field::Overflow => "one of the words above",
+        Field::Pause | Field::Order | Field::GroupOrder | Field::Overflow | Field::Unmatched => {
+            "one of the words above"
+        }
         Field::PurgedUntil => "Unix time in milliseconds",
     }
 }

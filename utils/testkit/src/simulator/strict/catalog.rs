@@ -185,6 +185,7 @@ pub const POLICIES: &[&str] = &[
     "max-bytes {8|20} {|overflow drop-oldest}",
     "overflow {drop-oldest|drop-newest|drop-expiring|dead} max-length {2|5}",
     "idle-delete 5s",
+    "unmatched drop",
     "tenant-max-jobs 10",
     "tenant-max-bytes 40",
     "tenant-rate 5/s",

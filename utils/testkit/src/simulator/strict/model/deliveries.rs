@@ -173,8 +173,12 @@ impl<'a> Model<'a> {
         // topics.md: a dead letter without room "is queued in the topic itself after ten minutes, or in its last eleven seconds".
         let has_waited = self.may_wait_for_capacity(job)
             && at + SKEW >= (job.born() + 600 * SECOND).min(job.expires.saturating_sub(11 * SECOND));
+        // "A dead letter that matches no binding stays in the topic."
+        let is_unmatched = job.dead_from.is_some()
+            && self.policies.may_keep_unmatched(queue, &job.attributes, job.admitted(), job.born());
         if !may_be_bound
             && !has_waited
+            && !is_unmatched
             && !self.policies.routes(queue, &job.attributes, job.admitted(), job.born()).may_stay
         {
             self.blame(

@@ -202,7 +202,25 @@ impl<'a> Model<'a> {
         let routes = self.policies.routes(queue, &self.families[family].attributes, from, to);
         self.has_landed(family, queue, (from, to), source)
             || (routes.may_be_topic
-                && routes.must.iter().all(|queue| self.has_landed(family, queue, (from, to), source)))
+                && routes.must.iter().all(|queue| self.has_landed(family, queue, (from, to), source))
+                && !self.has_lost_unmatched(family, queue, (from, to), source))
+    }
+
+    /// Whether a job that has entered `topic` in this period has certainly matched no binding, and has left no dead letter.
+    fn has_lost_unmatched(
+        &self,
+        family: usize,
+        topic: &str,
+        (from, to): (u64, u64),
+        source: Option<&Tracked<'a>>,
+    ) -> bool {
+        let routes = |queue: &str| self.policies.routes(queue, &self.families[family].attributes, from, to);
+        let is_kept_in =
+            |queue: &String| self.has_landed(family, queue, (from, to), source) || routes(queue).may_be_topic;
+        routes(topic).may.is_empty()
+            && !self.policies.values(topic, "unmatched", from, to).may_be(&["drop"])
+            && !self.has_landed(family, topic, (from, to), source)
+            && !self.dead_queues(topic, from, to).iter().any(is_kept_in)
     }
 
     /// Like `has_arrived`, for a moved or replayed job. Such a job waits for capacity, so a full queue does not explain
@@ -230,7 +248,7 @@ impl<'a> Model<'a> {
             let is_other = |job: &Tracked<'_>| source.is_none_or(|source| source.index != job.index);
             self.members(family).any(|job| job.queue == queue && is_other(job) && job.gone() >= from)
         };
-        // A job that no binding admits is dropped (docs/guides/topics.md).
+        // A dead letter that no binding admits stays in the topic, unless that drops it.
         let has_fanned_out = |queue: &str| {
             let routes = self.policies.routes(queue, &self.families[family].attributes, from, to);
             routes.may_be_topic && routes.must.iter().all(|queue| is_in(queue))
@@ -309,6 +327,7 @@ impl<'a> Model<'a> {
             && (!job.was_queued() || is_bound_elsewhere)
             && job.gone() != u64::MAX
             && routes.must.iter().all(has_landed)
+            && !self.has_lost_unmatched(job.family, &job.queue, (job.admitted(), job.gone()), Some(job))
     }
 
     /// Whether the queue may have had a limit, and one of `actions` as its `overflow` policy. `may_be_full` tells
@@ -561,7 +580,7 @@ impl<'a> Model<'a> {
                 && commit.sent <= self.timeline.settled(until)
         };
         let mut commits = job.effective(&["ENQUEUE"]).filter(|call| call.sent <= at);
-        // "A job that matches no binding is discarded", and no node shows such a tick if it has one replica.
+        // A tick that matches no binding ends at once, and no node shows it if it has one replica.
         let is_unseen_tick = |other: &Family<'_>, commit: &Call| {
             other.source == Source::Schedule
                 && (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))

@@ -160,6 +160,7 @@ impl<'a> Model<'a> {
         self.add_unseen(index, &mut entries, 0);
         // The same holds for a job that a replay creates from such a job.
         self.add_unseen(index, &mut entries, count);
+        self.add_unmatched(index, &mut entries);
         self.add_fan_out(index, &mut entries, count);
         entries
     }
@@ -197,6 +198,28 @@ impl<'a> Model<'a> {
                         source: None,
                     });
                 }
+            }
+        }
+    }
+
+    /// "A job that matches no binding becomes a dead letter of the topic." Adds that for each entry into a topic.
+    fn add_unmatched(&self, family: usize, entries: &mut Vec<Entry>) {
+        for entry in entries
+            .clone()
+            .into_iter()
+            .filter(|entry| !entry.fanned_out && entry.origin != Origin::DeadLetter)
+        {
+            let parents = self.members(family).filter(|job| job.queue == entry.queue && !job.was_queued());
+            let to = parents.map(|job| job.gone()).fold(entry.to, u64::max);
+            if self.policies.may_keep_unmatched(
+                &entry.queue,
+                &self.families[family].attributes,
+                entry.from,
+                to,
+            ) {
+                entries.extend(self.dead_queues(&entry.queue, entry.from, to).into_iter().map(|queue| {
+                    Entry { origin: Origin::DeadLetter, queue, to, source: None, ..entry.clone() }
+                }));
             }
         }
     }
@@ -282,7 +305,7 @@ impl<'a> Model<'a> {
                     &["drop-oldest", "drop-newest", "drop-expiring"],
                 )
             });
-        // "A job that matches no binding is discarded", before any node has shown the successor.
+        // A successor that matches no binding ends before any node has shown it.
         let is_discarded = job.gone() <= by && routes.may.is_empty();
         routes.may_be_topic
             && ((routes.may_stay || may_wait || is_cut_off) && self.members(job.family).any(is_successor)

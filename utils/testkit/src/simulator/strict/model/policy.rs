@@ -224,7 +224,18 @@ impl<'a> Policies<'a> {
     }
 
     fn own_pause(&self, queue: &str, from: u64, to: u64) -> Values<'a> {
-        let values = self.values_of_field(queue, "pause", from, to);
+        // "A direction is paused if the queue or one of its prefixes pauses it."
+        let mut states = BTreeSet::from([None]);
+        for name in self.names_for(queue).into_iter().rev() {
+            let combine = |own: Option<&'a str>, inherited: Option<&'a str>| match (own, inherited) {
+                (Some("in"), Some("out" | "all")) | (Some("out"), Some("in" | "all")) => Some("all"),
+                _ => own.or(inherited),
+            };
+            let own = self.own(name, "pause", from, to).0;
+            states =
+                own.iter().flat_map(|own| states.iter().map(|inherited| combine(*own, *inherited))).collect();
+        }
+        let values = Values(states.into_iter().collect());
         // "`none` exempts a name from all pauses of shorter prefixes."
         let may_be_exempt_from = |paused: &str| {
             let mut below =
@@ -280,6 +291,20 @@ impl<'a> Policies<'a> {
     /// The lowest `idle-delete` that the queue may have had by then.
     pub fn shortest_idle_time(&self, queue: &str, by: u64) -> Option<u64> {
         self.values(queue, "idle-delete", 0, by).set().map(duration).filter(|idle| *idle > 0).min()
+    }
+
+    /// Whether a job that enters `topic` may match no binding, and be kept.
+    pub fn may_keep_unmatched(
+        &self,
+        topic: &str,
+        attributes: &[(String, String)],
+        from: u64,
+        to: u64,
+    ) -> bool {
+        let routes = self.routes(topic, attributes, from, to);
+        routes.may_be_topic
+            && routes.must.is_empty()
+            && !self.values(topic, "unmatched", from, to).must_be(&["drop"])
     }
 
     /// Returns where a job that enters `topic` may go. Every binding whose name matches the topic applies.
