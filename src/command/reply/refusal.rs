@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use crate::command::error::CommandError;
-use crate::engine::{PartialCause, Refusal};
+use crate::engine::{PartialCause, PolicyField, Refusal};
 use crate::types::counted;
 use crate::types::quoting::printable;
 
@@ -58,6 +58,14 @@ const TOO_MANY_HANDSHAKES: &str =
     "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer";
 const HAND_OFFS_UNWRITTEN: &str = "MISCONF A node cannot write to its AOF that jobs of this queue were fanned out, dead-lettered or moved, \
     so a purge could delete them after a restart. Free disk space first, or remove the queue's jobs with CANCEL IN";
+const FIELD_AT_TOPIC: &str = "does not act on a topic; set it on the bound queues";
+const TOPIC_WITH_FIELD: &str =
+    "is set for a queue that would become a topic, where it does not act; move it to the bound queues first";
+const TOPIC_WITH_SCHEDULE: &str = "ERR A schedule of a queue that would become a topic has MAXLEN, or DEDUP without WINDOW, \
+    which do not act there; change it first";
+const KEY_AT_TOPIC: &str = "ERR A topic's job ends at once and releases its key; give DEDUP a WINDOW";
+const MAXLEN_AT_TOPIC: &str = "ERR No job waits in a topic, so MAXLEN would limit nothing; omit it";
+const AGING_WITH_LIFO: &str = "ERR aging does not act with order lifo; set aging 0 or order fifo";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -120,6 +128,12 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::NoSchedule => "ERR There is no schedule with this name; CRON LIST shows all",
         Refusal::PoliciesFull => POLICIES_FULL,
         Refusal::TopicAtMostOnce => "ERR Jobs of a topic are delivered at least once; leave RETRY 0 away",
+        Refusal::FieldAtTopic(field) => return field_error(field, FIELD_AT_TOPIC),
+        Refusal::TopicWithField(field) => return field_error(field, TOPIC_WITH_FIELD),
+        Refusal::TopicWithSchedule => TOPIC_WITH_SCHEDULE,
+        Refusal::KeyAtTopic => KEY_AT_TOPIC,
+        Refusal::MaxlenAtTopic => MAXLEN_AT_TOPIC,
+        Refusal::AgingWithLifo => AGING_WITH_LIFO,
         Refusal::TooManyBindings => TOO_MANY_BINDINGS,
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",
@@ -155,6 +169,10 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::Partial { jobs, cause } => return partial(jobs, cause),
     };
     Cow::Borrowed(text.as_bytes())
+}
+
+fn field_error(field: PolicyField, text: &str) -> Cow<'static, [u8]> {
+    owned(format!("ERR {} {text}", field.name()))
 }
 
 fn retained_unanswered(nodes: u32) -> Cow<'static, [u8]> {

@@ -27,6 +27,11 @@ pub(crate) fn add_job(
     job: AddJob<'_>,
     out: &mut Effects,
 ) {
+    if job.maxlen.is_some()
+        && let Err(refusal) = targets::check_options(&local.store, &job, None)
+    {
+        return out.reply(client, Reply::Refused(refusal));
+    }
     add(local, replicator, Spec::of(job), Origin::Client, Requester::Client(client), out);
 }
 
@@ -57,7 +62,9 @@ pub(crate) fn add_jobs(
     let AddJobs { model, bodies } = request;
     let bytes: usize = bodies.iter().map(|body| body.len()).sum();
     let usage = Usage { jobs: bodies.len() as u64, bytes: bytes as u64 };
-    if let Err(refusal) = check_memory_for(&local.store, &model.extras, usage) {
+    if let Err(refusal) = targets::check_options(&local.store, &model, None)
+        .and_then(|()| check_memory_for(&local.store, &model.extras, usage))
+    {
         return out.reply(client, Reply::Refused(refusal));
     }
     // In memory the jobs share their queue's name, but each AOF record repeats it.

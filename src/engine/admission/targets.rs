@@ -11,14 +11,14 @@ use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
 use super::costs::{check_fan_out_capacity, logged_by_fan_out};
 use super::origin::Origin;
 use crate::engine::api::policy::values::Unmatched;
-use crate::engine::api::{AddJob, PolicyField, Refusal};
+use crate::engine::api::{AddJob, PolicyField, Refusal, Unique};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::policy::map::{Bindings, QueuePolicy};
 use crate::engine::store::{Job, Store, Usage, is_derived};
 use crate::types::extras::{
-    DEAD_LETTER, FAN_OUT_DEFERRED, GROUP, MAX_TARGETS, NO_FAN_OUT, ORIGINAL_RETRY, Pairs, TARGET_TTLS,
-    TARGETS,
+    AFTER, DEAD_LETTER, FAN_OUT_DEFERRED, GROUP, MAX_TARGETS, NO_FAN_OUT, ORIGINAL_RETRY, PREPARED, Pairs,
+    TARGET_TTLS, TARGETS,
 };
 use crate::types::value::Value as _;
 use crate::types::{JsonBody, Millis, Span32, UnixMillis};
@@ -40,6 +40,33 @@ pub(super) enum Content {
 impl Content {
     pub(super) fn of(source: Option<JobIndex>, batch: Option<Usage>) -> Content {
         source.map_or(if batch.is_some() { Content::Batch } else { Content::Own }, Content::Source)
+    }
+}
+
+/// Refuses the options of a client's job that would not act because its queue is a topic.
+pub(crate) fn check_options(store: &Store, job: &AddJob<'_>, unique: Option<&Unique>) -> Result<(), Refusal> {
+    check_options_for_topic(job, unique).or_else(|why| {
+        match store.queues.policy_named(job.queue).is_topic() {
+            true => Err(why),
+            false => Ok(()),
+        }
+    })
+}
+
+/// Refuses the options that do not act at a topic. A key acts there only while its job waits, or by its window.
+pub(crate) fn check_options_for_topic(job: &AddJob<'_>, unique: Option<&Unique>) -> Result<(), Refusal> {
+    let waits = || {
+        !job.delay.is_zero()
+            || job.at.is_some()
+            || [PREPARED, AFTER].iter().any(|tag| job.extras.get(*tag).is_some())
+    };
+    if job.maxlen.is_some() {
+        Err(Refusal::MaxlenAtTopic)
+    } else if unique.is_some_and(|unique| unique.window.is_none_or(|window| window == Millis(0))) && !waits()
+    {
+        Err(Refusal::KeyAtTopic)
+    } else {
+        Ok(())
     }
 }
 

@@ -1,5 +1,6 @@
 //! The engine's replies, as typed values. `command::reply` encodes them as RESP.
 
+use super::policy::PolicyField;
 use std::net::IpAddr;
 
 use super::effect::Rows;
@@ -455,6 +456,18 @@ pub enum Refusal {
     PoliciesFull,
     /// ADDJOB with RETRY 0 to a topic.
     TopicAtMostOnce,
+    /// QCONF SET of a field that does not act on a topic.
+    FieldAtTopic(PolicyField),
+    /// QBIND would make a topic of a queue that has such a field.
+    TopicWithField(PolicyField),
+    /// QBIND would make a topic of a queue whose schedule has options that do not act there.
+    TopicWithSchedule,
+    /// DEDUP without WINDOW for a job that fans out at once.
+    KeyAtTopic,
+    /// MAXLEN for a job of a topic.
+    MaxlenAtTopic,
+    /// QCONF SET would combine `aging` with `order lifo`.
+    AgingWithLifo,
     /// GROUP with RETRY 0 or ASYNC.
     GroupUnconfirmed,
     /// GROUP in a queue with `group-order strict`, while no majority of the nodes is reachable.

@@ -44,8 +44,6 @@ pub(crate) struct Policies {
     pub(crate) agreeing: NodeSet,
     /// The names whose removed bindings were sent on a link since the policies last changed.
     pub(crate) sent_removed_bindings: BTreeSet<(LinkId, Vec<u8>)>,
-    /// When the current minute of warnings ends, and how many it has had.
-    warnings: (UnixMillis, u32),
 }
 
 impl Policies {
@@ -64,14 +62,6 @@ impl Policies {
         store.queues.policies.drop_unneeded_local_exemptions(name);
         self.save_soon(store);
         store.policy_changed(name);
-    }
-
-    /// Counts a warning about a policy. Returns false if this minute has had too many, so that clients cannot flood the log.
-    pub(crate) fn may_warn(&mut self, now: UnixMillis) -> bool {
-        const PER_MINUTE: u32 = 20;
-        let (until, count) = if now < self.warnings.0 { self.warnings } else { (now + Millis(60_000), 0) };
-        self.warnings = (until, count.saturating_add(1));
-        count < PER_MINUTE
     }
 
     /// Makes a save due at `at`, unless one is due earlier. Returns when it is due.

@@ -36,7 +36,7 @@ pub(crate) mod show;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::admit;
+use super::{admit, targets};
 use crate::bus::KeyStage;
 use crate::engine::api::request::KeyRequest;
 use crate::engine::api::{AddJob, AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply, Unique};
@@ -327,6 +327,12 @@ impl KeyLookups {
         out: &mut Effects,
     ) {
         let AddUnique { mut job, unique } = request;
+        // A stored schedule keeps running, even if its options do not act.
+        if client.is_some()
+            && let Err(why) = targets::check_options(&local.store, &job, Some(&unique))
+        {
+            return answer_key(client, Reply::Refused(why), out);
+        }
         let key = KeyMark::new(job.queue, &unique.key);
         // A repeated THEN that found its key taken gets the same reply as the first time.
         if let Some(id) = repeats::earlier_reply(&local.store, key, &unique) {

@@ -149,7 +149,7 @@ fields! {
     /// `fifo` or `lifo`, within a priority.
     Order = "order", order: QueueOrder = QueueOrder::Fifo;
 
-    /// Waiting time that raises a job by one priority level; 0 disables it. Ignored with `lifo`.
+    /// Waiting time that raises a job by one priority level; 0 disables it. Not with `lifo`.
     Aging = "aging", aging: Span32 = Span32::ZERO;
 
     /// Cluster-wide delivery rate, such as `100/s`, `30/m` or `1000/h`; 0 is unlimited.

@@ -11,10 +11,11 @@ pub(crate) mod transfers;
 
 use crate::engine::api::policy::binding::is_binding_field;
 use crate::engine::api::policy::purge::is_purge_field;
+use crate::engine::api::policy::values::QueueOrder;
 use crate::engine::api::request::topics::TopicRequest;
 use crate::engine::api::request::{QConf, QueueRequest};
 use crate::engine::api::schedule::CronRequest;
-use crate::engine::api::{Effects, PauseState, PolicyField, Refusal, Reply, Request};
+use crate::engine::api::{Effects, PauseState, Policy, PolicyField, Refusal, Reply, Request};
 use crate::engine::features::topics;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
@@ -29,10 +30,9 @@ use crate::types::value::Value as _;
 pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) -> Reply {
     match request {
         QConf::Set { queue, values } => {
-            if !has_capacity_for_values(&local.store, queue, &values) {
-                return Reply::Refused(Refusal::PoliciesFull);
+            if let Err(why) = check_values(&local.store, queue, &values) {
+                return Reply::Refused(why);
             }
-            let fields = Vec::from_iter(values.iter().map(|(field, _)| *field));
             let (resuming, others): (Vec<_>, Vec<_>) =
                 values.into_iter().partition(|value| resumes(std::slice::from_ref(value)));
             let others =
@@ -43,7 +43,6 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
                 let values = others.chain(end_of_timed_pauses(&local.store, queue)).collect();
                 publish::resume(local, queue, Resumption::Lasting, values, out);
             }
-            topics::ignored_fields::warn(local, queue, &fields);
             local.save_policies(out);
             Reply::Ok
         }
@@ -66,6 +65,19 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             Reply::Words(rows.collect())
         }
     }
+}
+
+/// Checks that the values of a QCONF SET would act, and that the policy map has space for them.
+fn check_values(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)]) -> Result<(), Refusal> {
+    topics::ignored_settings::check_values(store, name, values)?;
+    let mut policy = Policy::clone(&store.queues.policies.policy_of(name));
+    values.iter().for_each(|(field, value)| _ = policy.set(*field, value));
+    let changes_order =
+        values.iter().any(|(field, _)| matches!(field, PolicyField::Order | PolicyField::Aging));
+    if changes_order && policy.order == QueueOrder::Lifo && !policy.aging.is_zero() {
+        return Err(Refusal::AgingWithLifo);
+    }
+    if has_capacity_for_values(store, name, values) { Ok(()) } else { Err(Refusal::PoliciesFull) }
 }
 
 /// Handles QCONF GET. The size of the reply is checked first, because a field may be named many times and its source

@@ -2,7 +2,7 @@
 
 use super::{COPIES_TIME, Schedules};
 use crate::engine::admission::unique::KeyLookups;
-use crate::engine::admission::{add, admit};
+use crate::engine::admission::{add, admit, targets};
 use crate::engine::api::reply::ScheduleDetails;
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::api::schedule::definition::Schedule;
@@ -72,6 +72,11 @@ impl Schedules {
             return Reply::Refused(refusal);
         }
         if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
+            if let Err(refusal) =
+                targets::check_options(&local.store, &schedule.job(COPIES_TIME), schedule.unique().as_ref())
+            {
+                return Reply::Refused(refusal);
+            }
             if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {
                 return Reply::Refused(Refusal::PoliciesFull);
             }

@@ -430,3 +430,9 @@ fn takeover_delay(local: &Local, name: &[u8]) -> Millis {
 pub(crate) fn target_queue(store: &Store, name: &[u8]) -> Option<Vec<u8>> {
     known_schedule(store, name).map(|known| known.schedule.queue().to_vec())
 }
+
+/// Returns the definitions of all schedules.
+pub(crate) fn definitions(store: &Store) -> impl Iterator<Item = Schedule> {
+    let names = store.queues.policies.schedules();
+    names.into_iter().filter_map(|name| known_schedule(store, &name)).map(|known| known.schedule)
+}

@@ -4,13 +4,13 @@
 //! topic's policy, whose value is the binding's filter, so it is replicated like any other setting.
 
 pub(crate) mod fan_out;
-pub(crate) mod ignored_fields;
+pub(crate) mod ignored_settings;
 pub(crate) mod pauses;
 pub(crate) mod subscriptions;
 
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::request::topics::{Binder, TopicRequest};
-use crate::engine::api::{Effects, PolicyField, Refusal, Reply};
+use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::features::qconf::{deletes_unknown_values, publish};
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
@@ -32,14 +32,12 @@ pub(crate) fn topic(
     match request {
         TopicRequest::Bind { topic, queue, filter } => {
             let values = binding(&local.store, topic, queue, filter.as_ref(), binder);
-            if let Err(why) = check_binding_capacity(local, topic, queue, &values) {
+            if let Err(why) = check_binding_capacity(local, topic, queue, &values)
+                .and_then(|()| ignored_settings::check_binding(&local.store, topic, queue))
+            {
                 return Reply::Refused(why);
             }
-            let was_topic = local.store.queues.policies.policy_of(topic).is_topic();
             publish::change_policy(local, topic, values, out);
-            if !was_topic {
-                ignored_fields::warn(local, topic, PolicyField::ALL);
-            }
             local.save_policies(out);
             Reply::Ok
         }

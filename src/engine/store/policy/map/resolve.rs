@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::bindings::Bindings;
 use super::entry::Entry;
 use super::pauses::{Scope, pause_from};
+use super::topic_pauses::covers;
 use super::{Name, PolicyMap, split};
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
@@ -305,13 +306,33 @@ impl PolicyMap {
 
     /// Whether all new jobs for a name or a prefix fan out, so that no worker gets them there.
     pub(crate) fn is_only_topic(&self, name: &[u8]) -> bool {
-        let (policy, (text, is_prefix)) = (self.policy_of(name), split(name));
-        let first_bound = self.bound.range((Name::from(text), Name::default())..).next();
+        let policy = self.policy_of(name);
         // The binding of a prefix skips dead-letter queues, and a topic that is bound to another keeps that one's jobs.
         policy.is_topic()
             && (derived_suffix(name).is_none() || policy.has_own_bindings())
-            && !first_bound
-                .is_some_and(|(queue, _)| if is_prefix { queue.starts_with(text) } else { **queue == *text })
+            && !self.covers_bound_queue(name)
+    }
+
+    fn covers_bound_queue(&self, name: &[u8]) -> bool {
+        let first_bound = self.bound.range((Name::from(split(name).0), Name::default())..).next();
+        first_bound.is_some_and(|(queue, _)| covers(name, queue))
+    }
+
+    /// Whether any queue is bound to exactly this name.
+    pub(crate) fn has_bindings(&self, name: &[u8]) -> bool {
+        self.topics.contains(name)
+    }
+
+    /// Returns the names for which [`PolicyMap::is_only_topic`] becomes true if `queue` is bound to `topic`. Of those
+    /// below a prefix, it returns only the ones that have rows.
+    pub(crate) fn names_made_topics(&self, topic: &[u8], queue: &[u8]) -> Vec<Name> {
+        let mut names = self.names_below(topic, Entry::has_effect);
+        names.retain(|name| derived_suffix(name).is_none());
+        names.push(topic.into());
+        names.retain(|name| {
+            !self.is_only_topic(name) && !self.covers_bound_queue(name) && !covers(name, queue)
+        });
+        names
     }
 
     /// The stamp of the oldest binding of a topic.

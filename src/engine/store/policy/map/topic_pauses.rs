@@ -81,7 +81,7 @@ fn below<'a>(names: &'a BTreeSet<Name>, name: &[u8]) -> impl DoubleEndedIterator
         .map(|name| &**name)
 }
 
-fn covers(name: &[u8], other: &[u8]) -> bool {
+pub(super) fn covers(name: &[u8], other: &[u8]) -> bool {
     let (text, is_prefix) = split(name);
     if is_prefix { other.starts_with(text) } else { other == name }
 }

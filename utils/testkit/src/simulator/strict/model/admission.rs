@@ -97,6 +97,18 @@ impl<'a> Model<'a> {
                     // Without `bcast`, PAUSE resumes a queue at one node, and the others still refuse replicas.
                     || policy("pause").may_be(&["in", "all"])
             }
+            "ERR" if error.contains("topic") && !error.contains("RETRY") => {
+                self.policies.routes(family.queue, &[], from, to).may_be_topic
+                    && (family.has("MAXLEN") || family.has("DEDUP") && !family.has("WINDOW"))
+            }
+            "ERR" if error.contains("nothing was replaced") => {
+                let has_key = |other: &Family<'_>| {
+                    (other.queue, other.option("DEDUP")) == (family.queue, family.option("DEDUP"))
+                        && other.body != family.body
+                        && other.sent <= to
+                };
+                family.has("REPLACE") && self.families.iter().any(has_key)
+            }
             "ERR" if error.contains("DELAY") => family.has("TTL") || policy("ttl").may_be_on(),
             "ERR" if error.contains("RETRY") || error.contains("GROUP") => {
                 family.option("RETRY") == Some("0") || policy("retry").may_be(&["0"]) || family.has("ASYNC")
