@@ -328,6 +328,11 @@ impl PauseState {
     /// Nothing is paused.
     pub const NONE: PauseState = PauseState { input: false, output: false };
 
+    /// Pauses what either state pauses.
+    pub(crate) const fn union(self, other: PauseState) -> PauseState {
+        PauseState { input: self.input || other.input, output: self.output || other.output }
+    }
+
     /// The state's name in PAUSE and QSTAT.
     pub const fn word(self) -> &'static str {
         match (self.input, self.output) {

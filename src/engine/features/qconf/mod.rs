@@ -60,7 +60,12 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
                     && !is_pause_mark(row.field)
             });
             let rows = rows.filter_map(|row| {
-                Some(vec![row.queue.into_owned(), row.field.to_vec(), row.value?.to_vec()])
+                let value = if publish::is_pause(row.field) {
+                    row.value?.to_ascii_lowercase()
+                } else {
+                    row.value?.to_vec()
+                };
+                Some(vec![row.queue.into_owned(), row.field.to_vec(), value])
             });
             Reply::Words(rows.collect())
         }

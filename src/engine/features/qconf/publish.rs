@@ -15,15 +15,16 @@
 
 use crate::bus::Message;
 use crate::engine::api::input::UsersChange;
-use crate::engine::api::{Effects, PolicyField};
+use crate::engine::api::{Effects, PauseState, PolicyField};
 use crate::engine::local::Local;
 use crate::engine::local::policies::{FieldValue, rows_of};
 use crate::engine::local::users::Source;
 use crate::engine::replication::rc1;
 use crate::engine::runtime::Event;
 use crate::engine::store::Store;
-use crate::engine::store::policy::map::Resumption;
 use crate::engine::store::policy::map::timed_pauses::is_of_timed_pause;
+use crate::engine::store::policy::map::{OwnPause, Resumption};
+use crate::types::value::Value as _;
 use crate::types::{NodeSet, PolicyRow};
 
 /// The maximum number of rows in one message.
@@ -57,6 +58,10 @@ fn change(
     out: &mut Effects,
 ) {
     let policies = &mut local.store.queues.policies;
+    for (_, value) in values.iter_mut().filter(|(field, _)| is_pause(field)) {
+        let state = value.as_deref().and_then(|word| PauseState::parse(&[word]).ok());
+        *value = state.map(|state| OwnPause::new(state).word().into());
+    }
     if resumption.is_some() || values.iter().any(|(field, _)| is_pause(field)) {
         // The change ends the local pauses of the name on all nodes.
         values.extend(policies.local_holds_of(name).into_iter().map(|field| (field, None)));
@@ -75,7 +80,7 @@ fn change(
     }
 }
 
-fn is_pause(field: &[u8]) -> bool {
+pub(super) fn is_pause(field: &[u8]) -> bool {
     field == PolicyField::Pause.name().as_bytes()
 }
 

@@ -27,12 +27,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::is_purge_field;
-use crate::engine::api::{PauseState, Policy, PolicyField};
+use crate::engine::api::{PauseState, PolicyField};
 use crate::types::policy::RowRef;
 use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 pub(crate) use bindings::Bindings;
 use entry::{Entry, Register};
 pub(crate) use exemptions::Resumption;
+pub(crate) use pauses::OwnPause;
 use purges::PurgeIndex;
 pub(crate) use purges::StoredPurge;
 pub(crate) use resolve::{QueuePolicy, Source};
@@ -104,10 +105,8 @@ impl PolicyMap {
     pub(crate) fn insert(&mut self, row: &PolicyRow) -> bool {
         // A row without a stamp is a local pause.
         let Some(stamp) = row.stamp else {
-            let word = row.value.as_deref().unwrap_or_default();
-            let mut policy = Policy::DEFAULT;
-            let known = policy.set(PolicyField::Pause, word).is_ok();
-            return known && self.replace_local_pause(&row.queue, Some(policy.pause)) != Some(policy.pause);
+            let pause = row.value.as_deref().and_then(OwnPause::read);
+            return pause.is_some() && self.replace_local_pause(&row.queue, pause) != pause;
         };
         let is_accepted_when_full = row.value.is_none()
             || is_purge_field(&row.field)
@@ -253,7 +252,7 @@ impl PolicyMap {
     /// Applies PAUSE on this node only. Returns false if that changes nothing.
     pub(crate) fn set_local_pause(&mut self, name: &[u8], state: PauseState) -> bool {
         let old = self.replace_local_pause(name, None);
-        let new = self.is_local_state_needed(name, state).then_some(state);
+        let new = self.is_local_state_needed(name, state).then_some(OwnPause::new(state));
         if new.is_some() {
             self.replace_local_pause(name, new);
         }
@@ -270,7 +269,7 @@ impl PolicyMap {
     }
 
     /// Sets or clears the local pause of `name`, and returns the previous one.
-    fn replace_local_pause(&mut self, name: &[u8], pause: Option<PauseState>) -> Option<PauseState> {
+    fn replace_local_pause(&mut self, name: &[u8], pause: Option<OwnPause>) -> Option<OwnPause> {
         let (text, is_prefix) = split(name);
         let entries = if is_prefix { &mut self.prefixes } else { &mut self.queues };
         if pause.is_none() && !entries.contains_key(text) {
@@ -448,7 +447,7 @@ fn rows_of_entry<'a>(
 ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
     let registers =
         entry.registers_after(after).map(|(field, it)| (field, it.value.as_deref(), Some(it.stamp)));
-    let pause = entry.local_pause.map(|pause| (PAUSE, Some(pause.word().as_bytes()), None));
+    let pause = entry.local_pause.map(|pause| (PAUSE, Some(pause.word()), None));
     registers.chain(pause).map(move |(field, value, stamp)| RowRef {
         queue: name.clone(),
         field,
@@ -466,8 +465,8 @@ fn row_of(name: &[u8], field: &[u8], register: &Register) -> PolicyRow {
     }
 }
 
-fn local_pause_row(name: &[u8], pause: Option<PauseState>) -> PolicyRow {
-    let value = pause.map(|pause| pause.word().as_bytes().into());
+fn local_pause_row(name: &[u8], pause: Option<OwnPause>) -> PolicyRow {
+    let value = pause.map(|pause| pause.word().into());
     PolicyRow { queue: name.into(), field: PAUSE.into(), value, stamp: None }
 }
 
@@ -524,11 +523,11 @@ mod tests {
         set(&mut map, "news.a", "bind/q", Some("kind = a"));
         let first = map.policy_of(b"news.a");
         set(&mut map, "other*", "retry", Some("5s"));
-        assert!(std::ptr::eq::<Policy>(&*first, &*map.policy_of(b"news.a")));
+        assert!(std::ptr::eq(&*first, &*map.policy_of(b"news.a")));
         set(&mut map, "news*", "max-length", Some("5"));
         assert_eq!((map.policy_of(b"news.a").max_length, map.policy_of(b"news.a").is_topic()), (5, true));
         set(&mut map, "news.a", "bind/q", None);
-        assert!(std::ptr::eq::<Policy>(&*map.policy_of(b"news.a"), &*map.policy_of(b"news.b")));
+        assert!(std::ptr::eq(&*map.policy_of(b"news.a"), &*map.policy_of(b"news.b")));
         assert_eq!((map.bound_queues().count(), map.first_binding(b"news.a")), (0, None));
     }
 

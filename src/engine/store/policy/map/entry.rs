@@ -9,9 +9,10 @@ use std::sync::OnceLock;
 
 use super::QueuePolicy;
 use super::bindings::Bindings;
+use super::pauses::OwnPause;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::Purge;
-use crate::engine::api::{PauseState, Policy, PolicyField};
+use crate::engine::api::{Policy, PolicyField};
 use crate::types::{Stamp, UnixMillis};
 
 /// A last-writer-wins register. Without a value it is a tombstone.
@@ -27,7 +28,7 @@ pub(super) struct Entry {
     /// How many of the fields have a value.
     values: usize,
     /// The local pause, set by PAUSE without BCAST. It overrides the `pause` field until that field is set again.
-    pub(super) local_pause: Option<PauseState>,
+    pub(super) local_pause: Option<OwnPause>,
     parsed: Option<Box<Parsed>>,
     /// The cached policy of the queues for which this is the most specific entry.
     pub(super) resolved: OnceLock<QueuePolicy>,
@@ -142,9 +143,6 @@ impl Entry {
         policy.add_purges(self.parsed.iter().flat_map(|parsed| parsed.purges.values().cloned()));
         // A purge by pattern applies to every matching queue, even one that has an earlier purge of its own.
         policy.purged_until = policy.purged_until.max(purged);
-        if let Some(pause) = self.local_pause {
-            policy.pause = pause;
-        }
     }
 }
 

@@ -113,7 +113,8 @@ impl PolicyMap {
                 _ => false,
             });
         let is_new = self.insert(row);
-        let is_paused_here = |entry: &Entry| entry.local_pause.is_some_and(|state| state != PauseState::NONE);
+        let is_paused_here =
+            |entry: &Entry| entry.local_pause.is_some_and(|own| own.state != PauseState::NONE);
         if is_new
             && leaves_resumed
             && self.needs_local_pause(name, PauseState::NONE)
@@ -126,7 +127,9 @@ impl PolicyMap {
 
     /// Removes this node's own exemptions below the prefix `name`, as far as no pause covers them any more.
     pub(crate) fn drop_unneeded_local_exemptions(&mut self, name: &[u8]) {
-        for exempted in self.names_below(name, |entry| entry.local_pause == Some(PauseState::NONE)) {
+        for exempted in
+            self.names_below(name, |entry| entry.local_pause.is_some_and(|own| own.state == PauseState::NONE))
+        {
             self.set_local_pause(&exempted, PauseState::NONE);
         }
     }

@@ -1,9 +1,8 @@
 //! The rule for the pause state of a name.
 //!
 //! 1. A name's own state is its local one, or else its `pause` field.
-//! 2. The most specific own state among the name and its prefixes applies.
-//! 3. The timed pauses of these names are added, except those of prefixes above a name whose own state is `none`. Such a
-//!    name is *exempt* (`exemptions.rs`).
+//! 2. A direction is paused if the name or one of its prefixes pauses it, by its own state or by a timed pause.
+//! 3. The prefixes above a name whose own state is `none` do not count. Such a name is *exempt* (`exemptions.rs`).
 //!
 //! For example, if `mail.*` is paused, `mail.bulk` inherits that. If `mail.urgent` has the own state `none`, it is
 //! exempt, and stops only for a timed pause of its own name.
@@ -22,10 +21,48 @@ pub(super) enum Scope {
     Cluster,
 }
 
+/// A name's own state, as it is stored.
+///
+/// Up to 0.12.0, `in` and `out` resumed the other direction even if a prefix paused it, and stored states keep that
+/// meaning. New ones are therefore stored as `IN` and `OUT`, which those releases read too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct OwnPause {
+    pub(super) state: PauseState,
+    /// Whether the state is added to those of the prefixes, instead of replacing them.
+    is_added: bool,
+}
+
+impl OwnPause {
+    pub(crate) fn new(state: PauseState) -> OwnPause {
+        OwnPause { state, is_added: state.input != state.output }
+    }
+
+    pub(super) fn read(word: &[u8]) -> Option<OwnPause> {
+        let new = OwnPause::new(PauseState::parse(&[word]).ok()?);
+        Some(OwnPause { is_added: new.is_added && word == new.word(), ..new })
+    }
+
+    pub(crate) fn word(self) -> &'static [u8] {
+        match (self.is_added, self.state.input) {
+            (true, true) => b"IN",
+            (true, false) => b"OUT",
+            (false, _) => self.state.word().as_bytes(),
+        }
+    }
+
+    fn applied_to(self, inherited: PauseState) -> PauseState {
+        if self.is_added { self.state.union(inherited) } else { self.state }
+    }
+}
+
 impl Entry {
-    pub(super) fn own_pause(&self, scope: Scope) -> Option<PauseState> {
+    fn stored_pause(&self, scope: Scope) -> Option<OwnPause> {
         let local = self.local_pause.filter(|_| scope == Scope::Node);
-        local.or_else(|| PauseState::parse(&[self.value(PAUSE)?]).ok())
+        local.or_else(|| OwnPause::read(self.value(PAUSE)?))
+    }
+
+    pub(super) fn own_pause(&self, scope: Scope) -> Option<PauseState> {
+        self.stored_pause(scope).map(|own| own.state)
     }
 
     pub(super) fn is_exempt(&self, scope: Scope) -> bool {
@@ -42,13 +79,13 @@ impl Entry {
 pub(super) fn pause_from<'a>(entries: impl Iterator<Item = &'a Entry>, scope: Scope) -> PauseState {
     let (mut own, mut timed) = (PauseState::NONE, PauseState::NONE);
     for entry in entries {
-        own = entry.own_pause(scope).unwrap_or(own);
+        own = entry.stored_pause(scope).map_or(own, |stored| stored.applied_to(own));
         if entry.is_exempt(scope) {
             timed = PauseState::NONE;
         }
         entry.apply_timed_pauses(&mut timed);
     }
-    PauseState { input: own.input || timed.input, output: own.output || timed.output }
+    own.union(timed)
 }
 
 impl PolicyMap {
@@ -62,13 +99,43 @@ impl PolicyMap {
         pause_from(self.entries_above(name), scope)
     }
 
+    /// Returns the pause state that a name will have once all timed pauses have ended.
+    pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
+        let stored = self.matches(name, false).filter_map(|found| found.entry.stored_pause(Scope::Node));
+        stored.fold(PauseState::NONE, |inherited, own| own.applied_to(inherited))
+    }
+
     /// Whether `state` must be stored as the local state of `name`, because the state that the name has without it
     /// differs or may change. For example, a queue that is paused while its prefix is paused too must stay paused when
     /// the prefix is resumed.
     pub(super) fn is_local_state_needed(&self, name: &[u8], state: PauseState) -> bool {
-        match self.entry(name).and_then(|entry| entry.own_pause(Scope::Cluster)) {
-            Some(shared) => shared != state,
+        match self.entry(name).and_then(|entry| entry.stored_pause(Scope::Cluster)) {
+            Some(shared) => shared != OwnPause::new(state),
             None => state != PauseState::NONE || self.inherited_pause(name, Scope::Node) != PauseState::NONE,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::{HybridClock, NodeId, PolicyRow, Stamp};
+
+    #[test]
+    fn a_state_that_an_earlier_release_has_stored_still_resumes_the_other_direction() {
+        let shared = Some(Stamp { clock: HybridClock(1), node: NodeId::from_bytes([1; 20]) });
+        for (word, stamp, state) in
+            [("in", shared, "in"), ("in", None, "in"), ("IN", shared, "all"), ("IN", None, "all")]
+        {
+            let row = |name: &str, word: &str| PolicyRow {
+                queue: name.as_bytes().into(),
+                field: PAUSE.into(),
+                value: Some(word.as_bytes().into()),
+                stamp,
+            };
+            let map = PolicyMap::new(&[row("mail.*", "out"), row("mail.eu", word)]);
+            assert_eq!(map.policy_of(b"mail.eu").pause.word(), state);
+            assert_eq!(map.rows().next().and_then(|row| row.value), Some(word.as_bytes()));
         }
     }
 }

@@ -190,13 +190,6 @@ impl PolicyMap {
         ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
     }
 
-    /// Returns the pause state that a name will have once all timed pauses have ended.
-    pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
-        let mut policy = Policy::DEFAULT;
-        self.matches(name, false).for_each(|found| found.entry.apply(&mut policy));
-        policy.pause
-    }
-
     /// Drops the cached policies that depend on the entry of `name`, which has changed.
     pub(super) fn invalidate(&mut self, name: &[u8]) {
         let (text, is_prefix) = split(name);
@@ -248,8 +241,8 @@ impl PolicyMap {
                 {
                     *explained = (value.into(), Source::SetFor(found.name()));
                 }
-                if let (PolicyField::Pause, Some(pause)) = (field, found.entry.local_pause) {
-                    *explained = (pause.word().into(), Source::PausedHere(found.name()));
+                if *field == PolicyField::Pause && found.entry.local_pause.is_some() {
+                    explained.1 = Source::PausedHere(found.name());
                 }
             }
         }
@@ -257,8 +250,9 @@ impl PolicyMap {
             let untimed = self.untimed_pause(name);
             let mut state = untimed;
             if let Some(source) = self.apply_timed_pauses(name, &mut state).filter(|_| state != untimed) {
-                values[at] = (state.word().into(), source);
+                values[at].1 = source;
             }
+            values[at].0 = state.word().into();
         }
         values
     }
