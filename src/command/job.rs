@@ -386,7 +386,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
     OptionRow::flag(
         "REPLACE",
         "replace",
-        "replace the job with this key, unless a worker has it",
+        "replace the job with this key, or run after it if a worker has it",
         |options| {
             options.unique().replace = true;
         },

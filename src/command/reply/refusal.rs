@@ -66,6 +66,8 @@ const TOPIC_WITH_SCHEDULE: &str = "ERR A schedule of a queue that would become a
 const KEY_AT_TOPIC: &str = "ERR A topic's job ends at once and releases its key; give DEDUP a WINDOW";
 const MAXLEN_AT_TOPIC: &str = "ERR No job waits in a topic, so MAXLEN would limit nothing; omit it";
 const AGING_WITH_LIFO: &str = "ERR aging does not act with order lifo; set aging 0 or order fifo";
+const CANNOT_REPLACE: &str = "ERR The job with this key has started, and no other can follow it with WINDOW, PREPARED or AFTER, \
+    or if it has RETRY 0; nothing was replaced";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -134,6 +136,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::KeyAtTopic => KEY_AT_TOPIC,
         Refusal::MaxlenAtTopic => MAXLEN_AT_TOPIC,
         Refusal::AgingWithLifo => AGING_WITH_LIFO,
+        Refusal::CannotReplace => CANNOT_REPLACE,
         Refusal::TooManyBindings => TOO_MANY_BINDINGS,
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",

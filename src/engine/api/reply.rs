@@ -468,6 +468,8 @@ pub enum Refusal {
     MaxlenAtTopic,
     /// QCONF SET would combine `aging` with `order lifo`.
     AgingWithLifo,
+    /// REPLACE has found a job that has started, and the new one cannot follow it.
+    CannotReplace,
     /// GROUP with RETRY 0 or ASYNC.
     GroupUnconfirmed,
     /// GROUP in a queue with `group-order strict`, while no majority of the nodes is reachable.

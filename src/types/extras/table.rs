@@ -165,6 +165,8 @@ extras! {
     71: pub(crate) CALLBACK_DATA, Inherited, Individual;
     /// Only in the dashboard's pages: for how many milliseconds a worker has had the job, in eight bytes.
     72: pub(crate) RUN_TIME, Inherited, Individual;
+    /// In a job that was added with REPLACE while a worker had the job with its key: the ID of that job, in 24 bytes.
+    73: pub(crate) FOLLOWS, Dropped, Individual;
 }
 
 /// Sorts rows by their positions, which must be 1 to `N`.

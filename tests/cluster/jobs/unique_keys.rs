@@ -269,3 +269,25 @@ fn a_key_is_found_at_a_holder_that_answers_within_half_a_second() {
     assert_eq!(net.await_answer(1, producer, Millis(10)), Some(format!("+{job}")));
     assert_eq!(net.jobs(), 1);
 }
+
+#[test]
+fn a_job_that_replaces_a_running_one_follows_it_whichever_nodes_hold_the_two() {
+    let mut net = Net::cluster(5);
+    for key in 0..10 {
+        let first = net.add_job(key % 5, &format!("{ADD} {key}"));
+        assert_eq!(net.take(key % 5, "q"), Some(first.clone()));
+        let mut last = first.clone();
+        for place in 0..5 {
+            let next = net.add_job(place, &format!("{ADD} {key} REPLACE"));
+            assert_ne!(next, std::mem::replace(&mut last, next.clone()));
+            net.run(Millis(500 * key as u64));
+            assert_eq!(net.take(place, "q"), None, "key {key} at node {place}");
+        }
+        net.call(key % 5, &format!("ACKJOB {first}"));
+        net.run(Millis(3000));
+        assert_eq!(net.take(4, "q"), Some(last.clone()));
+        net.call(4, &format!("ACKJOB {last}"));
+        net.run(Millis(3000));
+        assert_eq!(net.jobs(), 0, "key {key}");
+    }
+}

@@ -8,7 +8,7 @@
 
 use rand::Rng as _;
 
-use super::{KeyLookups, Known, SearchStage, conflicts, find_key, is_id_used, show};
+use super::{KeyLookups, Known, SearchStage, conflicts, find_key, following, is_id_used, show};
 use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::cluster::placement::RendezvousKey;
@@ -108,10 +108,13 @@ impl KeyLookups {
                     tentative::retry_soon(&mut local.store, &known.id);
                     (KeyAnswer::Wait, None)
                 }
-                Some(Known { id, stage, is_prepared, .. }) => {
-                    // The sender can see that a job is prepared only from its image.
-                    let image =
-                        if adds && !is_prepared { None } else { show::image_for_show(local, id, out) };
+                Some(Known { id, stage, is_prepared, follows, .. }) => {
+                    // The sender can see that a job is prepared or follows another only from its image.
+                    let image = if adds && !is_prepared && follows.is_none() {
+                        None
+                    } else {
+                        show::image_for_show(local, id, out)
+                    };
                     (KeyAnswer::Known(id, stage), image)
                 }
                 None if is_used => (KeyAnswer::Used, None),
@@ -178,7 +181,8 @@ impl KeyLookups {
             }
             KeyAnswer::Known(id, stage) if stage == KeyStage::Over || !local.store.has_ended(&id) => {
                 let is_prepared = job.is_some_and(|job| job.extras.get(PREPARED).is_some());
-                let known = Known { is_prepared, ..Known::new(id, stage) };
+                let follows = job.and_then(|job| following::followed_by(&job.extras));
+                let known = Known { is_prepared, follows, ..Known::new(id, stage) };
                 if self.resolves(key, known) {
                     return self.key_is_known(local, replicator, key, known, job, out);
                 }

@@ -25,11 +25,13 @@
 //! `add_unique`, `ask_about_key` and `resolve_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
 //! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas, and
-//! `backpressure.rs` delays the job while the other nodes are full.
+//! `backpressure.rs` delays the job while the other nodes are full. `following.rs` handles REPLACE during a run.
 
 pub(crate) mod asking;
 mod backpressure;
 pub(crate) mod conflicts;
+mod following;
+mod lookup;
 mod repeats;
 pub(crate) mod resolve;
 pub(crate) mod show;
@@ -45,12 +47,12 @@ use crate::engine::replication::Replicator;
 use crate::engine::replication::adding::replica_wait;
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{JobIndex, Lifecycle, WaitsFor};
+use crate::engine::store::Reservation;
 use crate::engine::store::derived::RESEND_KEY_PREFIX;
-use crate::engine::store::{Phase, Reservation, Store, successor_of};
 use crate::engine::timeouts::KEY_TIMEOUT;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
-use crate::types::ownership::Stage;
-use crate::types::{Derivation, JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
+use crate::types::{JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
+use lookup::{find_key, is_id_used};
 use resolve::{answer_key, check_predecessor};
 
 /// The operation that a request wants to perform on a key.
@@ -181,7 +183,9 @@ pub(super) struct Search {
     is_used: bool,
     /// The job to cancel once the new one exists.
     replaced: Option<JobId>,
-    /// The answer of that job's owner to the request to suspend it.
+    /// The job that the new one must follow, because a worker has it.
+    running: Option<JobId>,
+    /// The answer of the replaced job's owner to the request to suspend it.
     suspension: Option<Suspension>,
     /// For THEN: an ended job whose window still covers the key. It satisfies the request unless the
     /// predecessor has the key and passes it on (`is_inherited`).
@@ -298,11 +302,13 @@ pub(crate) struct Known {
     is_prepared: bool,
     /// Whether this node has created the job, and may still withdraw it (`conflicts.rs`).
     is_tentative: bool,
+    /// The job with the same key that this one waits for (`following.rs`).
+    follows: Option<JobId>,
 }
 
 impl Known {
     fn new(id: JobId, stage: KeyStage) -> Known {
-        Known { id, stage, is_prepared: false, is_tentative: false }
+        Known { id, stage, is_prepared: false, is_tentative: false, follows: None }
     }
 
     /// Whether the job can be neither rolled back nor withdrawn.
@@ -436,6 +442,7 @@ impl KeyLookups {
             derived_id: None,
             is_used: false,
             replaced: None,
+            running: None,
             suspension: None,
             ended: None,
             is_inherited: false,
@@ -532,7 +539,7 @@ impl KeyLookups {
         (search.asked, search.silent, search.timed_out) = (NodeSet::EMPTY, NodeSet::EMPTY, NodeSet::EMPTY);
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.request_id, search.stage, search.began) = (request_id, SearchStage::Asking, local.store.now);
-        (search.ended, search.is_inherited, search.suspension) = (None, false, None);
+        (search.ended, search.is_inherited, search.suspension, search.running) = (None, false, None, None);
         match known.filter(|known| self.resolves(key, *known)) {
             // The job has existed before. `key_is_free` replies with its ID, and adds nothing.
             _ if is_used => self.key_is_free(local, replicator, key, out),
@@ -565,33 +572,4 @@ impl KeyLookups {
 /// Whether a request only adds a job: it neither prepares it, nor replaces or follows another.
 fn is_plain_add(job: &AddJob<'_>, unique: &Unique) -> bool {
     !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none()
-}
-
-/// Finds the job that has a key, among this node's jobs and outcomes.
-pub(super) fn find_key(store: &Store, key: KeyMark) -> Option<Known> {
-    let jobs = store.jobs.with_key(key).filter_map(|id| store.jobs.find(&id)).map(|index| &store.jobs[index]);
-    let alive = jobs.filter(|job| job.phase != Phase::Ended && !store.is_purged(job)).map(|job| {
-        // Replacing a job during its hand-off would discard its successor.
-        let is_busy = matches!(job.stage(), Stage::Leased | Stage::HandingOff);
-        let stage = if is_busy { KeyStage::Working } else { KeyStage::Waits };
-        let is_prepared = store.jobs.extras(job).get(PREPARED).is_some();
-        (job.ctime, Known { id: job.id, stage, is_prepared, is_tentative: job.is_tentative() })
-    });
-    // Of two jobs, the later one replaces the earlier. Tentative and then prepared jobs rank last.
-    let alive = alive
-        .max_by_key(|(ctime, known)| (!known.is_prepared, !known.is_tentative, *ctime))
-        .map(|(_, known)| known);
-    let ended = || store.outcomes.with_key(key, store.now).map(|id| Known::new(id, KeyStage::Over));
-    // Prefer a final job, then an ended job whose window still reserves the key, then any other.
-    alive.filter(|known| known.is_final()).or_else(ended).or(alive)
-}
-
-/// Whether a new job must not get this ID, because this node knows the ID or one that is derived from it.
-fn is_id_used(store: &Store, id: &JobId) -> bool {
-    let ids = [*id, successor_of(id, Derivation::DeadLetter), successor_of(id, Derivation::Move)];
-    // Look up all IDs before testing any, so that the cache misses overlap.
-    ids.map(|id| store.was_removed(&id)).contains(&true)
-        || ids.iter().any(|id| store.jobs.find(id).is_some() || store.outcomes.get(id).is_some())
-        // This node has recently dropped a replica of the job, or denied having one.
-        || store.tombstones.disowned.contains(id, store.now)
 }

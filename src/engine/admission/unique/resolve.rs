@@ -11,8 +11,8 @@
 //! still reserves the key.
 
 use super::{
-    AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, repeats,
-    show,
+    AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, following,
+    repeats, show,
 };
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
@@ -92,19 +92,21 @@ impl KeyLookups {
             if known.is_tentative && waiter.operation.takes_key() {
                 return self.wait_for_tentative(local, key, id, out);
             }
-            if replaces && stage == KeyStage::Waits {
-                search.replaced = Some(id);
+            // Whether an earlier attempt of the same request added this job.
+            let is_own = search.derived_id == Some(id);
+            if replaces && self.plan_replacement(key, known) {
+                let search = &self.by_key[&key];
                 if search.stage == SearchStage::Asking && search.silent.is_empty() {
                     self.ask_next_nodes(local, replicator, key, out);
                 }
                 return;
             }
-            // Whether an earlier attempt of the same request added this job.
-            let is_own = search.derived_id == Some(id);
             let (client, operation) = self.pop_front(local, key);
             match operation {
                 KeyOperation::Add(addition)
-                    if !is_own && let Some(why) = refusal_unless_repeated(addition.token) =>
+                    if !is_own
+                        && let Some(why) =
+                            refusal_unless_repeated(addition.token).or(addition.refusal_to_replace()) =>
                 {
                     answer_key(client, Reply::Refused(why), out)
                 }
@@ -130,7 +132,7 @@ impl KeyLookups {
                 }
                 KeyOperation::Cancel => {
                     if stage != KeyStage::Over {
-                        replicator.cancel(local, &[id], out);
+                        replicator.cancel(local, &following::jobs_to_cancel(&local.store, key, known), out);
                     }
                     return answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
                 }
@@ -157,6 +159,7 @@ impl KeyLookups {
         }
         if search.replaced.is_none()
             && let Some(known) = find_key(&local.store, key)
+            && search.running != Some(known.id)
             && self.resolves(key, known)
         {
             // The job arrived while the other nodes were being asked.
@@ -217,9 +220,9 @@ impl KeyLookups {
             |search: &&mut Search| search.stage == SearchStage::Suspending && search.replaced == Some(id);
         let Some(search) = self.by_key.get_mut(&key).filter(is_awaited) else { return };
         (search.stage, search.suspension) = (SearchStage::Asking, Some(result));
-        // A worker has got the old job meanwhile, so it keeps the key and is not replaced.
+        // A worker has got the old job meanwhile, so it is not replaced.
         if result == Suspension::Running {
-            search.replaced = None;
+            (search.replaced, search.suspension) = (None, None);
             let known = Known::new(id, KeyStage::Working);
             self.key_is_known(local, replicator, key, known, None, out);
         } else {
@@ -279,6 +282,7 @@ impl KeyLookups {
             // Until the commit the old job stays as it is.
             extras.set(REPLACES, &search.replaced.take().map_or(Vec::new(), |old| old.text().to_vec()));
         }
+        search.running.into_iter().for_each(|running| following::follow(&mut extras, running));
         let body = std::mem::replace(&mut addition.job.body, BodyArg::Borrowed(b""));
         let timeout = match addition.deadline.is_never() {
             true => Millis(0),
@@ -523,7 +527,8 @@ pub(crate) fn resolve_key_here(
     let Some(replaced) = extras.get(REPLACES) else { return other.is_none() };
     let replaced = match other {
         Some(Known { id, stage: KeyStage::Waits, .. }) => Some(id),
-        Some(_) => return false,
+        Some(Known { stage: KeyStage::Working, .. }) => None,
+        Some(Known { stage: KeyStage::Over, .. }) => return false,
         // No job here has the key, so cancel the one that had it when this job was prepared.
         None => JobId::parse(replaced).ok().filter(|id| !local.store.has_ended(id)),
     };

@@ -31,7 +31,7 @@ impl<'a> Model<'a> {
             !job.deliveries.is_empty() || self.timeline.during(job.expires, job.expires).any(is_unread);
         let is_cut_short = limit.is_some() && is_attempted;
         // "If it expires, before or after its wait, it becomes a dead letter."
-        let has_members = self.family(job).has("AFTER");
+        let has_members = self.family(job).has("AFTER") || self.may_follow(job).next().is_some();
         let expired =
             (is_cut_short || has_members || self.is_barrier(job) || policy("dead-expired").may_be(&["yes"]))
                 .then(|| job.expires.saturating_sub(SKEW));

@@ -37,7 +37,23 @@ impl<'a> Model<'a> {
 
     /// Returns when the last replica of the job's members was removed: 0 without members, and `None` if one remains.
     pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
-        Some(self.awaited_by(job).map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
+        let members = self.awaited_by(job).chain(self.may_follow(job));
+        Some(members.map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
+    }
+
+    /// Returns the jobs that a job with REPLACE may wait for. "If a worker already has the job, the new one runs after it
+    /// has ended."
+    pub(super) fn may_follow(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
+        let (family, born, index) = (self.family(job), job.born(), job.index);
+        let follows = family.has("REPLACE") && !family.has("GROUP") && !family.has("PREPARED");
+        self.jobs.iter().filter(move |old| {
+            follows
+                && old.index != index
+                && old.queue == family.queue
+                && self.family(old).option("DEDUP") == family.option("DEDUP")
+                && old.born() <= born
+                && old.gone() >= family.sent
+        })
     }
 
     pub(super) fn awaited_by(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
