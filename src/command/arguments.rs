@@ -4,8 +4,10 @@
 //! ignored.
 
 use super::error::CommandError;
+use crate::types::glob::has_foreign_wildcard;
 use crate::types::{
-    ArgList, Args, DurationError, Filter, JobId, Millis, Span32, parse_duration, parse_duration_with_unit,
+    ArgList, Args, DurationError, Filter, JobId, Millis, Span32, UnixMillis, parse_duration,
+    parse_duration_with_unit, parse_instant,
 };
 
 /// The longest finite timeout: 68 years, like the maximum TTL.
@@ -59,24 +61,30 @@ pub(super) fn duration(text: &[u8], error: CommandError) -> Result<Millis, Comma
     }
 }
 
-/// Refuses a name that looks like a pattern of another message broker, such as `a.#`, `a.>` or `a.*.b`. It
-/// would match only a queue with exactly that name. The only wildcard here is one `*` at the end.
+/// Refuses a name that looks like a pattern of another message broker.
 pub(super) fn name_or_prefix(name: &[u8]) -> Result<(), CommandError> {
-    let mut segments = name.split(|byte| b".:/".contains(byte)).rev();
-    let last = segments.next().unwrap_or_default();
-    let is_wildcard = |segment: &[u8]| matches!(segment, b"#" | b">" | b"**");
-    let ends_with_wildcard = is_wildcard(last) && last != name;
-    let starts_with_star = name.starts_with(b"*") && name.len() > 1;
-    let has_wildcard = ends_with_wildcard || starts_with_star;
-    if has_wildcard || segments.any(|segment| is_wildcard(segment) || segment.ends_with(b"*")) {
-        return Err(CommandError::Wildcard);
-    }
-    Ok(())
+    if has_foreign_wildcard(name) { Err(CommandError::Wildcard) } else { Ok(()) }
 }
 
 /// Reads a filter over attributes.
 pub(super) fn filter(text: &[u8]) -> Result<Filter, CommandError> {
-    Filter::parse(text).map_err(CommandError::Filter)
+    let filter = Filter::parse(text).map_err(CommandError::Filter)?;
+    if filter.compares_with_null() { Err(CommandError::NullInFilter) } else { Ok(filter) }
+}
+
+/// Reads a date or a Unix time.
+pub(super) fn instant(text: &[u8]) -> Option<UnixMillis> {
+    parse_instant(text).filter(|time| !is_mistaken_time(text, Some(*time)))
+}
+
+/// Whether a number that was read as this time is rather a duration, or a date without its separators such as
+/// `20270301`. Zero means the earliest time.
+pub(super) fn is_mistaken_time(text: &[u8], time: Option<UnixMillis>) -> bool {
+    /// September 2001, when Unix milliseconds reached 13 digits.
+    const EARLIEST: u64 = 1_000_000_000_000;
+    let is_date_with_seconds = text.len() == "20270301090000".len() && text.starts_with(b"20");
+    text.iter().all(u8::is_ascii_digit)
+        && (is_date_with_seconds || time.is_some_and(|time| (1..EARLIEST).contains(&time.0)))
 }
 
 /// Reads the filter of a command that lists jobs, and refuses it if it would replace an `earlier` one. Scripts pass

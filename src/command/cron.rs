@@ -48,7 +48,8 @@ pub(super) const CRON: CommandSpec = CommandSpec {
         with_token("QUEUE", ArgType::Text, "queue", "the jobs' queue"),
         with_token("BODY", ArgType::Text, "body", "the job's payload"),
         with_token("MISSED", ArgType::Text, "skip|one|all", MISSED),
-        ArgDoc::optional("option", ArgType::Text, "any ADDJOB option except AT").multiple(),
+        ArgDoc::optional("option", ArgType::Text, "any ADDJOB option except AT, AFTER and WITHSTATE")
+            .multiple(),
     ],
     runs: Runs::InEngine(parse_cron),
     ..CommandSpec::BASE
@@ -142,6 +143,9 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         })?;
     if job.at.is_some() {
         return Err(WITH_DATE);
+    }
+    if unique.as_ref().is_some_and(|unique| unique.with_state) {
+        return Err(CommandError::UnknownCronOption(b"WITHSTATE".to_vec()));
     }
     (job.queue, job.body) = (args.at(queue), BodyArg::Borrowed(args.at(body)));
     let schedule = Schedule::new((&when, &zone), missed, &job, unique.as_ref());

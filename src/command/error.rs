@@ -154,6 +154,12 @@ pub enum CommandError {
     Timing(TimingError),
     /// The arguments after the queue name of MOVE are invalid.
     MoveForm,
+    /// The destination of MOVE looks like a subcommand.
+    MoveSubcommand,
+    /// FROM of REPLAY is later than its TO.
+    EmptyRange,
+    /// A filter compares with a value that counts as missing.
+    NullInFilter,
     /// PAUSE … FOR lacks a direction or a duration.
     PauseForm,
     /// QPURGE got a filter with BODY.
@@ -211,6 +217,9 @@ const PAUSE_FORM: &str =
     "ERR PAUSE with FOR takes in, out or all, and a duration above zero, as in PAUSE queue out FOR 30s";
 const PURGE_BY_BODY: &str =
     "ERR QPURGE cannot filter by BODY; MOVE the matching jobs to another queue and purge that";
+const MOVE_SUBCOMMAND: &str = "ERR MOVE has only the subcommands STATE and STOP; if this word is the destination, \
+                               append an option such as RATE 10000";
+const NULL_IN_FILTER: &str = "ERR a filter counts null and NaN as missing; test with EXISTS, or quote the word to compare with that text";
 const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or queue STOP; \
                          the numbers are above zero, and the queues differ";
 
@@ -358,6 +367,9 @@ impl CommandError {
             CommandError::BadNodeId => "ERR Invalid node identifier",
             CommandError::LeavingArgument => "ERR Wrong argument for CLUSTER LEAVING. Use 'yes' or 'no'",
             CommandError::MoveForm => MOVE_FORM,
+            CommandError::MoveSubcommand => MOVE_SUBCOMMAND,
+            CommandError::EmptyRange => "ERR FROM is later than TO",
+            CommandError::NullInFilter => NULL_IN_FILTER,
             CommandError::PauseForm => PAUSE_FORM,
             CommandError::PurgeByBody => PURGE_BY_BODY,
             CommandError::QconfSubcommand => {

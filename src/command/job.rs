@@ -18,7 +18,7 @@ use crate::engine::{
 };
 use crate::types::extras::{self, MAX_KEY, set_attribute};
 use crate::types::value::{Value as _, ValueError};
-use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis, parse_instant};
+use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis};
 
 /// The list of job IDs that many commands take.
 pub(super) const IDS: ArgDoc = ArgDoc::optional("id", ArgType::Text, "a job ID").multiple();
@@ -267,7 +267,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         ArgType::Text,
         "instead of DELAY, a date such as 2027-03-01T09:00:00+02:00, or a Unix time; TTL counts from then",
         |options, value| {
-            options.at = Some(parse_instant(value).ok_or(CommandError::NotATime)?);
+            options.at = Some(arguments::instant(value).ok_or(CommandError::NotATime)?);
             Ok(())
         },
     ),

@@ -5,7 +5,8 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::topics::WHERE;
 use super::{arguments, options};
 use crate::engine::{MoveJobs, PolicyField, QConf, QueueRequest, Request};
-use crate::types::Args;
+use crate::types::value::{Value as _, ValueError};
+use crate::types::{Args, UnixMillis};
 
 pub(super) const QCONF: CommandSpec = CommandSpec {
     name: "qconf",
@@ -84,6 +85,12 @@ fn parse_qpurge(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     Ok(Request::Queue(QueueRequest::QPurge { queue: args.into_arg(1), filter }))
 }
 
+/// Words that an operator may try in place of STATE or STOP. MOVE would take them for the destination of all jobs.
+const GUESSED_SUBCOMMANDS: [&str; 13] = [
+    "status", "stat", "stats", "progress", "info", "help", "cancel", "abort", "pause", "resume", "all",
+    "bcast", "global",
+];
+
 /// Parses `MOVE queue STATE`, `MOVE queue STOP`, and `MOVE queue [to]` followed by pairs of option and value.
 /// The restriction is left empty, for the permission check to fill in.
 fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -98,6 +105,9 @@ fn parse_move(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if len == 3 && (is(2, "state") || is(2, "stop")) {
         let what = if is(2, "state") { MoveJobs::State } else { MoveJobs::Stop };
         return Ok(Request::Queue(QueueRequest::Move { from: args.into_arg(1), what, restriction: None }));
+    }
+    if len == 3 && GUESSED_SUBCOMMANDS.iter().any(|word| is(2, word)) {
+        return Err(CommandError::MoveSubcommand);
     }
     let names_target = len > 2 && !is(2, "count") && !is(2, "rate") && !is(2, "where");
     // By default all jobs move, and a rate of 0 selects the engine's default.
@@ -167,7 +177,14 @@ fn field(name: &[u8]) -> Result<PolicyField, CommandError> {
 
 fn value(name: &[u8], value: &[u8]) -> Result<(PolicyField, Box<[u8]>), CommandError> {
     let field = field(name)?;
-    let parsed = field.parse(value).map_err(|error| CommandError::PolicyValue {
+    // A stored time may be any number, so this is no part of the field's type.
+    let parsed = match field == PolicyField::PurgedUntil
+        && arguments::is_mistaken_time(value, UnixMillis::parse(&[value]).ok())
+    {
+        true => Err(ValueError::Expected("a Unix time in milliseconds")),
+        false => field.parse(value),
+    };
+    let parsed = parsed.map_err(|error| CommandError::PolicyValue {
         field: field.name(),
         error,
         value: value.to_vec(),

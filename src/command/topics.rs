@@ -12,7 +12,7 @@ use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{Binder, QueueRequest, ReadKept, ReplayJobs, Request, TopicRequest};
 use crate::types::extras::MAX_KEY;
-use crate::types::{Args, Ctime, Filter, parse_instant};
+use crate::types::{Args, Ctime, Filter};
 
 const TOPIC: ArgDoc = ArgDoc::required("topic", ArgType::Text, "a topic, or a prefix followed by *");
 const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the receiving queue");
@@ -166,7 +166,7 @@ fn created_at(text: &[u8]) -> Result<Ctime, CommandError> {
         let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
         return number.map(Ctime).ok_or(CommandError::NotACreation);
     }
-    parse_instant(text).map(Ctime::at).ok_or(CommandError::NotACreation)
+    arguments::instant(text).map(Ctime::at).ok_or(CommandError::NotACreation)
 }
 
 pub(super) const QREAD: CommandSpec = CommandSpec {
@@ -224,6 +224,9 @@ fn parse_replay(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     options::parse(&RANGE_OPTIONS[1..], &args, 2, &mut options, options::refuse)?;
     options::refuse_repeats(&args, 2)?;
     let RangeOptions { from, to, filter, into, name, .. } = options;
+    if from > to {
+        return Err(CommandError::EmptyRange);
+    }
     let list = args.list_from(0);
     let word = |at: usize| list.iter().nth(at);
     let name = name.and_then(word);

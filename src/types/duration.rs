@@ -13,7 +13,8 @@ const UNITS: [(&[&str], u64); 6] = [
 ];
 
 /// Reads a duration. A bare integer is seconds, as in RC1. Otherwise it is one or more numbers with units, the largest unit
-/// first: `250ms`, `1.5s`, `5min`, `1h30m`, `2 days`. Units may have any case. Fractions of a millisecond are rounded up.
+/// first: `250ms`, `1.5s`, `5min`, `1h30m`, `2 days`. Units may have any case, but `1M` is refused, since it may mean a month.
+/// Fractions of a millisecond are rounded up.
 ///
 /// A leading `+` and the empty string (zero) are accepted, because RC1 accepts them.
 pub fn parse_duration(text: &[u8]) -> Result<Millis, DurationError> {
@@ -57,10 +58,10 @@ pub(crate) fn duration_advice(command: &[Vec<u8>], error: &[u8]) -> Option<Strin
     ))
 }
 
-/// Returns the length of the unit called `name`, in any spelling and case.
+/// Returns the length of the unit called `name`, in any spelling and case except `M`.
 pub(crate) fn duration_unit(name: &[u8]) -> Option<Millis> {
     let is_named = |names: &[&str]| names.iter().any(|known| known.as_bytes().eq_ignore_ascii_case(name));
-    UNITS.iter().find(|(names, _)| is_named(names)).map(|(_, length)| Millis(*length))
+    UNITS.iter().find(|(names, _)| name != b"M" && is_named(names)).map(|(_, length)| Millis(*length))
 }
 
 /// Adds up the parts of a duration such as `1h30m`, in milliseconds. Saturates at `u64::MAX`.
@@ -74,7 +75,10 @@ fn sum_of_parts(mut rest: &[u8]) -> Result<u64, DurationError> {
             fraction = take_while(&mut rest, u8::is_ascii_digit);
         }
         rest = rest.trim_ascii_start();
-        let unit = duration_unit(take_while(&mut rest, u8::is_ascii_alphabetic));
+        let name = take_while(&mut rest, u8::is_ascii_alphabetic);
+        // Beside another unit, `M` can only mean minutes.
+        let is_only_part = last_unit == u64::MAX && rest.is_empty();
+        let unit = if is_only_part { duration_unit(name) } else { duration_unit(&name.to_ascii_lowercase()) };
         let has_number = !whole.is_empty() || !fraction.is_empty();
         // Each part needs a number, and a smaller unit than the part before.
         let Millis(unit) =
@@ -124,9 +128,10 @@ mod tests {
 
     #[test]
     fn ambiguous_forms_are_refused() {
-        for text in
-            ["1h30", "30m1h", "1m1m", "1,5s", "1.5.0s", ".s", "1month", "1y", "1h-5m", " 1s", "1s ", "1:30"]
-        {
+        for text in [
+            "1h30", "30m1h", "1m1m", "1,5s", "1.5.0s", ".s", "1month", "1M", "1y", "1h-5m", " 1s", "1s ",
+            "1:30",
+        ] {
             assert_eq!(parse_duration(text.as_bytes()), Err(DurationError::NotADuration), "{text}");
         }
         assert_eq!(parse_duration(b"-1h30m"), Err(DurationError::Negative));

@@ -45,6 +45,7 @@ pub struct Filter {
     /// Whether it has OR, parentheses or BODY.
     is_extended: bool,
     reads_body: bool,
+    compares_with_null: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -155,7 +156,8 @@ impl Filter {
             return Err(FilterError::TooLong);
         }
         let tokens = tokenize(text)?;
-        let mut parser = Parser { rest: &tokens, is_extended: false, body_conditions: 0 };
+        let mut parser =
+            Parser { rest: &tokens, is_extended: false, body_conditions: 0, compares_with_null: false };
         let root = parser.any(0)?;
         if !parser.rest.is_empty() {
             return expected(parser.rest, "AND or OR between two conditions");
@@ -166,6 +168,7 @@ impl Filter {
             root: root.into(),
             is_extended: parser.is_extended || reads_body,
             reads_body,
+            compares_with_null: parser.compares_with_null,
         })
     }
 
@@ -195,6 +198,12 @@ impl Filter {
 
     pub(crate) fn reads_body(&self) -> bool {
         self.reads_body
+    }
+
+    /// Whether a value is an unquoted `null` or `NaN`. It stands for that text, while a field that is null counts as
+    /// missing. Commands refuse such a filter, but a stored one keeps its meaning.
+    pub(crate) fn compares_with_null(&self) -> bool {
+        self.compares_with_null
     }
 
     /// Whether a job with these extras and this body passes.
@@ -345,6 +354,7 @@ struct Parser<'a> {
     rest: &'a [Token],
     is_extended: bool,
     body_conditions: usize,
+    compares_with_null: bool,
 }
 
 impl Parser<'_> {
@@ -391,7 +401,10 @@ impl Parser<'_> {
             }
             _ => Subject::Attribute(value(&mut self.rest, "the name of an attribute")?),
         };
-        Ok(Expression::condition(subject, test(&mut self.rest)?))
+        let (tokens, test) = (self.rest, test(&mut self.rest)?);
+        let values = &tokens[..tokens.len() - self.rest.len()];
+        self.compares_with_null |= values.iter().any(|value| value.is("null") || value.is("NaN"));
+        Ok(Expression::condition(subject, test))
     }
 
     /// Parses the path of a BODY condition. Dots and commas separate the keys, and a quoted token is one key.

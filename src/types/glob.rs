@@ -1,5 +1,18 @@
 //! Glob matching for names, as used by CONFIG GET and by ACL rules.
 
+/// Whether a queue's name looks like a pattern of another message broker, such as `a.#`, `a.>` or `a.*.b`. It would
+/// match only a queue with exactly that name, since the only wildcard of commands is one `*` at the end.
+pub(crate) fn has_foreign_wildcard(name: &[u8]) -> bool {
+    let mut segments = name.split(|byte| b".:/".contains(byte)).rev();
+    let last = segments.next().unwrap_or_default();
+    let is_wildcard = |segment: &[u8]| matches!(segment, b"#" | b">" | b"**");
+    let ends_with_wildcard = is_wildcard(last) && last != name;
+    let starts_with_star = name.starts_with(b"*") && name.len() > 1;
+    ends_with_wildcard
+        || starts_with_star
+        || segments.any(|segment| is_wildcard(segment) || segment.ends_with(b"*"))
+}
+
 /// Whether `text` matches `pattern`.
 ///
 /// `*` is any run of bytes, `?` one byte, `[a-c]` one of a set, `[^a-c]` one outside of it, and `\` escapes

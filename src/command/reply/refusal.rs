@@ -68,6 +68,15 @@ const MAXLEN_AT_TOPIC: &str = "ERR No job waits in a topic, so MAXLEN would limi
 const AGING_WITH_LIFO: &str = "ERR aging does not act with order lifo; set aging 0 or order fifo";
 const CANNOT_REPLACE: &str = "ERR The job with this key has started, and no other can follow it with WINDOW, PREPARED or AFTER, \
     or if it has RETRY 0; nothing was replaced";
+const NAMES_DEAD_LETTER_QUEUE: &str =
+    "ERR To select dead letters, name the queue or prefix that they came from, as in IN mail STATE dead";
+const FOREIGN_WILDCARD: &str = "ERR No queue has this name, and the only wildcard is one * at the end";
+const MOVE_OF_PATTERN: &str = "ERR MOVE takes no wildcard, and this node has no queue of this name; \
+    to redrive a prefix, use ENQUEUE IN prefix* STATE dead";
+const NO_DEAD_LETTER_QUEUE: &str = "ERR This is no dead-letter queue; name a destination, or the queue that has the dead letters, as in MOVE mail.dead";
+const NOTHING_TO_STOP: &str = "ERR This node has no such operation; send STOP to the node that began it";
+const NOTHING_RETAINED: &str =
+    "ERR This queue retains no jobs; REPLAY takes one queue that has keep and keep-body";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
 
@@ -137,6 +146,13 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::MaxlenAtTopic => MAXLEN_AT_TOPIC,
         Refusal::AgingWithLifo => AGING_WITH_LIFO,
         Refusal::CannotReplace => CANNOT_REPLACE,
+        Refusal::PartialLength { jobs, silent } => return partial_length(jobs, silent),
+        Refusal::NamesDeadLetterQueue => NAMES_DEAD_LETTER_QUEUE,
+        Refusal::ForeignWildcard => FOREIGN_WILDCARD,
+        Refusal::MoveOfPattern => MOVE_OF_PATTERN,
+        Refusal::NoDeadLetterQueue => NO_DEAD_LETTER_QUEUE,
+        Refusal::NothingToStop => NOTHING_TO_STOP,
+        Refusal::NothingRetained => NOTHING_RETAINED,
         Refusal::TooManyBindings => TOO_MANY_BINDINGS,
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",
@@ -180,6 +196,11 @@ fn field_error(field: PolicyField, text: &str) -> Cow<'static, [u8]> {
 
 fn retained_unanswered(nodes: u32) -> Cow<'static, [u8]> {
     owned(format!("NOREPL {nodes} of the nodes did not answer, so retained jobs may be missing. Try again"))
+}
+
+fn partial_length(jobs: u64, silent: u32) -> Cow<'static, [u8]> {
+    let (jobs, silent) = (counted(jobs, "job", "jobs"), counted(silent, "node", "nodes"));
+    owned(format!("PARTIAL {jobs} counted, but {silent} did not answer; QSTAT with GLOBAL accepts that"))
 }
 
 fn partial(jobs: u64, cause: PartialCause) -> Cow<'static, [u8]> {

@@ -1,9 +1,9 @@
 //! The engine's replies, as typed values. `command::reply` encodes them as RESP.
 
-use super::policy::PolicyField;
 use std::net::IpAddr;
 
 use super::effect::Rows;
+use super::policy::PolicyField;
 use super::request::states::JobState;
 use super::request::{PauseState, With};
 use super::schedule::definition::Schedule;
@@ -470,6 +470,25 @@ pub enum Refusal {
     AgingWithLifo,
     /// REPLACE has found a job that has started, and the new one cannot follow it.
     CannotReplace,
+    /// QLEN … GLOBAL lacks the answers of some nodes.
+    PartialLength {
+        /// The sum of the answers.
+        jobs: u64,
+        /// How many nodes did not answer.
+        silent: u32,
+    },
+    /// ENQUEUE IN or CANCEL IN has found nothing, and names the queue that dead letters are in.
+    NamesDeadLetterQueue,
+    /// No queue has the name, which looks like a pattern of another message broker.
+    ForeignWildcard,
+    /// No queue has the name that MOVE got, which looks like a pattern.
+    MoveOfPattern,
+    /// MOVE without a destination, for a queue that has no dead letters.
+    NoDeadLetterQueue,
+    /// STOP of a MOVE or REPLAY that this member of a cluster does not know.
+    NothingToStop,
+    /// REPLAY of a queue that retains no jobs.
+    NothingRetained,
     /// GROUP with RETRY 0 or ASYNC.
     GroupUnconfirmed,
     /// GROUP in a queue with `group-order strict`, while no majority of the nodes is reachable.

@@ -4,7 +4,7 @@
 use super::FeatureSet;
 use super::bulk::moving::Moves;
 use super::bulk::purge_guard::{Guard, Purge};
-use super::bulk::purge_names::{pattern_in, queue_meant_by};
+use super::bulk::purge_names;
 use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
@@ -90,17 +90,17 @@ impl FeatureSet {
         guard: Guard,
         out: &mut Effects,
     ) {
-        let is_other = |id| local.store.queues.name(id) != name;
-        match pattern_in(name) {
-            Some(_) if guard == Guard::Pending && !local.nodes.is_alone() => {
-                self.global_queries.check_purge_name(local, client, (name, filter), out)
-            }
+        if purge_names::is_doubtful(name) {
             // A transaction cannot wait for other nodes.
-            Some(pattern) if queue_meant_by(&local.store, name).is_some_and(is_other) => {
-                out.reply(client, Reply::NamesDeadLetters(pattern.into()))
+            if guard == Guard::Pending && !local.nodes.is_alone() {
+                return self.global_queries.check_purge_name(local, client, (name, filter), out);
             }
-            _ => self.purge(local, client, (name, Purge::Jobs(filter)), guard, out),
+            let found = purge_names::queue_meant_by(&local.store, name).map(|id| local.store.queues.name(id));
+            if let Some(refusal) = purge_names::refusal_of(name, found.as_slice()) {
+                return out.reply(client, refusal);
+            }
         }
+        self.purge(local, client, (name, Purge::Jobs(filter)), guard, out);
     }
 
     /// Continues a QPURGE whose name all nodes have checked, unless its client has disconnected.

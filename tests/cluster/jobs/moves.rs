@@ -180,3 +180,14 @@ fn a_job_that_is_moved_beside_a_frozen_holder_and_expires_gets_one_dead_letter()
         assert_eq!(net.jobs(), 3 * JOBS);
     }
 }
+
+#[test]
+fn stop_is_refused_by_a_node_that_has_not_begun_the_operation() {
+    let mut net = Net::cluster(3);
+    net.call_ok(0, "QCONF SET q keep 1h keep-body yes");
+    for (start, stop) in [("MOVE q other", "MOVE q STOP"), ("REPLAY q", "REPLAY q STOP")] {
+        net.call_ok(0, start);
+        assert!(net.call(1, stop).starts_with("-ERR This node has no such operation"), "{stop}");
+        net.call_ok(0, stop);
+    }
+}

@@ -28,6 +28,8 @@ fn nodes_that_do_not_answer_are_counted() {
     assert_eq!(net.await_answer(0, client, Millis(900)), None, "it has a second");
     let stat = net.await_answer(0, client, Millis(200)).expect("that is over");
     assert!(stat.contains("$3 len :2 ") && stat.contains("$5 nodes :2 $6 silent :1 $3 age :1000"), "{stat}");
+    let length = net.call_within(0, "QLEN q GLOBAL", Millis(1100));
+    assert!(length.starts_with("-PARTIAL 2 jobs counted, but 1 node did not answer"), "{length}");
     net.thaw(1);
     // The others notice the change only with its next heartbeat.
     net.drops_unknown = true;

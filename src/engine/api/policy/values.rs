@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn rates_parse_as_jobs_per_unit_of_time() {
         for (word, stored) in
-            [("100/s", "100/s"), ("7/M", "7/m"), ("1000/h", "1000/h"), ("0", "0"), ("0/m", "0")]
+            [("100/s", "100/s"), ("7/MIN", "7/m"), ("1000/h", "1000/h"), ("0", "0"), ("0/m", "0")]
         {
             let rate = Rate::parse(&[word.as_bytes()]).expect(word);
             assert_eq!(rate.show(), stored.as_bytes());

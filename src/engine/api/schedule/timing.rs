@@ -122,12 +122,15 @@ impl Timing {
             (_, [first, interval @ ..])
                 if ["EVERY", "@every"].iter().any(|word| word.eq_ignore_ascii_case(first)) =>
             {
-                format!("{} {}", first.trim_start_matches('@'), with_single_unit(&interval.join(" ")))
+                format!("{} {}", first.trim_start_matches('@'), with_single_unit(&interval.join(" "))?)
             }
             // A cron expression with a step, such as `0/15`.
             (_, [_, _, _, _, _]) if text.contains('/') => {
-                let plain: Vec<String> =
+                let mut plain: Vec<String> =
                     words.iter().enumerate().map(with_full_ranges).collect::<Result<_, _>>()?;
+                if needs_both_days(words[2], words[4]) {
+                    plain[4].insert(0, '+');
+                }
                 if plain == words { text.to_owned() } else { plain.join(" ") }
             }
             _ => text.to_owned(),
@@ -140,7 +143,10 @@ impl Timing {
         let zone = zone_named(zone)?;
         let (first, rest) = text.split_at_checked(6).unwrap_or((text, ""));
         if first.eq_ignore_ascii_case("EVERY ") {
-            let distance = parse_duration(rest.as_bytes()).ok().filter(|distance| *distance >= MIN_INTERVAL);
+            // A stored schedule may have `M` for minutes.
+            let distance = parse_duration(rest.to_ascii_lowercase().as_bytes())
+                .ok()
+                .filter(|distance| *distance >= MIN_INTERVAL);
             return distance
                 .map(|distance| Timing::Every(distance, zone))
                 .ok_or_else(|| TimingError::Distance(echo(rest)));
@@ -203,13 +209,22 @@ impl Timing {
     }
 }
 
-/// Rewrites an interval as one integer with a short unit: `1h30m` becomes `90m`. Other text is returned
-/// unchanged.
-fn with_single_unit(interval: &str) -> String {
+/// Rewrites an interval as one integer with a short unit: `1h30m` becomes `90m`.
+fn with_single_unit(interval: &str) -> Result<String, TimingError> {
     let unit = interval.trim_start_matches(|letter: char| letter.is_ascii_digit() || letter == '+');
     let is_single = ["", "ms", "s", "m", "h", "d"].iter().any(|known| known.eq_ignore_ascii_case(unit));
-    let span = parse_duration(interval.as_bytes()).ok().filter(|span| !is_single && *span <= Span32::MAX);
-    span.map_or(interval.to_owned(), |span| String::from_utf8_lossy(&Span32::new(span).show()).into_owned())
+    let span = parse_duration(interval.as_bytes()).map_err(|_| TimingError::Distance(echo(interval)))?;
+    Ok(match is_single || span > Span32::MAX {
+        true => interval.to_owned(),
+        false => String::from_utf8_lossy(&Span32::new(span).show()).into_owned(),
+    })
+}
+
+/// Whether a day must match both of these fields, which a `+` before the day of the week tells `croner`. In Vixie cron,
+/// either field suffices only if neither begins with `*`.
+fn needs_both_days(of_month: &str, of_week: &str) -> bool {
+    let fields = [of_month, of_week];
+    fields.iter().any(|field| field.starts_with('*')) && !fields.contains(&"*") && !of_week.starts_with('+')
 }
 
 /// Rewrites field `at` of an expression with explicit ranges: `0/15` becomes `0-59/15`. Rejects a step that
@@ -426,6 +441,21 @@ mod tests {
             );
         }
         assert!(Timing::parse("*/90 * * * *", "").is_ok(), "a stored schedule still loads");
+    }
+
+    #[test]
+    fn a_day_field_with_a_star_narrows_the_other_unless_an_earlier_release_has_stored_it() {
+        let next = |text: &str| times(text, "", "2027-03-01T12:00:00Z", 1).remove(0);
+        for (text, new, stored) in [
+            ("0 0 */1 * mon", "2027-03-08", "2027-03-02"),
+            ("0 0 */2 * mon", "2027-03-15", "2027-03-03"),
+            ("0 0 20 * */1", "2027-03-20", "2027-03-02"),
+            ("0 0 1-31/2 * mon", "2027-03-03", "2027-03-03"),
+        ] {
+            assert_eq!(next(&Timing::stored_text(text, "").expect(text))[..10], *new, "{text}");
+            assert_eq!(next(text)[..10], *stored, "{text}");
+        }
+        assert_eq!(next("EVERY 1M"), "2027-03-01T12:01:00+00:00");
     }
 
     #[test]

@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use super::error_group::GroupSearch;
+use super::mistakes;
 use super::moving::{self, MOST_IN_TRANSIT};
 use super::names::{self, KnownQueues, Meaning, NameReports};
 use super::turns::{BulkCall, Turn, Turns, UserName};
@@ -93,6 +94,8 @@ struct Operation {
     /// How many jobs it names by their IDs, if it does. It is then complete as soon as that many are handled.
     named: Option<u64>,
     tally: Tally,
+    /// The reply in place of a count of 0.
+    if_none: Option<Refusal>,
     /// While it runs for the exact name: the command, its deadline, and what the nodes say about that name.
     maybe_prefix: Option<Box<(BulkCall, UnixMillis, NameReports)>>,
 }
@@ -227,7 +230,8 @@ impl BulkOperations {
             (call, local.nodes.query_recipients().intersection(nodes));
         let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
         let named = (named > 0).then_some(named);
-        let operation = Operation { client, user, named, tally: Tally::default(), maybe_prefix };
+        let if_none = mistakes::refusal_if_none(&local.store, order, &search);
+        let operation = Operation { client, user, named, tally: Tally::default(), if_none, maybe_prefix };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
@@ -426,7 +430,7 @@ impl BulkOperations {
     /// Replies to a finished operation, or has it run again for a prefix. A plain count guarantees that no matching job
     /// was skipped; otherwise the reply is PARTIAL.
     fn finish(&mut self, local: &mut Local, gathered: Gathered<Operation>, out: &mut Effects) {
-        let (Operation { client, user, named, tally, maybe_prefix }, missing) = match gathered {
+        let (Operation { client, user, named, tally, if_none, maybe_prefix }, missing) = match gathered {
             Gathered::Complete(operation) => (operation, 0),
             Gathered::Partial(operation, missing) => (operation, missing.len()),
         };
@@ -447,6 +451,7 @@ impl BulkOperations {
             }
             Some((Meaning::Unknown, _)) => Reply::Refused(Refusal::MemberTooOld),
             Some((Meaning::Prefix, _)) => count_reply(0, cause.or(Some(PartialCause::Busy))),
+            _ if let (0, None, Some(why)) = (tally.jobs, cause, if_none) => Reply::Refused(why),
             Some((Meaning::Queue, _)) | None => count_reply(tally.jobs, cause),
         };
         if let Some(user) = user {

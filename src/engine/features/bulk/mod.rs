@@ -3,6 +3,7 @@
 pub(crate) mod by_state;
 mod error_group;
 pub(crate) mod matches;
+mod mistakes;
 pub(crate) mod moving;
 mod names;
 pub(crate) mod purge;

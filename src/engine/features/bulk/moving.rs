@@ -17,6 +17,7 @@
 use std::collections::BTreeSet;
 
 use super::matches::{Matches, SEARCH_EVERY, SEARCH_PAUSE, matches_request};
+use super::mistakes;
 use crate::bus::{MAX_JOBS, Message};
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::capacity;
@@ -158,6 +159,11 @@ impl Moves {
         match (request, tasks.iter().position(|task| *task.from == *from)) {
             (MoveJobs::Start { .. }, _) if local.nodes.is_leaving() => Reply::Refused(Refusal::Leaving),
             (MoveJobs::Start { .. }, Some(at)) if tasks[at].is_running => Reply::Refused(Refusal::IsMoving),
+            (MoveJobs::Start { to, .. }, _)
+                if let Err(why) = mistakes::check_move(&local.store, from, *to) =>
+            {
+                Reply::Refused(why)
+            }
             (MoveJobs::Start { to, count, rate, filter }, known) => {
                 known.into_iter().for_each(|at| drop(tasks.remove(at)));
                 if !task_limit::make_space_for_task(tasks, restriction.as_deref()) {
@@ -203,6 +209,7 @@ impl Moves {
                 self.state_of_move(local, at)
             }
             (MoveJobs::State, Some(at)) => self.state_of_move(local, at),
+            (MoveJobs::Stop, None) if !local.nodes.is_alone() => Reply::Refused(Refusal::NothingToStop),
             (MoveJobs::State | MoveJobs::Stop, None) => Reply::Words(Vec::new()),
         }
     }
@@ -514,6 +521,6 @@ fn move_job(
 }
 
 /// Returns the queue in which a job was dead-lettered, if it is or was a dead letter.
-fn original_queue<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
+pub(super) fn original_queue<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     dead_letter_source(extras).or(extras.get(ORIGINAL_QUEUE))
 }

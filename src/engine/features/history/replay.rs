@@ -22,6 +22,7 @@ use crate::engine::features::task_limit::{self, UserTask};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::effort::Effort;
+use crate::engine::store::Store;
 use crate::engine::store::retained::{REPLAY_ELSEWHERE_KEY_PREFIX, REPLAY_KEY_PREFIX};
 use crate::types::extras::{ATTRIBUTES, GROUP, PLACE};
 use crate::types::{BodyArg, Ctime, Extras, Filter, JobId, Millis, RetainedJob, UnixMillis};
@@ -198,11 +199,18 @@ impl Replays {
         let tasks = &mut self.tasks;
         let known = tasks.iter().position(|task| *task.queue == *queue);
         let ReplayJobs::Start { from, to, into, filter, name } = what else {
-            if let (ReplayJobs::Stop, Some(at)) = (what, known) {
-                tasks[at].stage = Stage::Ended;
+            match (what, known) {
+                (ReplayJobs::Stop, Some(at)) => tasks[at].stage = Stage::Ended,
+                (ReplayJobs::Stop, None) if !local.nodes.is_alone() => {
+                    return out.reply(client, Reply::Refused(Refusal::NothingToStop));
+                }
+                _ => {}
             }
             return out.reply(client, known.map_or(Reply::Words(Vec::new()), |at| tasks[at].state()));
         };
+        if !may_have_retained_jobs(&local.store, queue) {
+            return out.reply(client, Reply::Refused(Refusal::NothingRetained));
+        }
         let into = into.unwrap_or(queue);
         // A running replay may be restarted under its name, and then still covers its original range.
         let running = known.map(|at| &tasks[at]).filter(|task| task.is_running());
@@ -342,6 +350,13 @@ impl Replays {
         self.tasks.insert(at, task);
         local.store.agenda.work_by(local.store.now + Millis(1));
     }
+}
+
+/// Whether the queue retains jobs, or this node still has some from an earlier policy.
+fn may_have_retained_jobs(store: &Store, queue: &[u8]) -> bool {
+    // REPLAY takes no prefix, so the policy of one does not count.
+    store.queues.policy_named(queue).keep_body && !queue.ends_with(b"*")
+        || store.outcomes.retained.range(queue, Ctime(0), Ctime(u64::MAX)).next().is_some()
 }
 
 /// Sorts the rows of a page into lanes: one per group, ordered by sequence number, and one per ungrouped job.

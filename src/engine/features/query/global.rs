@@ -2,7 +2,7 @@
 //!
 //! The node that receives the command asks the others. It replies when all have answered, or after one second with the
 //! answers that it has. No statistics need to be gossiped, and they are never older than the request. The reply counts
-//! the nodes that did not answer, which include RC1 nodes.
+//! the nodes that did not answer, which include RC1 nodes. For QLEN it is an error if there are any.
 //!
 //! A scan orders queues by a hash of their name, which all nodes compute identically. Each node returns its next queues
 //! in that order, and queues beyond the end of any node's incomplete page are left to the next call. A node builds an
@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::bus::Message;
 use crate::engine::api::reply::{GlobalAbout, GlobalFigures};
 use crate::engine::api::request::Global;
-use crate::engine::api::{ClientId, Effects, Outgoing, Reply};
-use crate::engine::features::bulk::purge_names::{pattern_in, queue_meant_by};
+use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
+use crate::engine::features::bulk::purge_names::{queue_meant_by, refusal_of};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, Gather, Gathered, QueueId, WaitsFor};
 use crate::engine::store::queue_table::scan_order::scan_position;
@@ -224,11 +224,9 @@ fn answer_request(local: &mut Local, gathered: Gathered<PendingRequest>, out: &m
         Gathered::Partial(pending, missing) => (pending, missing.len()),
     };
     if let (Some(name), Some(filter)) = (&pending.name, pending.purge.take()) {
-        let has_queue = pending.queues.values().any(|queue| queue.name == *name);
-        return match pattern_in(name).filter(|_| !has_queue && !pending.queues.is_empty()) {
-            Some(pattern) => {
-                local.rt.blocked.answer(pending.client, Reply::NamesDeadLetters(pattern.into()), out)
-            }
+        let found = Vec::from_iter(pending.queues.values().map(|queue| &*queue.name));
+        return match refusal_of(name, &found) {
+            Some(refusal) => local.rt.blocked.answer(pending.client, refusal, out),
             None => local.store.emit(Event::PurgeNameChecked {
                 client: pending.client,
                 name: name.clone(),
@@ -300,6 +298,11 @@ impl PendingRequest {
 
     /// Builds the reply from the merged answers. `silent` is the number of nodes that did not answer.
     fn answer(mut self, silent: u32, now: UnixMillis) -> Reply {
+        // The reply to QLEN has no field for silent nodes.
+        if silent > 0 && matches!(self.about, GlobalAbout::Len) {
+            let jobs = self.queues.values().map(|queue| queue.len).sum();
+            return Reply::Refused(Refusal::PartialLength { jobs, silent });
+        }
         self.queues.retain(|(place, _), _| *place <= self.scanned);
         // A silent node may have the queue, so the reply must not say that there is none.
         if let Some(name) = self.name.filter(|_| silent > 0 && self.queues.is_empty()) {
