@@ -68,6 +68,8 @@ pub(super) fn once(
 pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) -> io::Result<Exit> {
     let (mut exit, mut docs) = (Exit::Success, None);
     let (mut input, mut lines) = (Input::new(input), Vec::new().into_iter());
+    // The line of the MULTI that has had no EXEC yet.
+    let mut open_transaction = None;
     for number in 1_u64.. {
         // One read can yield several command lines.
         if lines.len() == 0 {
@@ -84,7 +86,11 @@ pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) 
             }
         };
         prompt::warn_of_misplaced_option(&command);
+        if ["exec", "discard", "reset"].iter().any(|name| is(&command, name)) {
+            open_transaction = None;
+        }
         match ask(session, &mut docs, printer, &command)? {
+            Outcome::Answered if is(&command, "multi") => open_transaction = Some(number),
             Outcome::Answered => {}
             Outcome::Refused(text, advice) => {
                 let advice = advice.map_or(String::new(), |advice| format!(": {advice}"));
@@ -96,6 +102,10 @@ pub(super) fn lines(session: &mut Session, printer: &Printer, input: impl Read) 
                 return Ok(Exit::Disconnected);
             }
         }
+    }
+    if let Some(number) = open_transaction {
+        eprintln!("line {number}: MULTI has no EXEC, so the commands after it did not run");
+        exit = Exit::Refused;
     }
     Ok(exit)
 }
@@ -120,10 +130,13 @@ fn ask(
     }
     mistakes::point_to_dead_letter(session, command, &reply);
     let advice = mistakes::advice(command, &reply).or_else(|| prompt::advice(docs, session, command, &reply));
-    Ok(match reply {
-        Reply::Error(text) => Outcome::Refused(text, advice),
-        _ => Outcome::Answered,
-    })
+    Ok(errors_in(&reply).next().map_or(Outcome::Answered, |text| Outcome::Refused(text.to_vec(), advice)))
+}
+
+/// Returns the text of an error reply, or those of the commands that have failed in the reply to EXEC.
+pub(super) fn errors_in(reply: &Reply) -> impl Iterator<Item = &[u8]> {
+    let replies = reply.elements().unwrap_or(std::slice::from_ref(reply));
+    replies.iter().filter_map(|reply| if let Reply::Error(text) = reply { Some(&text[..]) } else { None })
 }
 
 /// Builds the error message for a connection that was lost while `command` was in progress.

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use crate::cli::Exit;
+use crate::cli::batch::errors_in;
 use crate::cli::cluster::Fault;
 use crate::cli::input::Input;
 use crate::client::connection::{Lost, Writer};
@@ -116,7 +117,7 @@ impl Counts {
 
     fn take(&mut self, reply: &Reply) {
         self.replies += 1;
-        if let Reply::Error(text) = reply {
+        for text in errors_in(reply) {
             self.errors += 1;
             if self.errors <= ERRORS_SHOWN {
                 eprintln!("reply {}: {}", self.replies, String::from_utf8_lossy(text));

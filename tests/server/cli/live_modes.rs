@@ -317,3 +317,19 @@ fn top_shows_the_cluster_and_quits_on_q() {
     let piped = disque(&servers[0], &["--top"]).output().expect("the client runs");
     assert_eq!(piped.status.code(), Some(2), "it needs a terminal");
 }
+
+#[test]
+fn a_transaction_that_fails_or_is_left_open_exits_1() {
+    let server = Server::start(&[]);
+    let failing = "MULTI\nADDJOB q x 0\nADDJOB q x 0 TTL 0\nEXEC\n";
+    for (args, input, code, said) in [
+        (&[][..], failing, 1, "line 4: ERR TTL must be a number > 0"),
+        (&["--pipe"], failing, 1, "reply 4: ERR TTL must be a number > 0"),
+        (&[], "PING\nMULTI\nADDJOB q x 0\n", 1, "line 2: MULTI has no EXEC"),
+        (&[], "MULTI\nADDJOB q x 0\nEXEC\nMULTI\nDISCARD\n", 0, ""),
+    ] {
+        let output = piped(&server, args, input.as_bytes());
+        assert_eq!(output.status.code(), Some(code), "{args:?} {input}");
+        assert!(String::from_utf8_lossy(&output.stderr).contains(said), "{output:?}");
+    }
+}
