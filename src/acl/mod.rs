@@ -15,6 +15,7 @@ mod category;
 mod command_set;
 mod merge;
 pub(crate) mod needs;
+pub(crate) mod quotes;
 mod redis;
 mod revocation;
 mod rules;

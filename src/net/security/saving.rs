@@ -129,10 +129,17 @@ impl Saving {
     }
 
     /// Starts the thread that reads the file for the next ACL LOAD, if there is one.
-    fn begin_load(&mut self, config: &Configuration, waker: &Arc<Waker>) -> Option<SaveStep> {
+    fn begin_load(
+        &mut self,
+        engine: &Engine,
+        config: &Configuration,
+        waker: &Arc<Waker>,
+    ) -> Option<SaveStep> {
         let client = self.loaders.pop_front()?;
-        let begun = aclfile(config)
-            .and_then(|path| in_thread(waker, move || read_users(&path)).map_err(|error| os_text(&error)));
+        let last_read = engine.stored().users_in_file().clone();
+        let begun = aclfile(config).and_then(|path| {
+            in_thread(waker, move || read_users(&path, &last_read)).map_err(|error| os_text(&error))
+        });
         match begun {
             Ok((_, receiver)) => self.stage = Stage::Reading(client, receiver),
             Err(why) => return Some(SaveStep::Load(client, Err(why))),
@@ -198,7 +205,7 @@ impl Security {
     ) -> Option<SaveStep> {
         let saving = &mut self.saving;
         match &mut saving.stage {
-            Stage::Idle if saving.next_clients.is_empty() => saving.begin_load(config, waker),
+            Stage::Idle if saving.next_clients.is_empty() => saving.begin_load(engine, config, waker),
             Stage::Reading(client, receiver) => {
                 let (client, file) = (*client, receiver.try_recv().ok()?);
                 // The load replaces the record of the file, which outdates the copy of an earlier save.

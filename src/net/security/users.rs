@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use super::Security;
 use super::saving::interrupted_save;
+use crate::acl::quotes::check_quotes;
 use crate::acl::{Revocation, Users, merge_edit, migrate_file_users};
 use crate::config::Configuration;
 use crate::engine::{ClientId, Engine, UserRules, UsersChange};
@@ -46,7 +47,7 @@ impl Security {
         now: UnixMillis,
     ) -> Result<UsersChange, String> {
         let path = aclfile(config)?;
-        let UsersFile { text, users: file } = read_users(&path)?;
+        let UsersFile { text, users: file } = read_users(&path, engine.stored().users_in_file())?;
         let mut edits = difference(engine.stored().users_in_file(), &file);
         // Differences that an unfinished ACL SAVE has made are not edits. `saved` is what it was writing. A changed
         // line is an edit only if the save had other rules, and a missing line only if the save had that user.
@@ -130,7 +131,7 @@ impl Security {
         let Some(path) = aclfile(config).ok().filter(|_| !self.may_change_aclfile()) else { return done() };
         let known = engine.stored().users_in_file().clone();
         let compare = move || {
-            match read_users(&path) {
+            match read_users(&path, &known) {
                 Ok(file) if file.users == known => {}
                 Ok(_) => tracing::warn!("a reload does not apply the edits of aclfile; run ACL LOAD"),
                 Err(error) => tracing::warn!(error, "aclfile is unusable, so the next start will fail"),
@@ -317,13 +318,14 @@ pub(super) struct UsersFile {
     users: UserRules,
 }
 
-pub(super) fn read_users(path: &Path) -> Result<UsersFile, String> {
+pub(super) fn read_users(path: &Path, last_read: &UserRules) -> Result<UsersFile, String> {
     let text = std::fs::read(path).map_err(|error| {
         format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
     })?;
     let mut users = Users::default();
-    let warnings =
-        users.load_with_warnings(&text).map_err(|why| format!("aclfile {}: {why}", path.display()))?;
+    let warnings = check_quotes(&text, last_read)
+        .and_then(|()| users.load_with_warnings(&text))
+        .map_err(|why| format!("aclfile {}: {why}", path.display()))?;
     for warning in warnings {
         tracing::warn!("aclfile {}: {warning}", path.display());
     }

@@ -8,8 +8,8 @@ use disque::resp::Value;
 use crate::budget::is_full;
 use crate::clusters::{join, wait_until_joined};
 use crate::security::acl::{OPEN_DEFAULT, all_text};
-use crate::support::{Scratch, Server};
-use crate::tools::{launch, launch_at, let_pass, signal, wait_until, words};
+use crate::support::{Scratch, Server, free_port};
+use crate::tools::{launch, launch_at, let_pass, run_to_end, signal, wait_until, words};
 
 const OTHER: &str = "user other on >other ~q +@all\n";
 const LEAKED: &str = "user mailer on >leaked ~q +@all\n";
@@ -373,4 +373,32 @@ fn the_audit_log_names_the_users_that_a_start_has_changed() {
             r#"[0 startup aclfile] "ACL" "DELUSER" "mailer""#,
         ]
     );
+}
+
+#[test]
+fn quotes_are_refused_unless_the_file_has_had_them_before() {
+    const REMEDY: &str = "line 3: write names, passwords and patterns without quotes";
+    let mut node = Node::new();
+    for line in ["user mailer on >\"secret\"", "user 'mailer' on >secret", "user mailer on >secret %R~\"q\""]
+    {
+        node.write_users(&format!("{line}\n"));
+        assert!(all_text(&node.server().connect().run("ACL LOAD")).contains(REMEDY), "{line}");
+    }
+    let start = run_to_end(
+        Scratch::new().path(),
+        &[
+            "--port",
+            &free_port().to_string(),
+            "--aclfile",
+            &format!("{}/users.acl", node.dir.path().display()),
+        ],
+        b"",
+    );
+    assert!(start.stderr.contains(REMEDY), "{start:?}");
+    // This stores what an earlier release has made of the line below.
+    node.run(r#"ACL SETUSER mailer on '>"secret"' ~q +@all"#);
+    node.run("ACL SAVE");
+    node.write_users("user mailer on >\"secret\" >it's\" ~q +@all\n");
+    node.restart();
+    node.run(r#"AUTH mailer '"secret"'"#);
 }
