@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::{fs, io};
 
 use mio::event::Source;
-use mio::net::{TcpListener, UnixListener};
+use mio::net::{TcpListener, UnixListener, UnixStream};
 use mio::{Interest, Registry, Token};
 use nix::errno::Errno;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -76,6 +76,9 @@ impl fmt::Display for ListenError {
             }
             (Place::Unix(_), io::ErrorKind::AlreadyExists) => {
                 " (move it away, or choose another path with --unixsocket)"
+            }
+            (Place::Unix(_), io::ErrorKind::AddrInUse) => {
+                " (is another server running? choose another path with --unixsocket)"
             }
             (Place::Unix(_), _) => " (choose another path with --unixsocket)",
             (_, io::ErrorKind::PermissionDenied) => " (ports below 1024 need privileges)",
@@ -166,15 +169,19 @@ fn open_one(addr: SocketAddr, backlog: i32) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Opens the Unix socket. Replaces an existing socket file, such as one left by a dead server, but no other kind of
-/// file.
+/// Opens the Unix socket. Replaces the socket file that a dead server has left, but no other file.
 pub(crate) fn open_unix(path: &Path, permissions: u32) -> Result<Listener, ListenError> {
     let open = || -> io::Result<UnixListener> {
         if let Ok(found) = fs::symlink_metadata(path) {
             if !found.file_type().is_socket() {
                 return Err(io::Error::new(io::ErrorKind::AlreadyExists, "the file exists and is no socket"));
             }
-            fs::remove_file(path)?;
+            // The stream does not block, so `WouldBlock` means that a listener's backlog is full.
+            match UnixStream::connect(path).map_err(|error| (error.kind(), error)) {
+                Err((io::ErrorKind::ConnectionRefused, _)) => fs::remove_file(path)?,
+                Ok(_) | Err((io::ErrorKind::WouldBlock, _)) => return Err(Errno::EADDRINUSE.into()),
+                Err((_, error)) => return Err(error),
+            }
         }
         let listener = UnixListener::bind(path)?;
         if permissions != 0 {

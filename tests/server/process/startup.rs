@@ -352,6 +352,16 @@ fn a_second_server_in_the_same_directory_takes_nothing_from_the_first() {
     assert_eq!(ask(&dir.path().join("s.sock"), b"PING\r\nQUIT\r\n"), "+PONG\r\n+OK\r\n");
 }
 
+#[test]
+fn a_second_server_does_not_take_the_unix_socket_of_the_first() {
+    let dir = Scratch::new();
+    let path = dir.path().join("s.sock");
+    let args = ["--port", "0", "--unixsocket", path.to_str().expect("it is text")];
+    let _server = Server::start_in(Scratch::new(), &args);
+    refused(dir.path(), &args, &["s.sock", "is another server running?"]);
+    assert_eq!(ask(&path, b"PING\r\nQUIT\r\n"), "+PONG\r\n+OK\r\n");
+}
+
 /// Whether the system probes connections to this local port: column `tr` of `/proc/net/tcp`.
 fn keeps_alive(port: u16) -> bool {
     let local = format!(":{port:04X}");
