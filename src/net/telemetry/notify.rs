@@ -129,17 +129,31 @@ fn dashboard_url(config: &Configuration) -> String {
 /// notice the missing message by itself.
 pub(in crate::net) fn send_state(state: State) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|socket| !socket.is_empty()) else { return };
-    if let Err(error) = send(&socket, state.message()) {
+    warn_of_failure(&socket, send(&socket, state));
+}
+
+fn warn_of_failure(socket: &OsStr, result: io::Result<()>) {
+    if let Err(error) = result {
         tracing::warn!(%error, socket = %socket.display(), "cannot tell the service manager");
     }
 }
 
-/// Sends without waiting: a manager whose queue is full must not stop the event loop.
-fn send(socket: &OsStr, message: &str) -> io::Result<()> {
-    let datagram = UnixDatagram::unbound()?;
+/// Sends without waiting: a manager whose queue is full must not stop the event loop. Without `Ready`, the manager
+/// would kill the server, so a thread then waits to send that, at most until the process ends.
+fn send(socket: &OsStr, state: State) -> io::Result<()> {
+    let (datagram, address) = (UnixDatagram::unbound()?, address(socket)?);
+    let send =
+        move |datagram: &UnixDatagram| datagram.send_to_addr(state.message().as_bytes(), &address).map(drop);
     datagram.set_nonblocking(true)?;
-    datagram.send_to_addr(message.as_bytes(), &address(socket)?)?;
-    Ok(())
+    match send(&datagram) {
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock && state == State::Ready => {
+            datagram.set_nonblocking(false)?;
+            let socket = socket.to_owned();
+            let thread = std::thread::Builder::new().name("notify".to_owned());
+            thread.spawn(move || warn_of_failure(&socket, send(&datagram))).map(drop)
+        }
+        result => result,
+    }
 }
 
 /// Parses a socket path, or a name in Linux's abstract namespace if it starts with `@`.

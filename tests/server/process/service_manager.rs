@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use disque::resp::Value;
 
 use crate::support::{Scratch, Server, free_port};
-use crate::tools::{PROGRAM, answers, launch, signal, text, wait_until, words};
+use crate::tools::{PROGRAM, answers, launch, launch_after, signal, text, wait_until, words};
 
 /// The end of the socket that a service manager holds.
 struct Manager {
@@ -206,4 +206,20 @@ fn log_lines_have_their_priority_only_in_the_journal() {
         });
         assert_eq!(found, prefixes, "{log}");
     }
+}
+
+#[test]
+fn ready_is_sent_once_a_full_socket_has_space() {
+    let dir = Scratch::new();
+    let manager = Manager::at_path(dir.path());
+    // A sender has a limit of its own, so new ones are needed until the receiver is full.
+    let fills = || {
+        let sender = UnixDatagram::unbound().expect("a socket can be made");
+        sender.set_nonblocking(true).expect("an option can be set");
+        std::iter::from_fn(|| sender.send_to(b"other", &manager.name).ok()).count() > 0
+    };
+    while fills() {}
+    let server = launch_after(&format!("export NOTIFY_SOCKET={}", manager.name), "");
+    assert_eq!(server.connect().run("QLEN q"), Value::Int(0));
+    while manager.hear() != READY {}
 }
