@@ -51,10 +51,11 @@ pub use api::input::{
     UserRules, UsersChange, Via,
 };
 pub use api::policy::{PolicyField, policy_manual};
+pub use api::refusal::{PartialCause, Refusal};
 pub(crate) use api::reply::StatusReport;
 pub use api::reply::{
-    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, PartialCause,
-    QueueDetails, QueueFacts, Refusal, Reply, ScheduleDetails,
+    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
+    Reply, ScheduleDetails,
 };
 pub(crate) use api::request::ShowGlobal;
 pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};

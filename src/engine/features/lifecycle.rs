@@ -6,7 +6,7 @@ use super::bulk::moving::Moves;
 use super::bulk::purge_guard::{Guard, Purge};
 use super::bulk::purge_names;
 use crate::engine::admission::unique::KeyLookups;
-use crate::engine::api::{ClientId, Effects, Reply};
+use crate::engine::api::{ClientId, Effects};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::{Bulk, Lifecycle};

@@ -17,7 +17,7 @@ use super::{
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
-use crate::engine::api::reply::PartialCause;
+use crate::engine::api::refusal::PartialCause;
 use crate::engine::api::{
     AddJob, AddUnique, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique,
 };

@@ -4,7 +4,7 @@
 //! Commands that can produce such a reply check its size before they build it.
 
 use super::Effects;
-use crate::engine::api::reply::{Refusal, Reply};
+use crate::engine::api::{Refusal, Reply};
 
 /// The lower bound of the limit. Socket buffers hold a few megabytes, so smaller replies can be sent whatever
 /// `maxmemory-clients` is.

@@ -15,7 +15,7 @@ use super::moving::{self, MOST_IN_TRANSIT};
 use super::names::{self, KnownQueues, Meaning, NameReports};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::Message;
-use crate::engine::api::reply::PartialCause;
+use crate::engine::api::refusal::PartialCause;
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
