@@ -1,7 +1,7 @@
 //! Gives each command that takes a queue a plain name, a prefix, a topic and a dead-letter queue.
 //!
-//! The command must reach the job behind the name, or have a reason in this table why it takes the name
-//! literally. The introduction of `docs/reference/commands/queues.md` says the same to users.
+//! The command must reach the job behind the name, refuse the name, or have a reason in this table why it takes
+//! the name literally. The introduction of `docs/reference/commands/queues.md` says the same to users.
 
 use disque::command::COMMANDS;
 use disque::resp::Value;
@@ -19,8 +19,10 @@ enum Expected {
     Acts,
     /// The command reaches no job behind the name, for this reason.
     Literal(&'static str),
+    /// The command would reach none, and says so.
+    Refuses,
 }
-use Expected::{Acts, Literal};
+use Expected::{Acts, Literal, Refuses};
 
 const RC1: Expected = Literal("RC1 takes any bytes for a name");
 const OWN_JOBS: Expected = Literal("a bound queue has its own jobs and policy, and may serve other topics");
@@ -48,11 +50,11 @@ const ROWS: [Row; 22] = [
     ("CANCEL IN N STATE waiting", "QLEN Q", ":0", [Acts, Acts, OWN_JOBS, Acts]),
     ("GETJOB FROM Q; ENQUEUE IN N STATE working", "QLEN Q", ":1", [Acts, Acts, OWN_JOBS, Acts]),
     ("PAUSE N out bcast", "QSTAT Q", "\"held-by\" \"pause\"", [Acts; 4]),
-    ("QCONF SET N in-flight 7", "QCONF GET Q in-flight", "7", [Acts, Acts, OWN_JOBS, Acts]),
+    ("QCONF SET N in-flight 7", "QCONF GET Q in-flight", "7", [Acts, Acts, Refuses, Acts]),
     ("QPURGE N", "QLEN Q", ":0", [Acts, Acts, OWN_JOBS, Acts]),
-    ("MOVE N target", "QLEN target", ":1", [Acts, ONE_QUEUE, OWN_JOBS, Acts]),
+    ("MOVE N target", "QLEN target", ":1", [Acts, Refuses, OWN_JOBS, Acts]),
     ("FINISH; QREAD N WHERE a=1", "", "body", [Acts, ONE_QUEUE, Acts, Acts]),
-    ("FINISH; REPLAY N INTO target", "QPEEK target 9", "body", [Acts, ONE_QUEUE, Acts, Acts]),
+    ("FINISH; REPLAY N INTO target", "QPEEK target 9", "body", [Acts, Refuses, Acts, Acts]),
     ("QBIND N copy; QUNBIND N copy; QBIND N copy; QBINDINGS N", "", "copy", [Acts; 4]),
 ];
 
@@ -65,7 +67,7 @@ impl Node {
         node.run("QCONF SET * keep 1h keep-body yes");
         node.run("QBIND topic bound");
         for queue in ["plain", "api.acme", "topic", "failing", "source"] {
-            node.run(&format!("ADDJOB {queue} body 0 DEDUP key ATTR a 1"));
+            node.run(&format!("ADDJOB {queue} body 0 DEDUP key WINDOW 1m ATTR a 1"));
         }
         let failing = node.fetch("failing");
         node.run(&format!("NACK {failing} DEAD"));
@@ -116,6 +118,7 @@ fn each_command_acts_on_a_name_or_has_a_reason_to_take_it_literally() {
             let holds = match expected {
                 Acts => !is_refused && has_acted,
                 Literal(reason) => !reason.is_empty() && !is_refused && !has_acted,
+                Refuses => is_refused && !has_acted,
             };
             if !holds {
                 wrong.push(format!(
