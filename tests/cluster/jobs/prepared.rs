@@ -96,7 +96,7 @@ fn the_commit_of_a_replacement_spares_a_job_that_runs_at_another_node() {
     assert_eq!(net.call(2, &format!("ENQUEUE {new}")), ":1");
     net.run(Millis(100));
     assert_eq!(net.call(0, &format!("WORKING {old}")), ":300");
-    assert_eq!(net.holders(&new), 0);
+    assert_eq!(net.holders(&new), 3, "a committed job is never dropped for a running one");
 }
 
 #[test]

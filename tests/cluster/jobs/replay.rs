@@ -84,6 +84,7 @@ fn a_replay_repeats_its_refused_jobs_while_another_replay_runs() {
     let mut net = with_kept_jobs(1, 3);
     net.call(0, "PAUSE again in");
     net.call(0, "REPLAY q INTO again");
+    net.call(0, "QCONF SET other keep-body yes");
     net.call(0, "REPLAY other");
     net.run(Millis(100));
     assert!(net.call(0, "REPLAY other STATE").contains("ended"));
@@ -97,6 +98,7 @@ fn a_hundred_later_replays_do_not_end_one_that_runs() {
     let mut net = with_kept_jobs(1, 3);
     net.call(0, "PAUSE again in");
     net.call(0, "REPLAY q INTO again");
+    net.call(0, "QCONF SET other* keep-body yes");
     let answers: Vec<String> = (0..100).map(|number| net.call(0, &format!("REPLAY other{number}"))).collect();
     assert!(answers.iter().all(|answer| answer.contains("name")), "replays that have ended make room");
     net.run(Millis(100));
@@ -132,6 +134,7 @@ fn a_queue_also_keeps_the_jobs_that_came_from_a_topic_or_by_a_move() {
 fn a_node_runs_a_hundred_replays_at_a_time() {
     let mut net = Net::cluster(2);
     net.freeze(1);
+    net.call(0, "QCONF SET q* keep-body yes");
     let answers: Vec<String> = (0..101).map(|number| net.call(0, &format!("REPLAY q{number}"))).collect();
     assert!(answers[99].contains("name") && answers[100].starts_with("-ERR 100 queues"), "{answers:?}");
 }

@@ -103,6 +103,7 @@ impl Case {
         let worker_queue = match destination {
             Destination::Queue => successor_queue,
             Destination::Topic => {
+                net.call_ok(OWNER, &format!("QCONF DEL {successor_queue} retry"));
                 net.call_ok(OWNER, &format!("QBIND {successor_queue} bound"));
                 "bound"
             }

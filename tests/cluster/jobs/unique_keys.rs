@@ -232,7 +232,7 @@ fn a_chain_that_found_its_key_taken_adds_nothing_when_it_is_repeated() {
     let other = net.add_job(0, "ADDJOB next other 0 DEDUP k");
     net.take(0, "next");
     let first = net.add_job(0, "ADDJOB q one 0");
-    let chain = format!("ACKJOB {first} THEN ADDJOB next stale 0 DEDUP k REPLACE");
+    let chain = format!("ACKJOB {first} THEN ADDJOB next stale 0 DEDUP k");
     for place in 0..3 {
         assert_eq!(net.add_job(place, &chain), other);
     }

@@ -51,7 +51,7 @@ impl Model {
     fn state(&self, node: Option<usize>, name: &str, counts: impl Fn(&str) -> bool) -> State {
         let (mut state, mut timed) = (0, 0);
         for above in NAMES.into_iter().filter(|above| covers(above, name) && counts(above)) {
-            state = self.own(node, above).unwrap_or(state);
+            state = self.own(node, above).map_or(state, |own| if own == 0 { 0 } else { own | state });
             timed = self.timed(above) | if self.own(node, above) == Some(0) { 0 } else { timed };
         }
         state | timed

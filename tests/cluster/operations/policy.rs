@@ -29,7 +29,7 @@ fn a_change_reaches_all_nodes_at_once_and_is_stored_there() {
     assert_eq!(net.call(1, "QCONF SET mail.* pause out"), "+OK");
     net.run(Millis(5));
     for place in 0..3 {
-        assert_eq!(known(&net, place), ["mail.* pause out"]);
+        assert_eq!(known(&net, place), ["mail.* pause OUT"]);
         assert_eq!(net.call(place, "PAUSE mail.x state"), "+out");
     }
     net.run(Millis(1000));

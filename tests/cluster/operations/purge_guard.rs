@@ -40,7 +40,7 @@ fn a_purge_is_refused_at_every_node_until_the_holder_can_write_again() {
             for purge in purges {
                 assert!(net.call(place, purge).starts_with("-MISCONF"), "{commands:?}: {purge} at {place}");
             }
-            for other in ["QPURGE a.other", "QPURGE b*", "QPURGE a.from KEYS", "QCONF SET a.from retry 5"] {
+            for other in ["QPURGE a.other", "QPURGE b*", "QPURGE a.from KEYS", "QCONF SET a.from ttl 1h"] {
                 assert_eq!(net.call(place, other), "+OK", "{commands:?}: {other} at {place}");
             }
         }

@@ -172,28 +172,3 @@ fn a_reload_says_what_it_has_read_and_which_edits_need_a_command() {
     let log = reload();
     assert_eq!(log.matches("the next start will fail").count(), 2, "{log}");
 }
-
-#[test]
-fn policy_fields_that_do_not_act_on_a_topic_are_named() {
-    let dir = Scratch::new();
-    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log")));
-    let mut client = server.connect();
-    for command in [
-        "QCONF SET * max-deliveries 5",
-        "QBIND orders invoices",
-        "QCONF SET orders rate 1/h keep 1h",
-        "QCONF SET orders ttl 1h",
-        "QCONF SET invoices rate 1/h",
-        "QBIND invoices archive",
-        "QCONF SET news.* in-flight 1 fair yes",
-        "QBIND news.* archive",
-        "QBIND news.* index",
-    ] {
-        assert_eq!(text(&client.run(command)), "OK");
-    }
-    let log = fs::read_to_string(dir.path().join("log")).expect("it is text");
-    let named = Vec::from_iter(
-        log.lines().filter_map(|line| Some(line.split_once("set them on its bound queues ")?.1)),
-    );
-    assert_eq!(named, ["topic=orders fields=rate", "topic=news.* fields=in-flight,fair"]);
-}

@@ -41,6 +41,19 @@ fn a_scan_and_a_move_into_a_topic_find_spilled_bodies() {
 }
 
 #[test]
+fn a_spilled_dead_letter_that_matches_no_binding_stays_in_the_topic() {
+    let dir = Scratch::new();
+    let (_server, mut client) = start(dir.path(), "");
+    let body = format!("[1,{}]", "1".repeat(1000));
+    let id = text(&client.run(&format!("ADDJOB q {body} 0")));
+    push_out(&mut client, "filler");
+    assert_eq!(client.run("QBIND q.dead other WHERE BODY(0)=2"), Value::ok());
+    assert_eq!(client.run(&format!("NACK {id} DEAD")), Value::Int(1));
+    wait_until("it is queued", || client.run("QLEN q.dead") == Value::Int(1));
+    assert_eq!(bodies(&client.run("QPEEK q.dead 1")), [body]);
+}
+
+#[test]
 fn spilled_dead_letters_and_status_checks_reach_only_the_queues_whose_filters_they_pass() {
     let dirs: [Scratch; 2] = std::array::from_fn(|_| Scratch::new());
     let (first, mut client) = join(dirs[0].path(), &[]);

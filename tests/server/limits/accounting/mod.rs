@@ -168,6 +168,7 @@ fn reasons_stop_at_twice_the_quota_and_every_job_returns() {
 #[test]
 fn the_name_of_a_replay_has_a_limit() {
     let mut node = Shared::start();
+    node.tenant.run("QCONF SET a.q keep-body yes");
     let mut replay = |len: usize| node.tenant.run(&format!("REPLAY a.q NAME {}", "n".repeat(len)));
     assert!(matches!(replay(1025), Value::Error(text) if text.ends_with(b"at most 1024 bytes")));
     assert!(matches!(replay(1024), Value::Array(_)));

@@ -322,4 +322,5 @@ fn is_contradiction(error: &str, words: &[String]) -> bool {
     (error.contains("RETRY") && is_at_most_once)
         || (error.contains("DELAY") && has("TTL"))
         || (error.contains("ASYNC") && has("ASYNC"))
+        || (error.contains("WITHSTATE") && has("CRON"))
 }
