@@ -94,7 +94,7 @@ impl Node {
     fn reset(&mut self) {
         let lines = [
             "DEBUG FLUSHALL".into(),
-            "QCONF SET a.* tenant-max-bytes 1mb".into(),
+            "QCONF SET a.* tenant-max-bytes 1mb keep-body yes".into(),
             format!("ADDJOBS a.q 0 KEEP 1h BODIES{}", " x".repeat(1200)),
             "CRON SET a.schedule @daily QUEUE a.q BODY x".into(),
         ];
