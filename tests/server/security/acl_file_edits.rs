@@ -396,7 +396,8 @@ fn quotes_are_refused_unless_the_file_has_had_them_before() {
     );
     assert!(start.stderr.contains(REMEDY), "{start:?}");
     // This stores what an earlier release has made of the line below.
-    node.run(r#"ACL SETUSER mailer on '>"secret"' ~q +@all"#);
+    let hash = "c1980264fc223a890afae83c91bd2d438ef2ad0dae751fdea3660c3e556b1396";
+    node.run(&format!("ACL SETUSER mailer on #{hash} ~q +@all"));
     node.run("ACL SAVE");
     node.write_users("user mailer on >\"secret\" >it's\" ~q +@all\n");
     node.restart();

@@ -74,13 +74,21 @@ fn a_change_after_a_run_replaces_the_one_from_during_that_run() -> Result<(), Er
 fn the_longest_key_fits_the_last_prefix_and_the_commands_are_bounded() -> Result<(), Error> {
     let (_server, _, mut client) = start();
     let key = "k".repeat(1008);
-    for number in 0..99 {
+    // No job can follow one without a lease, so its key stays taken.
+    let occupy = |client: &mut Client, number: usize| {
         let prefix = if number == 0 { String::new() } else { format!("disque-rerun:{number}:") };
-        client.add_job_with("q", "x", &AddOptions::new().key(prefix + &key))?;
+        let options = AddOptions::new().key(prefix + &key).retry(std::time::Duration::ZERO);
+        client.add_job_with("q", "x", &options)?;
+        client.get_jobs(&["q"], no_wait())
+    };
+    for number in 0..99 {
+        occupy(&mut client, number)?;
     }
-    client.get_jobs(&["q"], no_wait().count(100))?;
-    let options = AddOptions::new().key(key).rerun();
-    assert_eq!(client.add_job_with("q", "x", &options)?, client.get_jobs(&["q"], no_wait())?[0].id);
+    let options = AddOptions::new().key(key.clone()).rerun();
+    let last = client.add_job_with("q", "x", &options)?;
+    assert_eq!(last, client.get_jobs(&["q"], no_wait())?[0].id);
+    client.ack(&[last])?;
+    occupy(&mut client, 99)?;
     let error = client.add_job_with("q", "x", &options).expect_err("all keys are taken");
     assert!(error.to_string().contains("100 jobs with this key"), "{error}");
     Ok(())
