@@ -31,9 +31,11 @@ fn replace_spares_a_job_that_a_worker_gets_meanwhile() {
             let job = net.fetch(consumer, "FROM q");
             net.run(Millis(100));
             let reply = net.answer(producer, client).expect("a reply");
-            assert_eq!(job_in(&reply[1..]).as_ref(), Some(&job.id), "the old job is {old}");
+            let new = job_in(&reply[1..]).expect("an ID");
+            assert!(new != old && (job.id == old || job.id == new), "{old} and {new}");
             assert_eq!(net.call(consumer, &format!("ACKJOB {} TOKEN {}", job.id, job.token)), ":1");
-            assert_eq!(net.work_for(3, "q", "ACKJOB %"), []);
+            // The new job follows a spared one.
+            assert_eq!(net.work_for(3, "q", "ACKJOB %").len(), usize::from(job.id == old));
         },
     );
 }
