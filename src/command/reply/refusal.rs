@@ -79,6 +79,15 @@ const NOTHING_RETAINED: &str =
     "ERR This queue retains no jobs; REPLAY takes one queue that has keep and keep-body";
 const MEMBER_TOO_OLD: &str =
     "ERR A node of the cluster is too old for this option or filter; upgrade all nodes first";
+const NOT_REPLICATED: &str = "NOREPL Timeout reached before replicating to the requested number of nodes";
+const GONE_BEFORE_REPLICATED: &str =
+    "NOREPL job removed (expired?) before the requested replication level was achieved";
+const TOO_LATE: &str =
+    "TOOLATE Half of job TTL already elapsed, you are no longer allowed to postpone the next delivery.";
+const OLDER_THAN_WORKING_LIMIT: &str =
+    "TOOLATE The job is older than the working-limit of its queue: finish it, or let it be delivered again.";
+const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
+const JOB_UNANSWERED: &str = "PARTIAL A node that may know the job did not answer; repeat the command later";
 
 /// Returns the error text for a pause of a topic's output. It names the first of the `bound` queues.
 #[cold]
@@ -105,6 +114,7 @@ pub(super) fn dead_letter_purge_text(pattern: &[u8]) -> String {
 }
 
 /// Returns the error text of a refusal, including its error code.
+#[expect(clippy::too_many_lines, reason = "one exhaustive table")]
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
     let text = match refusal {
         Refusal::AtMostOnceReplicated => AT_MOST_ONCE_REPLICATED,
@@ -120,12 +130,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::Stale => STALE,
         Refusal::NotEnoughDisks => NOT_ENOUGH_DISKS,
         Refusal::NoFile => NO_FILE,
-        Refusal::NotReplicated => {
-            "NOREPL Timeout reached before replicating to the requested number of nodes"
-        }
-        Refusal::GoneBeforeReplicated => {
-            "NOREPL job removed (expired?) before the requested replication level was achieved"
-        }
+        Refusal::NotReplicated => NOT_REPLICATED,
+        Refusal::GoneBeforeReplicated => GONE_BEFORE_REPLICATED,
         Refusal::QueueTooLong => "MAXLEN Queue is already longer than the specified MAXLEN count",
         Refusal::QueueFull => QUEUE_FULL,
         Refusal::TenantFull => TENANT_FULL,
@@ -156,16 +162,10 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::TooManyBindings => TOO_MANY_BINDINGS,
         Refusal::Leaving => "LEAVING This node is leaving the cluster, please connect to a different one",
         Refusal::UnknownJob => "NOJOB Job not known in the context of this node.",
-        Refusal::TooLate => {
-            "TOOLATE Half of job TTL already elapsed, you are no longer allowed to postpone the next delivery."
-        }
-        Refusal::OlderThanWorkingLimit => {
-            "TOOLATE The job is older than the working-limit of its queue: finish it, or let it be delivered again."
-        }
+        Refusal::TooLate => TOO_LATE,
+        Refusal::OlderThanWorkingLimit => OLDER_THAN_WORKING_LIMIT,
         Refusal::Acked => "ACKED Job already acknowledged, it will not be delivered again.",
-        Refusal::OutOfMemory => {
-            "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it"
-        }
+        Refusal::OutOfMemory => OUT_OF_MEMORY,
         Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
         Refusal::DiskFails => "MISCONF Errors writing to the AOF file: the last write has failed",
         Refusal::HandOffsUnwritten => HAND_OFFS_UNWRITTEN,
@@ -178,9 +178,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::FanOutTooLarge => FAN_OUT_TOO_LARGE,
         Refusal::IsReplaying => IS_REPLAYING,
         Refusal::OwnerUnanswered => OWNER_UNANSWERED,
-        Refusal::JobUnanswered => {
-            "PARTIAL A node that may know the job did not answer; repeat the command later"
-        }
+        Refusal::JobUnanswered => JOB_UNANSWERED,
         Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",
