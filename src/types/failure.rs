@@ -48,8 +48,8 @@ impl<'a> LastFailure<'a> {
     }
 }
 
-/// Returns the patterns by which the option ERROR selects a job: that of its failure group, that of its error
-/// without the cause, and that of its group in 0.9.0, which a script may have stored.
+/// Returns the patterns by which the option ERROR selects a job: that of its failure group, and that of its error
+/// without the cause.
 pub(crate) fn selecting_patterns(extras: &Extras<'_>) -> impl Iterator<Item = Vec<u8>> {
     let line = LastFailure::of(extras).map(|last| last.line);
     // The history may have only a part of the line. Before 0.10.0, that was its start.
@@ -58,8 +58,7 @@ pub(crate) fn selecting_patterns(extras: &Extras<'_>) -> impl Iterator<Item = Ve
             && (line == Some(error_text::start_of(whole, LINE_BYTES)) || line == Some(&shortened(whole)))
     });
     let wrapper = whole.or(line).and_then(patterns::split_cause).map(|(wrapper, _)| wrapper);
-    let former = wrapper.and(whole.or(line)).into_iter().map(patterns::pattern_as_one_part);
-    [line, whole, wrapper].into_iter().flatten().map(pattern).chain(former)
+    [line, whole, wrapper].into_iter().flatten().map(pattern)
 }
 
 /// What the jobs of a [`FailureGroup`] have in common.

@@ -74,11 +74,6 @@ pub(crate) fn pattern(line: &[u8]) -> Vec<u8> {
     with_cause(&wrapper, &pattern_of_part(cause, MAX_WORDS, room))
 }
 
-/// Returns the [`pattern`] of what 0.9.0 showed for a line with a cause. That release masked and cut the line as one part.
-pub(super) fn pattern_as_one_part(line: &[u8]) -> Vec<u8> {
-    pattern(&pattern_of_part(line, MAX_WORDS, MAX_BYTES))
-}
-
 fn pattern_of_part(part: &[u8], max_words: usize, max_bytes: usize) -> Vec<u8> {
     let start = error_text::start_of(part.trim_ascii(), LINE_BYTES);
     let mut pattern = masked(DATA_LABELS.into_iter().fold(start, up_to));

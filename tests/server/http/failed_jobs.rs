@@ -52,7 +52,7 @@ fn failures_are_grouped_by_exception_and_one_group_is_redriven() {
         fail(&mut worker, "mail", &["DEAD"], "KeyError: 7");
         fail(&mut worker, "mail", if number == 0 { &["DELAY", "1h"] } else { &["DEAD"] }, "OSError: full");
     }
-    let groups = wait_for(&nodes[0], "/api/failures", "/groups/0/count", json!(6))["groups"].take();
+    let groups = wait_for(&nodes[0], "/api/causes", "/groups/0/count", json!(6))["groups"].take();
     let summary = |group: &Value| json!([group["error"], group["state"], group["count"], group["uniform"]]);
     let expected = json!([
         ["KeyError: *", "dead", 6, false],
@@ -67,7 +67,7 @@ fn failures_are_grouped_by_exception_and_one_group_is_redriven() {
     );
     let redrive = r#"{"order": "queue", "queue": "mail", "state": "dead", "error": "KeyError: *"}"#;
     assert_eq!(nodes[0].post("/api/order", ACTION, redrive).json()["jobs"], 6);
-    wait_for(&nodes[0], "/api/failures", "/total", json!(2));
+    wait_for(&nodes[0], "/api/causes", "/total", json!(2));
 }
 
 #[test]
@@ -81,10 +81,10 @@ fn a_redrive_takes_one_status_code_and_all_names() {
         fail(&mut worker, "mail", &["DEAD"], &error);
         fail(&mut worker, "mail", &["DEAD"], &format!("LookupError: no mailbox for {name}"));
     }
-    let groups = wait_for(&nodes[0], "/api/failures", "/groups/0/count", json!(4))["groups"].take();
+    let groups = wait_for(&nodes[0], "/api/causes", "/groups/0/count", json!(4))["groups"].take();
     assert_eq!(groups[0]["error"], "LookupError: no mailbox for <name>");
     let alike =
-        nodes[0].get(&format!("/api/failures?error={}", query("LookupError: no mailbox for eve"))).json();
+        nodes[0].get(&format!("/api/causes?error={}", query("LookupError: no mailbox for eve"))).json();
     assert_eq!(alike["groups"][0]["count"], 4);
     for (group, jobs) in [4, 3, 1].into_iter().enumerate() {
         let redrive =
@@ -114,7 +114,7 @@ fn a_snoozed_job_is_delayed_and_has_not_failed() {
     let only_failing = json!([{ "name": "failing", "dead": 0, "retrying": 1 }]);
     let queues = wait_for(&node, "/api/queues", "/failing/queues", only_failing);
     assert_eq!(queues["totals"]["delayed"], 2);
-    assert_eq!(node.get_from_all("/api/failures", "")["total"], 1);
+    assert_eq!(node.get_from_all("/api/causes", "")["total"], 1);
     assert_eq!(worker.run("ENQUEUE IN healthy STATE retrying"), Reply::Int(1), "as in earlier releases");
 }
 
@@ -126,7 +126,7 @@ fn an_action_on_listed_jobs_is_one_command_for_200() {
         worker.run(&format!("ADDJOBS mail 0 BODIES {}", "x ".repeat(151).trim()));
         (0..151).for_each(|_| drop(fail(&mut worker, "mail", &["DEAD"], "no")));
     }
-    let list = wait_for(&nodes[0], "/api/failures", "/groups/0/count", json!(302));
+    let list = wait_for(&nodes[0], "/api/causes", "/groups/0/count", json!(302));
     assert_eq!(list["total"], 1);
     let mut ids = nodes[0].get("/api/job-ids?state=dead").json()["ids"].take();
     ids.as_array_mut().expect("a list").truncate(300);
@@ -172,9 +172,9 @@ fn a_jobs_id_leads_to_its_dead_letter_for_its_tenant_only() {
     assert_eq!(get(format!("/api/jobs?state=dead&find={own}")).json()["matches"], 1);
     assert_eq!(get(format!("/api/job?id={foreign}")).code, 404);
     assert_eq!(get(format!("/api/jobs?state=dead&find={foreign}")).json()["matches"], 0);
-    let failures = get("/api/failures".into()).json();
+    let failures = get("/api/causes".into()).json();
     assert_eq!((&failures["total"], &failures["groups"][0]["count"]), (&json!(1), &json!(2)));
-    assert_eq!(get("/api/failures?queue=other".into()).code, 403);
+    assert_eq!(get("/api/causes?queue=other".into()).code, 403);
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn later_steps_are_counted_under_their_cause_and_resumed_after_it() {
     let second = add_dead("second", &[&left], &blame(&left));
     add_dead("last", &[&left, &second], &blame(&left));
     add_dead("both", &[&left, &right], &blame(&left));
-    wait_for(&node, "/api/failures", "/total", json!(5));
+    wait_for(&node, "/api/causes?brief=yes", "/total", json!(5));
     let groups = wait_for(&node, "/api/causes", "/total", json!(2))["groups"].take();
     let counts = |at: usize| {
         json!([groups[at]["queue"], groups[at]["later"]["waiting"], groups[at]["later"]["resumed"]])

@@ -3,7 +3,6 @@
 //! A *group* counts the failed jobs whose errors have the same pattern (`failure::pattern`). Each node reports its
 //! groups in pages, and they are merged here.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
@@ -16,9 +15,8 @@ use crate::net::http::App;
 use crate::net::http::caller::Caller;
 use crate::net::http::mailbox::Unavailable;
 use crate::net::http::request::Request;
-use crate::net::http::response::Response;
 use crate::types::UnixMillis;
-use crate::types::failure::{self, FailureGroup, FailureKey};
+use crate::types::failure::{FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
 
 /// A scan is cached for this multiple of its duration. Scans run only while someone has the dashboard open.
@@ -166,22 +164,6 @@ impl App {
         };
         self.failure_cache.get_or_scan(CACHE_FACTOR, scan).await
     }
-}
-
-/// Lists the groups that the caller may see, the largest first. `queue` and `error` select among them.
-pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let queue = request.parameter("queue");
-    if queue.is_some() {
-        caller.check_queue(queue.as_deref())?;
-    }
-    let wanted = request.parameter("error").map(|line| failure::pattern(&line));
-    let failures = app.cluster_failures().await?;
-    let is_shown =
-        |name: &[u8]| queue.as_deref().map_or_else(|| caller.user.may_read(name), |queue| queue == name);
-    let mut groups = failures.groups(is_shown);
-    groups.retain(|group| wanted.as_ref().is_none_or(|wanted| failure::covers(group.pattern, wanted)));
-    groups.sort_by_key(|group| Reverse(group.cause.group.count));
-    Ok(failures.response(groups.iter().map(|group| group.to_json(caller)), request, app).await?)
 }
 
 fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {

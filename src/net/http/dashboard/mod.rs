@@ -105,7 +105,7 @@ fn command_of_view(path: &str) -> Option<&'static str> {
     Some(match path {
         "/api/overview" | "/api/nodes" => "info",
         "/api/queues" | "/api/queue" | "/api/plots" => "qstat",
-        "/api/jobs" | "/api/job-ids" | "/api/failures" | "/api/causes" | "/api/resume" => "jscan",
+        "/api/jobs" | "/api/job-ids" | "/api/causes" | "/api/resume" => "jscan",
         "/api/job" | "/api/batch" | "/api/workflow" | "/api/workers" => "show",
         "/api/policy" => "qconf|get",
         "/api/topics" => "qbindings",
@@ -143,7 +143,6 @@ pub(super) async fn respond(
         "/api/job-ids" => bulk::matching_ids(request, caller, app).await?,
         "/api/job" => jobs::one(request, caller, app).await?,
         "/api/batch" => batches::progress(request, caller, app).await?,
-        "/api/failures" => failures::list(request, caller, app).await?,
         "/api/causes" => causes::list(request, caller, app).await?,
         "/api/resume" => bulk::ids_to_resume(request, caller, app).await?,
         "/api/workflow" => workflow::around_job(request, caller, app).await?,
@@ -172,7 +171,7 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     overview["may"] = serde_json::json!({
         "all_queues": caller.user.has_all_queues(),
         "on_all_queues": caller.actions_on(b"*"),
-        "failures": may_view("/api/failures"),
+        "failures": may_view("/api/causes"),
         "policy": may_view("/api/policy"),
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
