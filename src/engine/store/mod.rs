@@ -134,7 +134,9 @@ pub(crate) struct Statistics {
     pub(crate) unmatched_jobs: u64,
     pub(crate) timing: Timing,
     pub(crate) delayed: delayed::DelayedCounts,
+    /// All jobs in backoff, including the snoozed ones.
     pub(crate) retrying: delayed::DelayedCounts,
+    pub(crate) snoozed: delayed::Snoozed,
     /// When this node last dead-lettered a job of each schedule.
     pub(crate) schedule_deaths: std::collections::BTreeMap<Box<[u8]>, UnixMillis>,
 }

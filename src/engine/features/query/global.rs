@@ -248,6 +248,7 @@ fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigu
 /// Returns this node's statistics for one queue.
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
     let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, queue, &store.jobs));
+    let (delayed, retrying) = store.statistics.delayed_and_retrying(id);
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
@@ -258,8 +259,8 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
         oldest: store.jobs.oldest_in(queue).map_or(Millis(0), |created| store.now.since(created)),
         paused_in: u64::from(pause.input),
         paused_out: u64::from(pause.output),
-        delayed: u64::from(store.statistics.delayed.of(id)),
-        retrying: u64::from(store.statistics.retrying.of(id)),
+        delayed,
+        retrying,
         ended: queue.ended(),
         holdups: queue.holdups(blocked),
         ..QueueFigures::default()

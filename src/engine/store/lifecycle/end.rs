@@ -170,6 +170,7 @@ impl Store {
             self.end_flight(index, job.queue);
         } else if let Some(counts) = self.statistics.counts_of(job.phase) {
             counts.remove(job.queue);
+            self.statistics.snoozed.remove(index, job.queue);
         }
         if job.queue != QueueId::NONE {
             self.queues.release(job.queue);
@@ -198,7 +199,7 @@ impl Store {
         self.tenants.forget_jobs();
         self.memory.leftovers.clear();
         self.statistics.timing.forget_leases();
-        (self.statistics.delayed, self.statistics.retrying) = Default::default();
+        (self.statistics.delayed, self.statistics.retrying, self.statistics.snoozed) = Default::default();
     }
 
     /// Ends the wait of a parked job that is ending or leaving this node, and unblocks the group members behind it.

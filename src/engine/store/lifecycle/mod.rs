@@ -193,9 +193,11 @@ impl Store {
         self.jobs.in_phase[phase as usize] += 1;
         if let Some(counts) = self.statistics.counts_of(before) {
             counts.remove(name);
+            self.statistics.snoozed.remove(index, name);
         }
         if let Some(counts) = self.statistics.counts_of(phase) {
             counts.add(name);
+            self.statistics.snoozed.add(&self.jobs, index);
         }
         match (before == Phase::Leased, phase == Phase::Leased) {
             (false, true) => self.queues.begin_in_flight(name),
