@@ -9,7 +9,7 @@ use super::local::Local;
 use super::replication::Replicator;
 use super::replication::repair::bootstrap::Bootstrap;
 use super::replication::repair::shortage_scan::ReplicaShortage;
-use crate::types::{JobDurations, MemoryParts, NodeId, UnixMillis};
+use crate::types::{JobDurations, JobId, MemoryParts, NodeId, UnixMillis};
 
 /// A view of the engine for monitoring.
 #[derive(Clone, Copy)]
@@ -231,6 +231,12 @@ impl Monitoring<'_> {
     pub(crate) fn full_peers(self) -> Vec<String> {
         let nodes = &self.0.nodes;
         nodes.with(Capacity::AnnouncedFull).iter().map(|node| nodes.name(node)).collect()
+    }
+
+    /// Returns the current delivery of a job that is leased from this node.
+    pub(crate) fn delivery_of(self, id: &JobId) -> Option<HandedJob> {
+        let job = self.0.store.jobs.by_id(id).filter(|job| job.is_in_flight())?;
+        Some(HandedJob { id: *id, nacks: job.nacks(), additional_deliveries: job.additional_deliveries() })
     }
 
     /// Whether the lease of this delivery is still running.

@@ -10,10 +10,10 @@ use crate::aof::{Entry, Record};
 use crate::bus::{Message, NodesConf};
 use crate::engine::Engine;
 use crate::engine::admission::unique::KeyTotals;
-use crate::engine::api::AddJob;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::QueueRequest;
+use crate::engine::api::{AddJob, PauseState};
 use crate::engine::features::query::dashboard;
 use crate::engine::features::schedules::health::ScheduleTroubles;
 use crate::engine::features::topics::pauses;
@@ -27,7 +27,7 @@ use crate::engine::store::memory::MemoryUse;
 use crate::engine::store::policy::map::PolicyMap;
 use crate::engine::stored::Stored;
 use crate::types::JsonBody;
-use crate::types::{Ended, Filter, JobId, NodeId};
+use crate::types::{Ended, Filter, JobId, NodeId, UnixMillis};
 
 impl Engine {
     /// Visits the queues in `slots` slots of the queue table, starting at `from`. Returns the next slot, or
@@ -291,10 +291,11 @@ impl PolicyView<'_> {
         matches!(request, Request::Queue(request) if pauses::weakens_hold(&self.0.store.queues.policies, request, test))
     }
 
-    /// Returns the paused topic that holds a queue back, and whether the queue's own output is paused too.
-    pub(crate) fn paused_topic_of(&self, queue: &[u8]) -> Option<(Vec<u8>, bool)> {
-        let policy = self.0.store.queues.policies.policy_of(queue);
-        Some((policy.paused_topic()?.to_vec(), policy.own_pause().output))
+    /// Returns a name's own pause, when those of its input and its output end, and the paused topic that holds it back.
+    pub(crate) fn pause_of(&self, name: &[u8]) -> (PauseState, [Option<UnixMillis>; 2], Option<Vec<u8>>) {
+        let policies = &self.0.store.queues.policies;
+        let policy = policies.policy_of(name);
+        (policy.own_pause(), policies.ends_of_pause(name), policy.paused_topic().map(<[u8]>::to_vec))
     }
 
     /// Whether all new jobs for this name fan out, so that only some policy fields act on it.

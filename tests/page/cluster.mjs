@@ -2,7 +2,7 @@
 /* global window */
 
 import { fetchJob, startCluster, stopAll } from './support/servers.js';
-import { click, expect, go, open, shows, test } from './support/test.js';
+import { click, expect, go, open, shows, submit, test } from './support/test.js';
 
 const PYTHON_ERROR = `Traceback (most recent call last):\n  File "mail.py", line 3\n    send(job)\nKeyError: 'to'\n`;
 const NODE_ERROR = 'TypeError: no address\n    at send (mail.js:3:9)';
@@ -37,11 +37,6 @@ test.beforeAll(async () => {
   producer('GETJOB FROM other').catch(() => {});
 });
 test.afterAll(stopAll);
-
-async function submit(page, values) {
-  for (const [name, value] of Object.entries(values)) await page.locator(`#question [name=${name}]`).fill(value);
-  await click(page, '#question .yes');
-}
 
 for (const number of [0, 1, 2]) {
   test(`node ${number} shows the counts and schedules of the cluster`, async ({ page }) => {

@@ -222,7 +222,9 @@ for (const [size, id, cause, left] of [
     await shows(
       page,
       '#alike p',
-      new RegExp(`^${jobs} dead letters failed like this, the first .* ago \\(20.* UTC\\) and the last .* ago.$`),
+      new RegExp(
+        `^${jobs} dead letters of mail failed like this, the first .* ago \\(20.* UTC\\) and the last .* ago.$`,
+      ),
     );
     await assertOnScreen(page, '#alike button');
     await activate(page, '#alike button');

@@ -23,8 +23,6 @@ test.beforeAll(async () => {
 test.afterAll(stopAll);
 test.afterEach(({ page }) => expectNoOverflow(page));
 
-const api = async (path) => (await fetch(`${url}api/${path}`)).json();
-
 test('the task is one line with its totals, and one customer is found and paused', async ({ page }) => {
   await open(page, url);
   await shows(page, '#queues td.name', 'sync/* 1,000 queues | shop/a | shop/b | mail');
@@ -34,7 +32,7 @@ test('the task is one line with its totals, and one customer is found and paused
   await click(page, '#queues td.name button');
   await shows(page, '#queues td.name', /^sync\/\* 1,000 queues \| sync\/c0 \| /);
   await page.fill('#find', 'zürich.ch');
-  await shows(page, '#queues td.name', 'sync/z%C3%BCrich%2Ech');
+  await shows(page, '#queues td.name', 'sync/zürich.ch');
   await click(page, '#queues td.name a');
   await page.getByRole('button', { name: 'Pause delivery' }).click();
   await click(page, '#question .yes');
@@ -43,11 +41,6 @@ test('the task is one line with its totals, and one customer is found and paused
   await shows(page, '#queue-facts p', /^1 paused 1,000 queues · /);
   await shows(page, '#jobs-shown', '50 of 1,000 jobs');
   await shows(page, '#jobs .job:first-child .queue', /^sync\//);
-});
-
-test('programs still get each queue', async () => {
-  expect((await api('queues?limit=1000')).queues.filter(({ name }) => name.endsWith('*'))).toEqual([]);
-  for (const path of ['causes', 'failures']) await eventually(async () => (await api(path)).total).toBe(CUSTOMERS + 1);
 });
 
 test('a user with some customers sees only those', async ({ page }) => {
@@ -61,10 +54,10 @@ test('a user with some customers sees only those', async ({ page }) => {
 test('a sum has only the queues that the user may read', async () => {
   await nodes[0].run('ACL SETUSER tenant on >secret ~sync/c1* +@all');
   const get = (path) => fetch(`${url}api/${path}`, { headers: { authorization: 'Bearer tenant:secret' } });
-  for (const path of ['queue?name=sync/*', 'jobs?queue=sync/*', 'causes?fold=yes&queue=sync/*']) {
+  for (const path of ['queue?name=sync/*', 'jobs?queue=sync/*', 'causes?queue=sync/*']) {
     expect((await get(path)).status).toBe(403);
   }
-  const { queues, totals } = await (await get('queues?fold=yes&find=sync/&limit=1000')).json();
+  const { queues, totals } = await (await get('queues?find=sync/&limit=1000')).json();
   expect([queues.filter(({ name }) => !name.startsWith('sync/c1')), totals.dead]).toEqual([[], 111]);
   const { queue } = await (await get('queue?name=sync/c1*')).json();
   expect([queue.sum.queues, queue.waiting, queue.dead]).toEqual([111, 111, 111]);
@@ -76,7 +69,7 @@ test('a search of the failures prefers a cause to a key, and decodes keys', asyn
   await page.fill('#failures-find', '401');
   await shows(page, rows, 'sync/* | Redrive 10');
   await page.fill('#failures-find', 'zürich.ch');
-  await shows(page, rows, 'sync/z%C3%BCrich%2Ech | Redrive 1');
+  await shows(page, rows, 'sync/zürich.ch | Redrive 1');
 });
 
 test('a worker that waits for all partitions counts once', async () => {

@@ -91,6 +91,8 @@ pub(crate) struct ClientDetails {
     pub(super) is_dismissed: bool,
     /// The queues of its last GETJOB, recorded while the dashboard is on.
     pub(super) fetched_queues: FetchedQueues,
+    /// The latest deliveries whose leases the client has renewed. Empty unless the dashboard is on.
+    pub(super) renewals: VecDeque<HandedJob>,
     pub(super) subscriptions: Option<Box<Subscriptions>>,
     pub(super) transaction: Option<Transaction>,
     /// The remaining commands of a running EXEC, kept while its current command is blocked.
@@ -484,6 +486,21 @@ impl Client {
         &self.details.fetched_queues
     }
 
+    /// Remembers that a worker has this delivery, which another connection may have fetched.
+    #[cold]
+    pub(in crate::net) fn note_renewal(&mut self, job: HandedJob) {
+        const MAX_RENEWALS: usize = 256;
+        let renewals = &mut self.details.renewals;
+        if !renewals.contains(&job) {
+            renewals.truncate(MAX_RENEWALS - 1);
+            renewals.push_front(job);
+        }
+    }
+
+    pub(in crate::net) fn renewals(&self) -> impl Iterator<Item = HandedJob> {
+        self.details.renewals.iter().copied()
+    }
+
     /// Whether it is blocked in GETJOB.
     pub(in crate::net) fn waits_for_jobs(&self) -> bool {
         self.is_blocked() && self.last_command.is_some_and(CommandSpec::fetches_jobs)
@@ -515,6 +532,7 @@ impl ClientDetails {
         let transaction = self.transaction.as_ref().map_or(0, |transaction| transaction.bytes);
         let executing = if self.executing.is_empty() { 0 } else { self.executing_bytes };
         let subscriptions = self.subscriptions.as_ref().map_or(0, |own| own.heap_bytes());
-        names + subscriptions + self.fetched_queues.heap_bytes() + transaction + executing
+        let of_worker = self.fetched_queues.heap_bytes() + self.renewals.capacity() * size_of::<HandedJob>();
+        names + subscriptions + of_worker + transaction + executing
     }
 }

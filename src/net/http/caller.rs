@@ -126,7 +126,7 @@ impl Caller {
     /// Returns which actions the dashboard offers on a queue and its jobs. `*` stands for all queues.
     pub(super) fn actions_on(&self, queue: &[u8]) -> Value {
         let may = |command| self.may_change(queue, command);
-        json!({ "queue": may("enqueue"), "end": may("cancel"), "pause": may("pause"), "set_policy": may("qconf|set") })
+        json!({ "queue": may("enqueue"), "end": may("cancel"), "pause": may("pause") })
     }
 
     /// Returns the actions that the dashboard offers on a job. For a dead letter, the permissions on its source queue

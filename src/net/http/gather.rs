@@ -1,7 +1,7 @@
 //! This node's metrics and overview, read from the event loop in small batches.
 //!
-//! `App` is the HTTP thread's state, and its methods send calls to the event loop. `Overview::new` and
-//! `Mailbox::node_metrics` run on the event loop, to answer such calls. A *retired* queue is one that was removed as
+//! `App` is the HTTP thread's state, and its methods send calls to the event loop.
+//! `Mailbox::node_metrics` runs on the event loop, to answer such a call. A *retired* queue is one that was removed as
 //! idle while workers still have its jobs.
 
 use std::fs;
@@ -16,12 +16,8 @@ use super::metric_sums::{Sum, Sums};
 use super::{App, durations};
 use crate::admin::{self, CpuFacts, InfoSource, MetricsSource, NodeCounts, ProcessFacts, QueueMetrics};
 use crate::bus::{NodeFlags, NodesConf};
-use crate::config::Configuration;
 use crate::engine::{Engine, QueueFacts};
-use crate::net::connections::Connections;
 use crate::net::process;
-use crate::net::storage::Storage;
-use crate::net::telemetry::Telemetry;
 use crate::types::{JobDurations, UnixMillis};
 
 /// How many queues one call reads. Each takes up to half a microsecond.
@@ -39,48 +35,9 @@ pub(super) struct MetricSums {
 /// What the dashboard shows about this node.
 #[derive(Clone, Debug)]
 pub(in crate::net) struct Overview {
-    pub(super) now: UnixMillis,
-    pub(super) started: UnixMillis,
-    /// The number of jobs in each state, in the order of `JobState::ALL`.
-    pub(super) jobs: [u64; 4],
-    pub(super) queues: u64,
-    pub(super) clients: u64,
-    pub(super) blocked: u64,
-    pub(super) memory_used: u64,
-    pub(super) memory_max: u64,
-    pub(super) commands: u64,
-    pub(super) aof_enabled: bool,
-    pub(super) aof_bytes: u64,
-    pub(super) readiness: Readiness,
-    pub(super) nodes: NodesConf,
-}
-
-impl Overview {
-    pub(in crate::net) fn new(
-        readiness: Readiness,
-        engine: &Engine,
-        config: &Configuration,
-        storage: &Storage,
-        connections: &Connections,
-        telemetry: &Telemetry,
-    ) -> Overview {
-        let aof = storage.aof_stats(connections.now());
-        Overview {
-            now: connections.now(),
-            started: telemetry.started(),
-            jobs: engine.job_counts(),
-            queues: engine.queue_count() as u64,
-            clients: connections.len() as u64,
-            blocked: engine.blocked_count() as u64,
-            memory_used: engine.memory_use().total(),
-            memory_max: config.maxmemory.0,
-            commands: telemetry.commands_run(),
-            aof_enabled: storage.has_aof(),
-            aof_bytes: aof.details.current_size,
-            readiness,
-            nodes: engine.known_nodes(),
-        }
-    }
+    pub(in crate::net) now: UnixMillis,
+    pub(in crate::net) readiness: Readiness,
+    pub(in crate::net) nodes: NodesConf,
 }
 
 impl App {

@@ -439,16 +439,10 @@ impl Server {
                     self.query(request);
                 }
                 Call::Readiness(to) => to.answer(|| self.readiness()),
-                Call::Overview(to) => to.answer(|| {
-                    let readiness = self.readiness();
-                    Overview::new(
-                        readiness,
-                        &self.engine,
-                        &self.config,
-                        &self.storage,
-                        &self.connections,
-                        &self.telemetry,
-                    )
+                Call::Overview(to) => to.answer(|| Overview {
+                    now: self.connections.now(),
+                    readiness: self.readiness(),
+                    nodes: self.engine.known_nodes(),
                 }),
                 Call::Metrics(to) => to.answer(|| {
                     self.update_conditions();

@@ -12,12 +12,12 @@ use crate::command::{
     self, ClusterInShell, CommandError, CommandSpec, Flags, Runs, ShellCommand, command_reply, refusal_text,
     write_command_info,
 };
-use crate::engine::{GetJob, Input, QueueRequest, Refusal, Reply, Request, Wait, WorkerRequest};
+use crate::engine::{FencedAct, GetJob, Input, QueueRequest, Refusal, Reply, Request, Wait, WorkerRequest};
 use crate::net::connections::{Budget, ONLY_SUBSCRIPTIONS, QueuedCommand, RunOutcome};
 use crate::net::security::{Access, Authorized, Denial, HeldCommand, with_shown_args};
 use crate::net::telemetry::Timing;
 use crate::resp::{Next, RequestReader, Value};
-use crate::types::{Args, BodyArg, Span};
+use crate::types::{Args, BodyArg, JobId, Span};
 
 /// Whether a command may block before it replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -335,15 +335,20 @@ impl Server {
     /// Passes a request to the engine. The client is blocked until the reply, which usually comes in the same step.
     pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
-        // The dashboard shows from which queues each worker fetches.
+        // The dashboard shows from which queues each worker fetches, and which jobs it has.
+        let mut renewed = None;
         if self.config.http_page {
             self.connections.client_mut(slot).note_fetched_queues(&request);
+            renewed = renewed_job(&request);
         }
         let client = self.connections.client_mut(slot);
         client.has_sent_key |= matches!(request, Request::AddUnique(_));
         let client = client.block();
         self.effects.clear();
         self.engine.step(self.reactor.now(), Input::Request { client, request }, &mut self.effects);
+        if let Some(job) = renewed.and_then(|id| self.engine.monitoring().delivery_of(&id)) {
+            self.connections.client_mut(slot).note_renewal(job);
+        }
         self.perform(Some(requester));
     }
 
@@ -532,4 +537,15 @@ fn owned_bodies(request: Request<'_>) -> Vec<Vec<u8>> {
         .into_iter()
         .filter_map(|body| if let BodyArg::Owned(bytes) = body { Some(bytes) } else { None })
         .collect()
+}
+
+/// Returns the job of a WORKING.
+fn renewed_job(request: &Request<'_>) -> Option<JobId> {
+    match request {
+        Request::Worker(WorkerRequest::Working { id, .. }) => *id,
+        Request::Worker(WorkerRequest::Fenced(fenced, ..)) => {
+            matches!(fenced.act, FencedAct::Working { .. }).then_some(fenced.id)
+        }
+        _ => None,
+    }
 }

@@ -180,10 +180,6 @@ impl Telemetry {
         &mut self.traffic
     }
 
-    pub(in crate::net) fn commands_run(&self) -> u64 {
-        self.traffic.commands()
-    }
-
     pub(in crate::net) fn started(&self) -> UnixMillis {
         self.started
     }

@@ -54,7 +54,7 @@ async function startProgram(program, args, isReady, env = {}) {
   let output = '';
   for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (output += data));
   await eventually(() => isReady(output) || `${program} is not ready: ${output}`).toBe(true);
-  return { output: () => output, stop: () => (child.kill('SIGKILL'), closed) };
+  return { output: () => output, stop: () => (child.kill('SIGKILL'), closed), freeze: () => child.kill('SIGSTOP') };
 }
 
 /** Starts a script of this folder that uses the Node.js package, and waits until it prints `ready`. */
@@ -63,6 +63,12 @@ export function startApplication(script, ...args) {
   // The package finds its dependency among those of the tests.
   const env = { NODE_PATH: path('../node_modules') };
   return startProgram(process.execPath, [path(script), ...args], (output) => output.includes('ready'), env);
+}
+
+/** Starts a scenario of `shop.cjs`. Its `ids` are those of the jobs that it has named. */
+export async function startShop(node, scenario) {
+  const shop = await startApplication('shop.cjs', node.port, scenario);
+  return { ...shop, ids: JSON.parse(shop.output().match(/^ready (.*)$/m)[1]) };
 }
 
 /** Returns a function that runs commands on one connection. It splits its first argument at spaces. */
@@ -77,13 +83,15 @@ export async function startNode(...options) {
   const [port, httpPort] = [await freePort(), await freePort()];
   const args = ['--port', port, '--bind', '127.0.0.1', '--dir', scratchFolder(), '--http-port', httpPort];
   const isReady = (log) => log.includes('ready to accept');
-  await startProgram(process.env.DISQUE_SERVER, [...args, '--http-page', 'yes', ...options], isReady);
-  return { port, url: `http://127.0.0.1:${httpPort}/`, run: connect(port), connect: () => connect(port) };
+  const start = () => startProgram(process.env.DISQUE_SERVER, [...args, '--http-page', 'yes', ...options], isReady);
+  const { stop, freeze } = await start();
+  const url = `http://127.0.0.1:${httpPort}/`;
+  return { port, url, run: connect(port), connect: () => connect(port), stop, freeze, start };
 }
 
 /** Starts three nodes, and waits until each reaches the others. */
-export async function startCluster() {
-  const nodes = await Promise.all([startNode(), startNode(), startNode()]);
+export async function startCluster(...options) {
+  const nodes = await Promise.all([startNode(...options), startNode(...options), startNode(...options)]);
   for (const [at, { run }] of nodes.entries()) await run('CLUSTER MEET 127.0.0.1', nodes.at(at - 1).port);
   for (const { run } of nodes) await eventually(() => run('INFO')).toContain('cluster_reachable_nodes:2');
   return nodes;

@@ -73,6 +73,24 @@ export const go = (page, hash) => page.goto(new URL(hash, page.url()).href);
 
 export const click = (page, selector) => page.locator(selector).first().click();
 
+/** Clicks a button, and answers its question with yes. */
+export async function confirm(page, selector) {
+  await click(page, selector);
+  await click(page, '#question .yes');
+}
+
+/** Fills fields of the open form, and submits it. */
+export async function submit(page, values) {
+  for (const [name, value] of Object.entries(values)) await page.locator(`#question [name=${name}]`).fill(value);
+  await click(page, '#question .yes');
+}
+
+export const api = async (node, path) => (await fetch(`${node.url}api/${path}`)).json();
+
+/** Waits until a node counts so many dead letters. */
+export const deadLetters = (node, jobs) =>
+  eventually(async () => (await api(node, 'queues')).totals.dead, 'dead letters').toBe(jobs);
+
 export const logIn = (page, credentials) => page.setExtraHTTPHeaders({ Authorization: `Basic ${btoa(credentials)}` });
 
 /** Waits until the elements' texts, joined by bars, are this string or match this pattern. */

@@ -76,12 +76,8 @@ fn policies_bindings_and_topic_traffic_are_shown() {
     assert_eq!((&retry["value"], &retry["source"]), (&json!("2m"), &json!("set for shop.*")));
     assert_eq!(column(&policy["bindings"], "topic"), json!(["shop.events.*"]));
     let topics = || http.get_with("/api/topics", TENANT).json()["topics"].clone();
-    wait_until("both jobs are counted", || column(&topics(), "published") == json!([2]));
-    let bindings = &topics()[0]["bindings"];
-    assert_eq!(
-        (column(bindings, "queue"), column(bindings, "in")),
-        (json!(["shop.large", "shop.mail"]), json!([1, 2]))
-    );
+    wait_until("both jobs are counted", || column(&topics()[0]["bindings"], "waiting") == json!([1, 2]));
+    assert_eq!(column(&topics()[0]["bindings"], "queue"), json!(["shop.large", "shop.mail"]));
     assert_eq!(http.get("/api/topics").json()["total"], 2);
 }
 

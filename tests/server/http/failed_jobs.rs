@@ -36,6 +36,13 @@ fn query(text: &str) -> String {
     text.bytes().map(|byte| format!("%{byte:02x}")).collect()
 }
 
+/// Redrives a group of the queue `mail` as the dashboard does, and returns the number of jobs.
+fn redrive(node: &Http, error: &str) -> Value {
+    let ids = node.get(&format!("/api/resume?queue=mail&error={}", query(error))).json()["ids"].take();
+    let action = json!({ "order": "queue", "queue": "mail", "state": "dead", "ids": ids });
+    node.post("/api/order", ACTION, &action.to_string()).json()["jobs"].take()
+}
+
 #[test]
 fn failures_are_grouped_by_exception_and_one_group_is_redriven() {
     let nodes = Http::cluster::<3>(&["--http-page", "yes"]);
@@ -65,8 +72,7 @@ fn failures_are_grouped_by_exception_and_one_group_is_redriven() {
         nodes[1].get_from_all(&format!("/api/jobs?state=dead&error={}", query("KeyError: 99")), "")["matches"],
         6
     );
-    let redrive = r#"{"order": "queue", "queue": "mail", "state": "dead", "error": "KeyError: *"}"#;
-    assert_eq!(nodes[0].post("/api/order", ACTION, redrive).json()["jobs"], 6);
+    assert_eq!(redrive(&nodes[0], "KeyError: *"), 6);
     wait_for(&nodes[0], "/api/causes", "/total", json!(2));
 }
 
@@ -87,9 +93,7 @@ fn a_redrive_takes_one_status_code_and_all_names() {
         nodes[0].get(&format!("/api/causes?error={}", query("LookupError: no mailbox for eve"))).json();
     assert_eq!(alike["groups"][0]["count"], 4);
     for (group, jobs) in [4, 3, 1].into_iter().enumerate() {
-        let redrive =
-            json!({ "order": "queue", "queue": "mail", "state": "dead", "error": groups[group]["error"] });
-        assert_eq!(nodes[0].post("/api/order", ACTION, &redrive.to_string()).json()["jobs"], jobs);
+        assert_eq!(redrive(&nodes[0], groups[group]["error"].as_str().expect("a text")), jobs);
     }
 }
 
@@ -168,7 +172,7 @@ fn a_jobs_id_leads_to_its_dead_letter_for_its_tenant_only() {
         });
     let get = |path: String| http.get_with(&path, TENANT);
     assert_eq!(get(format!("/api/job?id={own}")).json()["job"]["queue"], "shop.mail.dead");
-    assert_eq!(get(format!("/api/job?id={kept}")).json()["successor"]["job"]["queue"], "shop.mail.dead");
+    assert_eq!(get(format!("/api/job?id={kept}")).json()["job"]["queue"], "shop.mail.dead");
     assert_eq!(get(format!("/api/jobs?state=dead&find={own}")).json()["matches"], 1);
     assert_eq!(get(format!("/api/job?id={foreign}")).code, 404);
     assert_eq!(get(format!("/api/jobs?state=dead&find={foreign}")).json()["matches"], 0);
@@ -277,16 +281,11 @@ fn a_batch_counts_its_members_by_outcome() {
     let body = json!({ "$after": members.each_ref().map(|id| json!(["q", id])), "$body": {} });
     let callback = query(&text(&client.run(&format!("ADDJOB report {body} 0"))));
     let expected = json!({ "members": 4, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
-    let wait_for_counts = |id: &str, expected: Value| {
-        wait_until(&format!("the batch has {expected}"), || {
-            let mut batch = node.get(&format!("/api/batch?id={id}")).json();
-            batch.as_object_mut().and_then(|batch| batch.remove("listed")).is_some() && batch == expected
-        })
-    };
+    let wait_for_counts = |id: &str, expected| wait_for(&node, &format!("/api/batch?id={id}"), "", expected);
     wait_for_counts(&callback, expected);
     let open = text(&client.run("ADDJOB other x 0 REPLICATE 1"));
     let waiting = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 2 {} {open}", members[0]))));
-    let expected = json!({ "members": 2, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0, "waits_for": [open] });
+    let expected = json!({ "members": 2, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0 });
     wait_for_counts(&waiting, expected);
     client.run("ADDJOBS imports 0 GROUP run-7 BODIES a b");
     client.run("ADDJOB imports c 0 GROUP run-8");

@@ -83,8 +83,8 @@ fn dashboard_actions_run_and_are_audited_as_their_user() {
         ("tenant", "/api/pause", r#"{"queue":"theirs","state":"all"}"#, 403),
         ("viewer", "/api/pause", r#"{"queue":"theirs","state":"all"}"#, 403),
         ("tenant", "/api/pause", r#"{"queue":"mine.a","state":"in"}"#, 200),
-        ("tenant", "/api/order", r#"{"order":"end","queue":"theirs","state":"waiting","find":""}"#, 403),
-        ("tenant", "/api/order", r#"{"order":"end","queue":"mine.a","state":"waiting","find":""}"#, 200),
+        ("tenant", "/api/order", r#"{"order":"end","queue":"theirs","state":"waiting"}"#, 403),
+        ("tenant", "/api/order", r#"{"order":"end","queue":"mine.a","state":"waiting"}"#, 200),
         ("tenant", "/api/schedule", r#"{"name":"nightly","action":"run"}"#, 403),
         ("operator", "/api/schedule", r#"{"name":"nightly","action":"pause"}"#, 200),
     ] {

@@ -24,39 +24,27 @@ pub(super) type Words = Vec<Vec<u8>>;
 /// The timeout for an action: slightly longer than the longest time for which a bulk operation blocks its client.
 const TIMEOUT: Duration = Duration::from_secs(70);
 
-/// Runs an action that is one command. `command` converts the request body to it.
-pub(super) async fn run(
-    request: &Request,
-    caller: &Caller,
-    app: &App,
-    command: fn(&[u8]) -> Option<Words>,
-    usage: &'static str,
-) -> Result<Value, Response> {
-    let mut words = parse(request, command, usage)?;
-    if words[0] == b"ADDJOB" && lacks_state(words.clone()) {
+/// Runs an action that is one command. An error reply refuses the request.
+pub(super) async fn run(words: Words, caller: &Caller, app: &App) -> Result<Reply, Response> {
+    match run_all(std::slice::from_ref(&words), caller, app).await?.remove(0) {
+        Reply::Error(text) => Err(refusal(&with_advice(text, words))),
+        reply => Ok(reply),
+    }
+}
+
+/// Runs an ADDJOB. Says whether its key was known, or else how many queues of a topic get the job.
+pub(super) async fn add_job(mut words: Words, caller: &Caller, app: &App) -> Result<Value, Response> {
+    if lacks_state(words.clone()) {
         // The options begin after the queue, the body and the timeout.
         words.insert(4, b"WITHSTATE".to_vec());
     }
-    match run_all(std::slice::from_ref(&words), caller, app).await?.remove(0) {
-        Reply::Error(text) => Err(refusal(&with_advice(text, words))),
-        _ if words[0] == b"CRON" || words[0] == b"QCONF" => Ok(json!({})),
-        reply if words[0] == b"ADDJOB" => {
-            let (id, is_known) = match reply.elements() {
-                Some([id, state]) => (id, state.bytes() == Some(b"known")),
-                _ => (&reply, false),
-            };
-            let mut answer = json!({ "id": id.bytes().map(String::from_utf8_lossy) });
-            if is_known {
-                answer["known"] = true.into();
-            } else if let Ok(Some(count)) =
-                app.event_loop.read(|engine, _| bound_queues_for(engine, words)).await
-            {
-                answer["bound_queues"] = count.into();
-            }
-            Ok(answer)
-        }
-        reply => Ok(json!({ "state": reply.bytes().map(String::from_utf8_lossy) })),
-    }
+    let reply = run(words.clone(), caller, app).await?;
+    let (id, is_known) = match reply.elements() {
+        Some([id, state]) => (id, state.bytes() == Some(b"known")),
+        _ => (&reply, false),
+    };
+    let bound = app.event_loop.read(|engine, _| bound_queues_for(engine, words)).await.unwrap_or_default();
+    Ok(json!({ "id": id.bytes().map(String::from_utf8_lossy), "known": is_known, "bound_queues": bound }))
 }
 
 /// Parses a command of the engine, and passes the result to `read`.
@@ -99,16 +87,13 @@ fn bound_queues_for(engine: &Engine, words: Words) -> Option<usize> {
     })
 }
 
-/// Checks the method and origin of an action, and converts its body. If `convert` fails, the response is `usage`.
-pub(super) fn parse<T>(
-    request: &Request,
-    convert: fn(&[u8]) -> Option<T>,
-    usage: &'static str,
-) -> Result<T, Response> {
+/// Checks the method and origin of an action, and converts its body.
+pub(super) fn parse<T>(request: &Request, convert: fn(&[u8]) -> Option<T>) -> Result<T, Response> {
     only(Method::Post, request)?;
     access::check_same_origin(request)?;
     let text = request.json_text().map_err(|why| Response::text(400, why))?;
-    convert(&text).ok_or_else(|| Response::text(400, usage))
+    convert(&text)
+        .ok_or_else(|| Response::text(400, "a field of the request is missing, unknown or malformed\n"))
 }
 
 /// Runs commands in order as the caller, and returns a reply for each. The log names the first, and counts them.

@@ -7,20 +7,16 @@ use serde_json::{Value, json};
 
 use super::jobs::{id_of, unknown_job};
 use super::json;
-use super::members::{Member, Status, describe, look_up, members_of};
+use super::members::{Status, look_up, members_of};
 use crate::net::http::App;
 use crate::net::http::caller::{Caller, queue_of};
 use crate::net::http::request::Request;
 use crate::net::http::response::Response;
-use crate::types::after;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{BARRIER, GROUP};
 use crate::types::search::Search;
 
-/// How many members a response describes.
-const MAX_LISTED_MEMBERS: usize = 10;
-
-/// Counts the members of a job by their status, and describes the first of them, beginning with those that failed.
+/// Counts the members of a job by their status.
 pub(super) async fn progress(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let id = id_of(request)?;
     if app.has_older_member().await? {
@@ -39,25 +35,13 @@ pub(super) async fn progress(request: &Request, caller: &Caller, app: &App) -> R
     let (mut members, is_truncated) =
         members_of(job).ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
     look_up(&mut members, |found| caller.sees(found), app).await?;
-    members.sort_by_cached_key(Member::status);
-    let mut listed = Vec::new();
-    for member in members.iter().take(MAX_LISTED_MEMBERS) {
-        listed.push(describe(member, caller, app).await?);
-    }
     let count = |status| members.iter().filter(|member| member.status() == status).count();
-    let unfinished = members.iter().filter(|member| member.is_unfinished());
-    let mut progress = json!({
+    Ok(json!({
         "members": members.len(),
         "truncated": is_truncated,
-        "unfinished": unfinished.clone().count(),
+        "unfinished": count(Status::Retrying) + count(Status::Pending),
         "succeeded": count(Status::Succeeded),
         "failed": count(Status::Failed),
         "unknown": count(Status::Unknown),
-        "listed": listed,
-    });
-    if after::is_awaiting(&job.job.extras) {
-        progress["waits_for"] =
-            unfinished.take(MAX_LISTED_MEMBERS).map(|member| member.id.to_string()).collect();
-    }
-    Ok(progress)
+    }))
 }

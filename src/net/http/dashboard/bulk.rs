@@ -20,9 +20,6 @@ use crate::types::extras::PREPARED;
 use crate::types::search::Search;
 use crate::types::{FoundJob, JobId};
 
-const USAGE: &str = "the body is {\"order\": \"queue\" or \"end\", \"queue\": …, \"state\": …}, and may have either \
-                     \"ids\", or \"find\", \"contains\", \"where\" and \"error\", each once\n";
-
 /// The most jobs of one action. Their IDs make a response of about 4 MB.
 const MAX_IDS: usize = 100_000;
 
@@ -76,16 +73,20 @@ pub(super) async fn matching_ids(request: &Request, caller: &Caller, app: &App) 
 }
 
 /// Lists the dead letters that match a request's search and wait for no other dead letter. `later` has the steps to
-/// redrive after them, in order, and `held` counts the later steps that must stay dead letters.
+/// redrive after them, in order, and `held` counts the later steps that must stay dead letters. `stranded` counts the matches
+/// that would only fail again.
 pub(super) async fn ids_to_resume(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let search = Search { dead: true, states: 0, ..jobs::search_of(request, app).await? };
     caller.check_queue(search.queue.as_deref())?;
     let _permit = app.searches.begin(caller).await;
     let mut listing = Listing::of(search, caller, app).await?;
     // The cache could miss a step that has just failed.
-    let (steps, _) = app.scan_steps(steps::callbacks(Scope::Dead)).await?;
+    let (steps, _) = app.scan_steps(&[steps::callbacks(Scope::Dead)]).await?;
     let consequences = Consequences::new(&steps, caller);
     listing.ids.retain(|id| !steps.position(id).is_some_and(|at| consequences.is_blocked(at)));
+    let stranded =
+        listing.ids.extract_if(.., |id| steps.position(id).is_some_and(|at| consequences.is_stranded(at)));
+    let stranded = stranded.count();
     let plan = consequences.plan(listing.ids.iter().filter_map(|id| steps.position(id)).collect());
     let later = plan.resumed.chunk_by(|a, b| steps.queue(*a) == steps.queue(*b)).map(|run| {
         let ids: Value = run.iter().map(|at| steps[*at].id.to_string()).collect();
@@ -93,7 +94,7 @@ pub(super) async fn ids_to_resume(request: &Request, caller: &Caller, app: &App)
     });
     let mut answer = listing.to_json();
     answer["later"] = later.collect();
-    answer["held"] = (plan.waiting.len() - plan.resumed.len()).into();
+    (answer["held"], answer["stranded"]) = (plan.held.into(), stranded.into());
     answer["truncated"] = steps.is_truncated.into();
     Ok(answer)
 }
@@ -101,7 +102,7 @@ pub(super) async fn ids_to_resume(request: &Request, caller: &Caller, app: &App)
 /// Runs a bulk action, and returns the number of jobs that it has changed. With `ids`, a job for which the outcome is
 /// unknown does not stop the others, and `partial` has its error.
 pub(super) async fn run(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let Action { words, ids } = actions::parse(request, parse_action, USAGE)?;
+    let Action { words, ids } = actions::parse(request, parse_action)?;
     let is_mixed = app.event_loop.read(|engine, _| engine.monitoring().has_rc1_member()).await?;
     let commands = match &ids {
         None => vec![words],
@@ -133,23 +134,15 @@ struct Action {
 }
 
 fn parse_action(body: &[u8]) -> Option<Action> {
-    let action = object(body, &["order", "queue", "state", "ids", "find", "contains", "where", "error"])?;
+    let action = object(body, &["order", "queue", "state", "ids"])?;
     let command = match action.get("order")?.as_str()? {
         "queue" => "ENQUEUE",
         "end" => "CANCEL",
         _ => return None,
     };
-    let given = |key: &str| action.get(key).filter(|value| !value.is_null());
-    let queue = given("queue").map_or(Some(b"*".to_vec()), name)?;
+    let queue = if action["queue"].is_null() { b"*".to_vec() } else { name(&action["queue"])? };
     let mut words = vec![command.into(), b"IN".to_vec(), queue, b"STATE".to_vec()];
     words.push(action.get("state")?.as_str()?.into());
-    for (key, option) in [("find", "FIND"), ("contains", "CONTAINS"), ("where", "WHERE"), ("error", "ERROR")]
-    {
-        // Every release has taken an empty `find` to mean all jobs. The command refuses other empty texts.
-        if let Some(text) = given(key).filter(|text| key != "find" || *text != "") {
-            words.extend([option.into(), name(text)?]);
-        }
-    }
     let Some(ids) = action.get("ids") else { return Some(Action { words, ids: None }) };
     let ids = ids.as_array()?.iter().map(|id| JobId::parse(id.as_str()?.as_bytes()).ok());
     Some(Action { words, ids: Some(ids.collect::<Option<_>>()?) })
@@ -179,10 +172,10 @@ mod tests {
 
     #[test]
     fn an_action_on_all_matches_is_one_command() {
-        let all = r#"{"order": "queue", "queue": null, "state": "dead", "find": ""}"#;
+        let all = r#"{"order": "queue", "queue": null, "state": "dead"}"#;
         assert_eq!(lines(all), Some(vec!["ENQUEUE IN * STATE dead".into()]));
         let some = r#"{"order": "end", "queue": "q", "state": "waiting", "find": "x y"}"#;
-        assert_eq!(lines(some), Some(vec!["CANCEL IN q STATE waiting FIND x y".into()]));
+        assert_eq!(lines(some), None, "an ignored condition would select too many jobs");
         assert_eq!(lines(r#"{"order": "flushall", "state": "dead"}"#), None);
     }
 

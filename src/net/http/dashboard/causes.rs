@@ -1,7 +1,6 @@
 //! The failure groups as the dashboard lists them: causes first, each with the later steps that wait for it.
 //!
-//! A blocked step (`consequences.rs`) is taken out of its own group, and counted under the groups of its causes. It
-//! stays if their groups are not known, which nodes before 0.9.0 do not report.
+//! A blocked step (`consequences.rs`) is taken out of its own group, and counted under the groups of its causes.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -10,7 +9,7 @@ use std::rc::Rc;
 use serde_json::{Value, json};
 
 use super::consequences::Consequences;
-use super::failures::{Failures, Group};
+use super::failures::{self, Failures, Group};
 use super::steps::{Scope, Steps};
 use super::{json, partitions};
 use crate::net::http::App;
@@ -20,6 +19,9 @@ use crate::net::http::response::Response;
 use crate::types::text_search::Needle;
 use crate::types::{QueueFigures, callback, failure};
 
+/// The default and the largest number of groups in a response.
+const GROUPS_SHOWN: usize = 100;
+const MAX_GROUPS_SHOWN: usize = 1000;
 /// How many queues with failed jobs the overview names.
 const FAILING_SHOWN: usize = 6;
 /// How many queues of its later steps a group names.
@@ -29,12 +31,19 @@ const MAX_VISITED_MEMBERS: usize = 500_000;
 
 struct Row<'a> {
     group: Group<'a>,
-    /// The group's jobs without the blocked ones.
-    count: u64,
-    /// The steps that wait for those jobs, by their queues.
-    later: BTreeMap<&'a [u8], u64>,
-    /// How many of these steps wait for no other failure.
+    later: Later,
+}
+
+/// The steps that wait for the jobs of a group.
+#[derive(Default)]
+struct Later {
+    /// Their numbers, by their queues and the lists that have them.
+    steps: BTreeMap<(Vec<u8>, &'static str), u64>,
+    /// How many of them are redriven with the group, and how many also wait for another failure.
     resumed: usize,
+    held: usize,
+    /// How many of the group's own jobs are stranded.
+    stranded: usize,
 }
 
 impl Row<'_> {
@@ -44,7 +53,7 @@ impl Row<'_> {
     }
 
     fn queues(&self) -> impl Iterator<Item = &[u8]> {
-        [&self.group.scope.1[..]].into_iter().chain(self.later.keys().copied())
+        [&self.group.scope.1[..]].into_iter().chain(self.later.steps.keys().map(|(name, _)| &name[..]))
     }
 
     fn has_text(&self, needle: &Needle) -> bool {
@@ -55,17 +64,23 @@ impl Row<'_> {
     }
 
     fn to_json(&self, failures: &Failures, caller: &Caller) -> Value {
-        let mut queues = Vec::from_iter(&self.later);
+        let (Group { scope, pattern, cause, count }, later) = (&self.group, &self.later);
+        let mut queues = Vec::from_iter(&later.steps);
         queues.sort_by_key(|(_, count)| Reverse(**count));
         let queues = queues.iter().take(LATER_QUEUES_SHOWN);
-        let queues = queues.map(|(name, count)| json!({ "name": json::bytes(name), "count": count }));
-        let mut row = self.group.to_json(caller);
-        row["count"] = self.count.into();
-        row["is_sum"] = failures.is_sum(&self.group.scope.1).into();
+        let queues = queues.map(
+            |((name, state), count)| json!({ "name": json::bytes(name), "state": state, "count": count }),
+        );
+        let mut row = failures::row(scope, pattern, &cause.group);
+        (row["count"], row["stranded"]) = ((*count).into(), later.stranded.into());
+        row["names"] = cause.names.iter().map(|name| json::bytes(name)).collect();
+        row["may"] = caller.actions_on(&scope.1);
+        row["is_sum"] = failures.is_sum(&scope.1).into();
         row["blames_member"] = self.blames_member().into();
         row["later"] = json!({
-            "waiting": self.later.values().sum::<u64>(),
-            "resumed": self.resumed,
+            "waiting": later.steps.values().sum::<u64>(),
+            "resumed": later.resumed,
+            "held": later.held,
             "queues": queues.collect::<Value>(),
         });
         row
@@ -80,52 +95,61 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     if queue.is_some() {
         caller.check_queue(queue.as_deref())?;
     }
-    let is_folded = request.parameter("fold").is_some();
-    let mut failures = app.cluster_failures().await?;
-    if is_folded {
-        failures = fold(&failures, request, caller);
-    }
+    let find = request.parameter("find").unwrap_or_default();
+    let failures = fold(&app.cluster_failures().await?, queue.as_deref(), &find, caller);
     let groups = failures.groups(|name| caller.user.may_read(name)).into_iter();
-    let mut rows: Vec<Row<'_>> = groups
-        .map(|group| Row { count: group.cause.group.count, group, later: BTreeMap::new(), resumed: 0 })
-        .collect();
-    let failing = failing_without_steps(&rows, is_folded, caller, app).await?;
-    let is_brief = request.parameter("brief").is_some();
-    let needs_steps = !is_brief && rows.iter().any(Row::blames_member);
+    let mut rows = Vec::from_iter(groups.map(|group| Row { group, later: Later::default() }));
+    let failing = failing_without_steps(&rows, caller, app).await?;
+    let needs_steps = request.parameter("brief").is_none() && rows.iter().any(|row| row.group.scope.0);
     let steps = if needs_steps { app.cluster_steps(Scope::Dead).await? } else { Default::default() };
     let is_complete = attribute(&mut rows, &failures, &steps, caller);
-    rows.retain(|row| {
-        row.count > 0 && queue.as_deref().is_none_or(|queue| row.queues().any(|own| own == queue))
-    });
+    let is_wanted = |own: &[u8]| queue.as_deref().is_none_or(|name| partitions::covers(name, own));
+    rows.retain(|row| row.group.count > 0 && row.queues().any(is_wanted));
     if let Some(error) = request.parameter("error").map(|line| failure::pattern(&line)) {
         rows.retain(|row| failure::covers(row.group.pattern, &error));
     }
-    if let Some(text) = request.parameter("find").filter(|text| !text.is_empty()) {
+    if !find.is_empty() {
         // A pasted error finds its group, whatever its values are.
-        let (needle, pasted) = (Needle::new(&text), failure::pattern(&text));
+        let (needle, pasted) = (needle_of(&find), failure::pattern(&find));
         rows.retain(|row| row.has_text(&needle) || failure::covers(row.group.pattern, &pasted));
     }
     rows.sort_by_cached_key(|row| {
-        (row.blames_member(), Reverse(row.count + row.later.values().sum::<u64>()))
+        (row.blames_member(), Reverse(row.group.count + row.later.steps.values().sum::<u64>()))
     });
-    let mut answer =
-        failures.response(rows.iter().map(|row| row.to_json(&failures, caller)), request, app).await?;
-    answer["failing"] = failing;
-    answer["truncated"] = (!is_complete).into();
-    Ok(answer)
+    let limit = request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN);
+    Ok(json!({
+        "now": failures.now.0,
+        "silent": failures.sources.silent,
+        "total": rows.len(),
+        "groups": rows.iter().take(limit).map(|row| row.to_json(&failures, caller)).collect::<Value>(),
+        "lacks_older_nodes": app.has_older_member().await?,
+        "failing": failing,
+        "truncated": !is_complete,
+    }))
 }
 
-/// Merges the groups of the prefix that the request names, or without a queue, those of each partitioned task.
-fn fold(failures: &Rc<Failures>, request: &Request, caller: &Caller) -> Rc<Failures> {
-    let (queue, names) = (request.parameter("queue"), failures.queues(caller));
-    let mut prefixes = match queue.as_deref() {
-        Some(name) => Vec::from_iter(name.strip_suffix(b"*").filter(|_| !names.contains(name))),
-        None => partitions::shared_prefixes(names.iter().copied(), partitions::MIN_FAILING, caller),
-    };
-    if let Some(text) = request.parameter("find").filter(|text| !text.is_empty() && queue.is_none()) {
+/// A search for `sync/*` finds the names that have `sync/`.
+fn needle_of(find: &[u8]) -> Needle {
+    Needle::new(find.strip_suffix(b"*").filter(|text| !text.is_empty()).unwrap_or(find))
+}
+
+/// Merges the groups of each partitioned task, and those of the prefix that the request names or searches for. A
+/// request for one queue gets that queue's own groups.
+fn fold(failures: &Rc<Failures>, queue: Option<&[u8]>, find: &[u8], caller: &Caller) -> Rc<Failures> {
+    let (name, names) = (queue.unwrap_or(find), failures.queues(caller));
+    let mut prefixes = partitions::shared_prefixes(names.iter().copied(), partitions::MIN_FAILING, caller);
+    if let Some(named) =
+        name.strip_suffix(b"*").filter(|_| !names.contains(name) && caller.user.may_read(name))
+    {
+        prefixes.retain(|prefix| !partitions::overlap(&partitions::pattern(prefix), name));
+        prefixes.push(named);
+    } else if queue.is_some() {
+        prefixes.clear();
+    }
+    if !find.is_empty() {
         // A search for a customer shows that customer's own groups. A search for a cause, such as `503`, must not list
         // it for each customer, although some key has that text.
-        let (needle, folded) = (Needle::new(&text), failures.fold(&prefixes, caller));
+        let (needle, folded) = (needle_of(find), failures.fold(&prefixes, caller));
         let mut causes = folded.groups(|name| folded.is_sum(name));
         causes.retain(|group| needle.is_in(group.pattern));
         let found = Vec::from_iter(names.iter().filter(|name| partitions::has_text(name, &needle)));
@@ -139,7 +163,7 @@ fn fold(failures: &Rc<Failures>, request: &Request, caller: &Caller) -> Rc<Failu
 }
 
 /// Moves the blocked steps from their own rows to those of their causes. Returns whether it has covered all of them.
-fn attribute<'a>(rows: &mut [Row<'a>], failures: &Failures, steps: &'a Steps, caller: &Caller) -> bool {
+fn attribute(rows: &mut [Row<'_>], failures: &Failures, steps: &Steps, caller: &Caller) -> bool {
     let dead_rows = rows.iter().enumerate().filter(|(_, row)| row.group.scope.0);
     let by_group: HashMap<(&[u8], &[u8]), usize> =
         dead_rows.map(|(at, row)| ((&row.group.scope.1[..], row.group.pattern), at)).collect();
@@ -159,13 +183,15 @@ fn attribute<'a>(rows: &mut [Row<'a>], failures: &Failures, steps: &'a Steps, ca
         if visited >= MAX_VISITED_MEMBERS {
             return false;
         }
+        rows[row].later.stranded = causes.iter().filter(|at| consequences.is_stranded(**at)).count();
         let plan = consequences.plan(causes);
-        rows[row].resumed = plan.resumed.len();
+        (rows[row].later.resumed, rows[row].later.held) = (plan.resumed.len(), plan.held);
         for at in plan.waiting {
             visited += steps[at].members.len();
-            *rows[row].later.entry(steps.queue(at)).or_default() += 1;
+            let list = if consequences.is_dead(at) { "dead" } else { "delayed" };
+            *rows[row].later.steps.entry((failures.shown_name(steps.queue(at)), list)).or_default() += 1;
             if let Some(own) = row_of_kind[steps[at].kind].filter(|_| moved.insert(at)) {
-                rows[own].count = rows[own].count.saturating_sub(1);
+                rows[own].group.count = rows[own].group.count.saturating_sub(1);
             }
         }
     }
@@ -173,20 +199,15 @@ fn attribute<'a>(rows: &mut [Row<'a>], failures: &Failures, steps: &'a Steps, ca
 }
 
 /// Like [`failing_queues`], but counts the dead letters that blame a member apart, as `later`.
-async fn failing_without_steps(
-    rows: &[Row<'_>],
-    is_folded: bool,
-    caller: &Caller,
-    app: &App,
-) -> Result<Value, Response> {
+async fn failing_without_steps(rows: &[Row<'_>], caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut later: HashMap<&[u8], u64> = HashMap::new();
     for row in rows.iter().filter(|row| row.blames_member()) {
-        *later.entry(&row.group.scope.1).or_default() += row.count;
+        *later.entry(&row.group.scope.1).or_default() += row.group.count;
     }
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
-    let folded = is_folded.then(|| partitions::failing(&queues.rows, caller));
-    let mut failing =
-        failing_queues(folded.as_ref().unwrap_or(&queues.rows), |name| later.get(name).copied().unwrap_or(0));
+    let mut failing = failing_queues(&partitions::failing(&queues.rows, caller), |name| {
+        later.get(name).copied().unwrap_or(0)
+    });
     failing["later"] = later.values().sum::<u64>().into();
     Ok(failing)
 }

@@ -37,7 +37,7 @@ const MAX_SCOPES: usize = 32;
 pub(in crate::net::http) struct Sources {
     /// Nodes that have sent all their pages.
     pub(in crate::net::http) nodes: u64,
-    /// Members that have not sent all their pages: they are unreachable, slow, or run an older release.
+    /// Members that have not sent all their pages: they are unreachable, slow, or run RC1.
     pub(in crate::net::http) silent: u64,
 }
 
@@ -151,15 +151,8 @@ pub(super) struct Jobs {
 
 impl Jobs {
     /// Returns the result of a search by ID.
-    pub(super) fn of(replicas: &Replicas) -> Jobs {
-        let jobs: Vec<_> = replicas.best().into_iter().cloned().collect();
-        Jobs {
-            matches: jobs.len() as u64,
-            jobs,
-            sources: replicas.sources,
-            now: replicas.now,
-            ..Jobs::default()
-        }
+    pub(super) fn of(job: Option<FoundJob<'static>>, &Replicas { sources, now, .. }: &Replicas) -> Jobs {
+        Jobs { matches: job.is_some().into(), jobs: Vec::from_iter(job), sources, now, ..Jobs::default() }
     }
 
     /// Merges a page in, and narrows the search to jobs that could still be among the first.
@@ -168,8 +161,7 @@ impl Jobs {
             Page::Outcomes(matches, fingerprints) => (matches, fingerprints),
             page => (page.into_matches(), Vec::new()),
         };
-        // Filter here, because nodes do not check permissions, and older releases ignore the queue of completion
-        // records.
+        // Filter here, because nodes do not check permissions.
         self.matches += if !jobs.iter().all(&is_shown) {
             jobs.retain(is_shown);
             jobs.len() as u64

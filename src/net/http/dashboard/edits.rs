@@ -8,25 +8,20 @@ use serde_json::Value;
 use super::actions::Words;
 use super::json::{name, object};
 use crate::engine::Schedule;
+use crate::net::http::response::Response;
 use crate::resp::split_quoted;
 use crate::types::extras::{ExtraKind, LAST_ERROR, Pairs};
 use crate::types::quoting::printable;
-
-pub(super) const JOB_USAGE: &str =
-    "the body is {\"queue\": …, \"body\": …, \"options\": …}, and quotes in the options must be closed\n";
-pub(super) const POLICY_USAGE: &str = "the body is {\"queue\": …, \"field\": …, \"value\": … or null}\n";
-pub(super) const SCHEDULE_USAGE: &str = "the body is {\"name\": …, \"schedule\": …, \"tz\": …, \"queue\": …, \"body\": …, \
-                                         \"options\": …}, and quotes in the options must be closed\n";
 
 /// How long a new job waits for its replicas, in milliseconds.
 const REPLICATION_TIMEOUT: &[u8] = b"5000";
 
 /// Builds ADDJOB from the form for a new job.
-pub(super) fn add_job(body: &[u8]) -> Option<Words> {
+pub(super) fn add_job(body: &[u8]) -> Option<Result<Words, Response>> {
     let form = object(body, &["queue", "body", "options"])?;
     let job =
         vec![b"ADDJOB".to_vec(), name(&form["queue"])?, name(&form["body"])?, REPLICATION_TIMEOUT.to_vec()];
-    Some([job, options(&form)?].concat())
+    with_options(job, &form)
 }
 
 /// Builds QCONF SET from the policy form, or QCONF DEL for a null value.
@@ -40,19 +35,21 @@ pub(super) fn set_policy(body: &[u8]) -> Option<Words> {
 }
 
 /// Builds CRON SET from the schedule form.
-pub(super) fn set_schedule(body: &[u8]) -> Option<Words> {
+pub(super) fn set_schedule(body: &[u8]) -> Option<Result<Words, Response>> {
     let form = object(body, &["name", "schedule", "tz", "queue", "body", "options"])?;
     let mut words = vec![b"CRON".to_vec(), b"SET".to_vec(), name(&form["name"])?, name(&form["schedule"])?];
     if form.get("tz").is_some_and(|zone| zone != "") {
         words.extend([b"TZ".to_vec(), name(&form["tz"])?]);
     }
     words.extend([b"QUEUE".to_vec(), name(&form["queue"])?, b"BODY".to_vec(), name(&form["body"])?]);
-    Some([words, options(&form)?].concat())
+    with_options(words, &form)
 }
 
-/// Splits a form's options into arguments, with the quoting rules of the command-line client.
-fn options(form: &Value) -> Option<Words> {
-    split_quoted(form.get("options").map_or(Some(""), Value::as_str)?.as_bytes()).ok()
+/// Appends a form's options, which are split with the quoting rules of the command-line client.
+fn with_options(words: Words, form: &Value) -> Option<Result<Words, Response>> {
+    let options = split_quoted(form.get("options").map_or(Some(""), Value::as_str)?.as_bytes());
+    let mistake = |_| Response::text(400, "a quote in the options is not closed, or no space follows it\n");
+    Some(options.map(|options| [words, options].concat()).map_err(mistake))
 }
 
 /// Returns the CRON SET options that recreate this schedule, except for its time, time zone, queue and body.

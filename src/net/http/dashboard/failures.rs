@@ -14,16 +14,12 @@ use super::{json, partitions};
 use crate::net::http::App;
 use crate::net::http::caller::Caller;
 use crate::net::http::mailbox::Unavailable;
-use crate::net::http::request::Request;
 use crate::types::UnixMillis;
 use crate::types::failure::{FailureGroup, FailureKey};
 use crate::types::pages::{Page, PageRequest};
 
 /// A scan is cached for this multiple of its duration. Scans run only while someone has the dashboard open.
 const CACHE_FACTOR: u32 = 4;
-/// The default and the largest number of groups in a response.
-const GROUPS_SHOWN: usize = 100;
-const MAX_GROUPS_SHOWN: usize = 1000;
 
 /// Identifies a set of failed jobs: whether they are dead letters, and the name of their queue.
 pub(super) type Scope = (bool, Vec<u8>);
@@ -36,8 +32,8 @@ pub(in crate::net::http) struct Failures {
     schedules: BTreeMap<Vec<u8>, BTreeMap<Scope, FailureGroup>>,
     /// The prefixes whose queues share their groups, under the name `PREFIX*`.
     folded: Vec<Vec<u8>>,
-    sources: Sources,
-    now: UnixMillis,
+    pub(super) sources: Sources,
+    pub(super) now: UnixMillis,
 }
 
 /// One group of the cluster.
@@ -45,15 +41,8 @@ pub(super) struct Group<'a> {
     pub(super) scope: &'a Scope,
     pub(super) pattern: &'a [u8],
     pub(super) cause: &'a Cause,
-}
-
-impl Group<'_> {
-    pub(super) fn to_json(&self, caller: &Caller) -> Value {
-        let mut row = row(self.scope, self.pattern, &self.cause.group);
-        row["names"] = self.cause.names.iter().map(|name| json::bytes(name)).collect();
-        row["may"] = caller.actions_on(&self.scope.1);
-        row
-    }
+    /// How many jobs the pattern selects.
+    pub(super) count: u64,
 }
 
 impl Failures {
@@ -75,7 +64,12 @@ impl Failures {
         let scopes = self.queues.iter().filter(|((_, name), _)| is_shown(name));
         scopes
             .flat_map(|(scope, causes)| {
-                causes.iter().map(move |(pattern, cause)| Group { scope, pattern, cause })
+                causes.iter().map(move |(pattern, cause)| Group {
+                    scope,
+                    pattern,
+                    cause,
+                    count: causes.selected_by(pattern),
+                })
             })
             .collect()
     }
@@ -119,24 +113,6 @@ impl Failures {
         self.folded.iter().any(|prefix| name.strip_suffix(b"*") == Some(&prefix[..]))
     }
 
-    /// Builds a response with as many of `rows` as the request asks for.
-    pub(super) async fn response(
-        &self,
-        rows: impl ExactSizeIterator<Item = Value>,
-        request: &Request,
-        app: &App,
-    ) -> Result<Value, Unavailable> {
-        let limit = request.number("limit").unwrap_or(GROUPS_SHOWN).min(MAX_GROUPS_SHOWN);
-        Ok(json!({
-            "now": self.now.0,
-            "nodes": self.sources.nodes,
-            "silent": self.sources.silent,
-            "total": rows.len(),
-            "groups": rows.take(limit).collect::<Value>(),
-            "lacks_older_nodes": app.has_older_member().await?,
-        }))
-    }
-
     /// Returns the failed jobs of a schedule that the caller may see, one entry for each queue and state.
     pub(super) fn of_schedule(&self, name: &[u8], caller: &Caller) -> Value {
         // In reverse order, dead letters come first.
@@ -166,7 +142,7 @@ impl App {
     }
 }
 
-fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {
+pub(super) fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {
     json!({
         "queue": json::bytes(queue),
         "state": if *is_dead { "dead" } else { "retrying" },

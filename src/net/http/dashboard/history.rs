@@ -91,14 +91,21 @@ impl Mean {
     }
 }
 
+/// When a point was taken, and whether a node is missing from it or from its traffic.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    pub(super) time: UnixMillis,
+    pub(super) is_partial: bool,
+}
+
 /// The samples in a time range, oldest first.
 pub(super) struct Chart {
     pub(super) period: Duration,
-    pub(super) times: Vec<UnixMillis>,
+    pub(super) samples: Vec<Sample>,
     pub(super) points: Vec<Point>,
 }
 
-/// The samples of one queue. A series may be shorter than `Ring::times`, and is aligned with its end.
+/// The samples of one queue. A series may be shorter than `Ring::samples`, and is aligned with its end.
 #[derive(Debug, Default)]
 struct Series {
     points: VecDeque<Point>,
@@ -124,14 +131,22 @@ impl Series {
 #[derive(Debug)]
 struct Ring {
     resolution: Resolution,
-    times: VecDeque<UnixMillis>,
+    samples: VecDeque<Sample>,
+    /// Whether a node was missing since the last point.
+    is_partial: bool,
     total: Series,
     queues: BTreeMap<Box<[u8]>, Series>,
 }
 
 impl Ring {
     fn new(resolution: Resolution) -> Ring {
-        Ring { resolution, times: VecDeque::new(), total: Series::default(), queues: BTreeMap::new() }
+        Ring {
+            resolution,
+            samples: VecDeque::new(),
+            is_partial: false,
+            total: Series::default(),
+            queues: BTreeMap::new(),
+        }
     }
 
     /// Adds a sample, which becomes a point if one is due at this resolution. Drops the series of all queues but
@@ -140,12 +155,15 @@ impl Ring {
         let Resolution { period, points } = self.resolution;
         // Samples arrive with some jitter, so a point is due half a sampling period early.
         let due = (period - FINE.period / 2).as_millis() as u64;
-        let is_due = self.times.back().is_none_or(|last| sample.now.0.abs_diff(last.0) >= due);
+        let is_due = self.samples.back().is_none_or(|last| sample.now.0.abs_diff(last.time.0) >= due);
+        self.is_partial |= sample.sources.silent > 0;
         if is_due {
-            if self.times.len() >= points {
-                self.times.pop_front();
+            if self.samples.len() >= points {
+                self.samples.pop_front();
             }
-            self.times.push_back(sample.now);
+            self.samples.push_back(Sample { time: sample.now, is_partial: self.is_partial });
+            // A node that is missing now is also missing from the next point's traffic.
+            self.is_partial = sample.sources.silent > 0;
         }
         let capacity = is_due.then_some(points);
         self.total.push(&sample.totals, traffic.total(|_| true), capacity);
@@ -159,11 +177,11 @@ impl Ring {
 
     /// How many of the latest samples lie in the range.
     fn len_within(&self, range: Option<Duration>) -> usize {
-        let (Some(range), Some(last)) = (range, self.times.back()) else { return self.times.len() };
-        self.times
+        let (Some(range), Some(last)) = (range, self.samples.back()) else { return self.samples.len() };
+        self.samples
             .iter()
             .rev()
-            .take_while(|time| u128::from(last.since(**time).0) <= range.as_millis())
+            .take_while(|sample| u128::from(last.time.since(sample.time).0) <= range.as_millis())
             .count()
     }
 
@@ -175,8 +193,8 @@ impl Ring {
             points.iter_mut().zip(series.points.iter().rev()).for_each(|(sum, point)| sum.add(*point));
         }
         points.reverse();
-        let times = self.times.range(self.times.len() - points.len()..).copied().collect();
-        Chart { period: self.resolution.period, times, points }
+        let samples = self.samples.range(self.samples.len() - points.len()..).copied().collect();
+        Chart { period: self.resolution.period, samples, points }
     }
 }
 
@@ -207,7 +225,7 @@ impl History {
     /// The finest ring that has all samples in the range. No range means everything.
     fn ring(&self, range: Option<Duration>) -> &Ring {
         let is_short = range.is_some_and(|range| range <= FINE.period * FINE.points as u32);
-        if is_short || self.fine.times.len() < FINE.points { &self.fine } else { &self.coarse }
+        if is_short || self.fine.samples.len() < FINE.points { &self.fine } else { &self.coarse }
     }
 
     /// All queues together, including those without a series of their own.
@@ -222,12 +240,15 @@ impl History {
         ring.chart(range, ring.queues.iter().filter(|(name, _)| selects(name)).map(|(_, series)| series))
     }
 
-    /// Returns a queue's waiting jobs, downsampled to a few points. Each point is the maximum of its interval.
-    pub(super) fn sparkline(&self, queue: &[u8], range: Option<Duration>) -> Vec<u32> {
+    /// Returns a queue's waiting jobs, downsampled to a few points. Each is the maximum of its interval's complete samples.
+    pub(super) fn sparkline(&self, queue: &[u8], range: Option<Duration>) -> Vec<Option<u32>> {
         let ring = self.ring(range);
-        let points = ring.chart(range, ring.queues.get(queue).into_iter()).points;
-        let intervals = points.rchunks(points.len().div_ceil(SPARKLINE).max(1)).rev();
-        intervals.map(|points| points.iter().map(|point| point.waiting).max().unwrap_or_default()).collect()
+        let Chart { points, samples, .. } = ring.chart(range, ring.queues.get(queue).into_iter());
+        let all = Vec::from_iter(
+            points.iter().zip(samples).map(|(point, it)| (!it.is_partial).then_some(point.waiting)),
+        );
+        let intervals = all.rchunks(all.len().div_ceil(SPARKLINE).max(1)).rev();
+        intervals.map(|points| points.iter().flatten().max().copied()).collect()
     }
 
     /// Returns the traffic between the last two samples, from which the current rates are computed.
@@ -334,7 +355,7 @@ mod tests {
             (all.period, all.points.len(), all.points[0].enqueued),
             (COARSE.period, COARSE.points, 45)
         );
-        assert_eq!(all.times.last(), Some(&UnixMillis(24_000_000)));
+        assert_eq!(all.samples.last().map(|sample| sample.time), Some(UnixMillis(24_000_000)));
         assert_eq!(history.sum(None, |name| name != b"q0").points[0].enqueued, 30);
         assert_eq!(history.sparkline(b"q1", None).len(), SPARKLINE);
     }

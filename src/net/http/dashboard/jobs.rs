@@ -1,8 +1,6 @@
-//! The dashboard's job search, and one job with its dead letter.
-//!
-//! A job continues under a new ID, as its successor, when it is dead-lettered or moved.
+//! The dashboard's job search, and one job. What has become of a job is the reply to `SHOW … GLOBAL FOLLOW`.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::cluster::{Jobs, Replicas};
 use super::json;
@@ -11,10 +9,11 @@ use crate::net::http::App;
 use crate::net::http::caller::Caller;
 use crate::net::http::request::Request;
 use crate::net::http::response::Response;
+use crate::net::http::session::Session;
+use crate::resp::Reply;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
-use crate::types::extras::ENDED;
 use crate::types::search::{Mode, Search};
-use crate::types::{Derivation, EndReason, Filter, FoundJob, JobId, failure};
+use crate::types::{Ctime, Derivation, Filter, FoundJob, JobId, Millis, failure};
 
 /// The default and the largest page size.
 const JOBS_SHOWN: usize = 50;
@@ -23,25 +22,21 @@ const MAX_JOBS_SHOWN: usize = 500;
 /// Returns one page of jobs, selected by queue, state, text, filter, exception and group.
 pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let after = match request.parameter("after") {
-        Some(place) => Some(json::place(&place).ok_or_else(|| Response::text(400, "after=… is no place\n"))?),
+        Some(place) => Some(
+            json::place(&place).ok_or_else(|| Response::text(400, "this is not the position of a page\n"))?,
+        ),
         None => None,
     };
     if let Some(queue) = request.parameter("queue") {
         caller.check_queue(Some(&queue))?;
     }
-    let (states, _) = states_of(request)?;
     let order = request.parameter("order").unwrap_or_default();
+    let id = JobId::parse(&request.parameter("find").unwrap_or_default()).ok();
     let is_by_priority =
-        order == b"priority" && request.parameter("state").is_some_and(|it| it == b"waiting");
-    // A search for an ID shows the job's latest successor, unless completed jobs are wanted and this one is known.
-    let found = if let Ok(id) = JobId::parse(&request.parameter("find").unwrap_or_default()) {
-        let asked = replicas_of(id, caller, app).await?;
-        let later = if states.admits_done() && asked.best().is_some() {
-            None
-        } else {
-            successor(id, &asked, caller, app).await?
-        };
-        Jobs::of(later.as_ref().unwrap_or(&asked))
+        id.is_none() && order == b"priority" && request.parameter("state").is_some_and(|it| it == b"waiting");
+    let found = if let Some(id) = id {
+        let Latest { job, replicas, .. } = latest(id, caller, app).await?;
+        Jobs::of(job, &replicas)
     } else {
         let search = Search {
             latest_first: order == b"latest",
@@ -115,69 +110,80 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Cri
     Ok(criteria)
 }
 
-/// Returns one job with its state on each node. If the job continues under another ID, for example as a dead letter,
-/// that job is included as `successor`. If only the successor remains, it is returned instead.
+/// Returns a job, or the dead letter or redriven job that it has become, with its state on each node.
 pub(super) async fn one(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let id = id_of(request)?;
-    let describe = |replicas: &Replicas| {
-        let mut answer = json::job_everywhere(replicas)?;
-        answer["job"]["may"] = caller.actions_on_job(replicas.best()?);
-        Some(answer)
-    };
-    let asked = replicas_of(id, caller, app).await?;
-    let later = successor(id, &asked, caller, app).await?;
-    match (describe(&asked), later.as_ref().and_then(describe)) {
-        (Some(mut answer), later) => {
-            answer["successor"] = later.unwrap_or_default();
-            Ok(answer)
-        }
-        (None, later) => later.ok_or_else(unknown_job),
-    }
+    let Latest { job, replicas, is_confirmed } = latest(id_of(request)?, caller, app).await?;
+    let found = job.ok_or_else(unknown_job)?;
+    let mut job = json::job(&found);
+    job["may"] = caller.actions_on_job(&found);
+    let nodes: Value =
+        replicas.jobs.iter().map(|(node, found)| json!([node.to_string(), json::state(found).0])).collect();
+    Ok(json!({ "now": replicas.now.0, "job": job, "nodes": nodes, "is_confirmed": is_confirmed }))
 }
 
 pub(super) fn id_of(request: &Request) -> Result<JobId, Response> {
     let id = request.parameter("id").unwrap_or_default();
-    JobId::parse(&id).map_err(|_| Response::text(400, "id=… is not the ID of a job\n"))
+    JobId::parse(&id).map_err(|_| Response::text(400, "this is not the ID of a job\n"))
 }
 
 pub(super) fn unknown_job() -> Response {
     Response::text(404, "no node knows this job: it has ended, or never existed\n")
 }
 
-pub(super) async fn replicas_of(id: JobId, caller: &Caller, app: &App) -> Result<Replicas, Response> {
-    Ok(app.replicas(Criteria::finding(&id.text()), |found| caller.sees(found)).await?)
+/// Runs SHOW as the caller.
+pub(super) async fn show(arguments: &[&[u8]], caller: &Caller, app: &App) -> Reply {
+    let words = [&[&b"SHOW"[..]][..], arguments].concat();
+    let reply = async { Session::open(caller, app).await?.ask(&words, app).await };
+    reply.await.unwrap_or_else(|(_, why)| Reply::Error(why.into_bytes()))
 }
 
-/// Follows an ended or unknown job through dead-lettering and redrives, and returns its latest successor.
-async fn successor(
-    id: JobId,
-    asked: &Replicas,
-    caller: &Caller,
-    app: &App,
-) -> Result<Option<Replicas>, Response> {
-    if !may_have_successor(asked.best()) {
-        return Ok(None);
-    }
-    // If `id` is itself a dead letter, its first successor results from a redrive.
-    let redriven = id.derive(Derivation::Move, b"");
-    let mut latest = None;
-    // The IDs of successors are computed from the job's own ID, so try each in order.
-    for id in id.later_ids().chain([redriven]).chain(redriven.later_ids().take(2)) {
-        let replicas = replicas_of(id, caller, app).await?;
-        if !may_have_successor(replicas.best()) {
-            return Ok(Some(replicas));
-        }
-        if replicas.best().is_some() {
-            latest = Some(replicas);
-        }
-    }
-    Ok(latest)
+/// Returns a field of the reply to SHOW.
+pub(super) fn field<'a>(shown: &'a Reply, name: &str) -> Option<&'a Reply> {
+    shown.pairs()?.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
 }
 
-/// Whether a job is unknown, or may have ended by being dead-lettered or moved.
-pub(super) fn may_have_successor(found: Option<&FoundJob<'_>>) -> bool {
-    found.is_none_or(|job| match job.job.extras.get(ENDED) {
-        Some(reason) => matches!(EndReason::from_name(reason), Some(EndReason::Dead | EndReason::Moved)),
-        None => json::state(job).0 == "done",
-    })
+/// What has become of a job.
+struct Latest {
+    job: Option<FoundJob<'static>>,
+    replicas: Replicas,
+    /// Whether every node that might know better has answered.
+    is_confirmed: bool,
+}
+
+/// Asks SHOW for the job's latest ID and its status, and then the nodes for the details that SHOW lacks.
+async fn latest(id: JobId, caller: &Caller, app: &App) -> Result<Latest, Response> {
+    let mut shown = show(&[&id.text(), b"GLOBAL", b"FOLLOW"], caller, app).await;
+    // SHOW does not follow a move, such as the redrive of a job that is itself a dead letter.
+    if shown.is_nil() || field(&shown, "ended").and_then(Reply::bytes) == Some(b"moved") {
+        let moved =
+            show(&[&id.derive(Derivation::Move, b"").text(), b"GLOBAL", b"FOLLOW"], caller, app).await;
+        shown = if field(&moved, "id").is_some() { moved } else { shown };
+    }
+    let named = field(field(&shown, "letter").unwrap_or(&shown), "id").and_then(Reply::bytes);
+    let replicas =
+        app.replicas(Criteria::finding(named.unwrap_or(&id.text())), |found| caller.sees(found)).await?;
+    if let (Reply::Error(why), []) = (&shown, &replicas.jobs[..]) {
+        let silence = why.starts_with(b"PARTIAL").then_some("a node that may know this job does not answer");
+        return Err(Response::text(503, silence.map_or(String::from_utf8_lossy(why), Into::into)));
+    }
+    let state: &[u8] = match field(&shown, "status").and_then(Reply::bytes).unwrap_or_default() {
+        b"running" => b"working",
+        b"prepared" => b"delayed",
+        status => status,
+    };
+    // A replica may lag behind its owner, but an end is final.
+    let rank = |job: &&FoundJob<'_>| (json::state(job).0 == "done", json::state(job).0.as_bytes() == state);
+    let mut job = replicas.jobs.iter().map(|(_, job)| job).chain(replicas.best()).max_by_key(rank).cloned();
+    if let Some(job) = job.as_mut().filter(|job| json::state(job).0 != "done")
+        && let Some(number) = json::STATES.iter().position(|(name, _)| name.as_bytes() == state)
+    {
+        job.job.state = number as u8;
+        if let (b"working" | b"retrying", Some(Reply::Integer(left))) =
+            (state, field(&shown, "next-requeue-within"))
+        {
+            job.at = Ctime::at(replicas.now + Millis(left.unsigned_abs()));
+        }
+    }
+    let is_confirmed = field(&shown, "silent") == Some(&Reply::Integer(0));
+    Ok(Latest { job, replicas, is_confirmed })
 }

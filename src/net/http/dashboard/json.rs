@@ -12,12 +12,11 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::cluster::{Jobs, Queues, Replicas};
+use super::cluster::{Jobs, Queues};
 use super::history::{Chart, Point};
 use super::members;
 use super::traffic::{Counters, Interval};
 use crate::bus::{NodeFlags, NodeLine};
-use crate::engine::JobState;
 use crate::net::http::caller::queue_of;
 use crate::net::http::gather::Overview;
 use crate::types::attempts::{self, FailedAttempt};
@@ -27,7 +26,7 @@ use crate::types::extras::{
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::{
-    FoundJob, JobId, NodeId, Place, QueueFigures, RetainedJob, UnixMillis, after, callback, error_text,
+    FoundJob, JobId, Place, QueueFigures, RetainedJob, UnixMillis, after, callback, error_text,
 };
 
 /// The most bytes of a job's body that a response includes.
@@ -36,12 +35,6 @@ const BODY_SHOWN: usize = 64 * 1024;
 const RETAINED_SHOWN: usize = 1024;
 
 pub(super) fn overview(overview: &Overview) -> Value {
-    let states = JobState::ALL.map(JobState::word);
-    let jobs: serde_json::Map<_, _> = states
-        .into_iter()
-        .zip(overview.jobs)
-        .map(|(state, count)| (state.to_owned(), count.into()))
-        .collect();
     let readiness = &overview.readiness;
     let loading = readiness
         .loading
@@ -49,14 +42,6 @@ pub(super) fn overview(overview: &Overview) -> Value {
     json!({
         "version": env!("CARGO_PKG_VERSION"),
         "now": overview.now.0,
-        "started": overview.started.0,
-        "jobs": jobs,
-        "queues": overview.queues,
-        "clients": overview.clients,
-        "blocked": overview.blocked,
-        "memory": { "used": overview.memory_used, "max": overview.memory_max },
-        "commands": overview.commands,
-        "aof": { "enabled": overview.aof_enabled, "bytes": overview.aof_bytes, "failure": readiness.aof_failure },
         "loading": loading,
         "leaving": readiness.leaving,
         "nodes": overview.nodes.nodes.iter().map(|line| node(line, overview.now)).collect::<Vec<_>>(),
@@ -74,7 +59,7 @@ fn node(line: &NodeLine, now: UnixMillis) -> Value {
     // The time since the node's last PONG. The timestamp is 0 if there was none.
     let heard = (line.pong_received.0 > 0).then(|| now.since(line.pong_received).0);
     json!({
-        "id": node_id(&line.id),
+        "id": line.id.to_string(),
         "address": line.ip.map(|ip| std::net::SocketAddr::new(ip, line.port).to_string()),
         "port": line.port,
         "myself": has(NodeFlags::MYSELF),
@@ -151,28 +136,23 @@ pub(super) fn place(text: &[u8]) -> Option<Place> {
     Some((time.parse().ok()?, JobId::parse(id.as_bytes()).ok()?))
 }
 
-/// Describes a job and its state on each node. The job's details come from the most informative replica.
-pub(super) fn job_everywhere(replicas: &Replicas) -> Option<Value> {
-    let nodes = replicas.jobs.iter().map(|(node, found)| json!([node_id(node), state(found).0]));
-    Some(json!({ "now": replicas.now.0, "job": job(replicas.best()?), "nodes": nodes.collect::<Vec<_>>() }))
-}
+/// The name and the rank of each state that a node reports, by its number.
+pub(super) const STATES: [(&str, u8); 7] = [
+    ("copying", 2),
+    ("copy", 1),
+    ("waiting", 5),
+    ("done", 0),
+    ("delayed", 3),
+    ("retrying", 3),
+    ("working", 4),
+];
 
 /// Returns the name of a replica's state, and a rank. A higher rank is more informative about the job as a whole.
 pub(super) fn state(found: &FoundJob<'_>) -> (&'static str, u8) {
     if found.job.extras.get(ENDED).is_some() {
         return ("done", 6);
     }
-    // Indexed by the number of the state that the node has reported.
-    let words = [
-        ("copying", 2),
-        ("copy", 1),
-        ("waiting", 5),
-        ("done", 0),
-        ("delayed", 3),
-        ("retrying", 3),
-        ("working", 4),
-    ];
-    words.get(usize::from(found.job.state)).copied().unwrap_or(("unknown", 0))
+    STATES.get(usize::from(found.job.state)).copied().unwrap_or(("unknown", 0))
 }
 
 /// Whether the job's latest delivery ended with a snooze.
@@ -186,7 +166,7 @@ pub(super) fn is_dependent(found: &FoundJob<'_>) -> bool {
     after::is_awaiting(extras) || (extras.get(DEAD_LETTER).is_some() && after::list(extras).is_some())
 }
 
-fn job(found: &FoundJob<'_>) -> Value {
+pub(super) fn job(found: &FoundJob<'_>) -> Value {
     let job = &found.job;
     let extras = job.extras.known().map(|(row, value)| json!([row.name, extra(row, value)]));
     let history = attempts::entries(job.extras.get(HISTORY).unwrap_or_default());
@@ -209,7 +189,6 @@ fn job(found: &FoundJob<'_>) -> Value {
         "at": found.at.millis().0,
         "created": job.ctime.millis().0,
         "expires": job.expires_at.0,
-        "copies": job.replicate,
         "delay": job.delay.millis().0,
         "retry": job.retry.millis().0,
         "nacks": job.nacks,
@@ -269,7 +248,8 @@ pub(super) fn plots(chart: &Chart) -> Value {
     let series = |number: fn(&Point) -> u32| chart.points.iter().map(number).collect::<Vec<_>>();
     json!({
         "period": chart.period.as_millis() as u64,
-        "times": chart.times.iter().map(|time| time.0).collect::<Vec<_>>(),
+        "times": chart.samples.iter().map(|sample| sample.time.0).collect::<Value>(),
+        "partial": chart.samples.iter().map(|sample| sample.is_partial).collect::<Value>(),
         "waiting": series(|point| point.waiting),
         "working": series(|point| point.working),
         "failing": series(|point| point.failing),
@@ -280,8 +260,6 @@ pub(super) fn plots(chart: &Chart) -> Value {
         "run": chart.points.iter().map(|point| point.run.millis()).collect::<Vec<_>>(),
     })
 }
-
-pub(super) const PAUSE_USAGE: &str = "the body is {\"queue\": …, \"state\": \"none\", \"in\", \"out\" or \"all\"}, and may have \"for\": \"30s\"\n";
 
 /// Builds the command that pauses or resumes a queue on all nodes.
 pub(super) fn pause(body: &[u8]) -> Option<Vec<Vec<u8>>> {
@@ -345,10 +323,6 @@ pub(super) fn start_of(body: &[u8]) -> &[u8] {
         Err(error) if error.error_len().is_none() => &start[..error.valid_up_to()],
         _ => start,
     }
-}
-
-fn node_id(id: &NodeId) -> String {
-    String::from_utf8_lossy(&id.text()).into_owned()
 }
 
 #[cfg(test)]

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use super::jobs::{may_have_successor, replicas_of};
 use super::json;
 use crate::net::http::App;
 use crate::net::http::caller::{Caller, queue_of, source_queue_of};
 use crate::net::http::mailbox::Unavailable;
 use crate::net::http::response::Response;
+use crate::types::criteria::Criteria;
 use crate::types::extras::{DEAD_LETTER, ENDED};
 use crate::types::failure::LastFailure;
 use crate::types::{Derivation, EndReason, FoundJob, JobId, after, callback};
@@ -66,10 +66,6 @@ impl Member {
     pub(super) fn status(&self) -> Status {
         self.latest.as_ref().map_or(Status::Unknown, Status::of)
     }
-
-    pub(super) fn is_unfinished(&self) -> bool {
-        matches!(self.status(), Status::Retrying | Status::Pending)
-    }
 }
 
 /// Whether a job has members, even if it no longer waits for them.
@@ -111,7 +107,7 @@ pub(super) async fn look_up(
         open.retain_mut(|(id, unknown, member)| {
             let found = states.remove(id);
             *unknown = if found.is_some() { 0 } else { *unknown + 1 };
-            let goes_on = may_have_successor(found.as_ref()) && *unknown < MAX_UNKNOWN_IDS;
+            let goes_on = found.as_ref().is_none_or(may_have_successor) && *unknown < MAX_UNKNOWN_IDS;
             // Acknowledging a dead letter does not make its job a success.
             if let Some(found) = found.filter(|found| !(is_dead_letter && json::state(found).0 == "done")) {
                 member.latest = Some(found);
@@ -125,22 +121,34 @@ pub(super) async fn look_up(
     Ok(())
 }
 
+/// Whether a job may have ended by being dead-lettered or moved.
+fn may_have_successor(found: &FoundJob<'_>) -> bool {
+    let reason = found.job.extras.get(ENDED).and_then(EndReason::from_name);
+    json::state(found).0 == "done" && matches!(reason, None | Some(EndReason::Dead | EndReason::Moved))
+}
+
+/// Returns the state of a job, or why it has ended. A dead letter is `dead`.
+pub(super) fn state_of(found: &FoundJob<'_>) -> Value {
+    let state = if Status::of(found) == Status::Failed { "dead" } else { json::state(found).0 };
+    json::bytes(found.job.extras.get(ENDED).unwrap_or(state.as_bytes()))
+}
+
 /// Describes a member. One that has not ended is fetched whole, for its error and its own members.
 pub(super) async fn describe(member: &Member, caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut row = json!({ "id": member.id.to_string(), "queue": member.queue, "state": "unknown" });
     let Some(found) = &member.latest else { return Ok(row) };
     row["id"] = found.job.id.to_string().into();
     row["has_failed"] = (member.status() == Status::Failed).into();
-    if let Some(reason) = found.job.extras.get(ENDED) {
-        row["state"] = json::bytes(reason);
+    row["state"] = state_of(found);
+    if found.job.extras.get(ENDED).is_some() {
         if let Some(queue) = queue_of(found) {
             row["queue"] = json::bytes(queue);
         }
         return Ok(row);
     }
     row["queue"] = json::bytes(source_queue_of(found));
-    row["state"] = if member.status() == Status::Failed { "dead" } else { json::state(found).0 }.into();
-    if let Some(whole) = replicas_of(found.job.id, caller, app).await?.best() {
+    let replicas = app.replicas(Criteria::finding(&found.job.id.text()), |found| caller.sees(found)).await?;
+    if let Some(whole) = replicas.best() {
         row["error"] =
             LastFailure::of(&whole.job.extras).map(|last| String::from_utf8_lossy(last.line)).into();
         row["has_members"] = has_members(whole).into();

@@ -36,11 +36,9 @@ pub(super) mod steps;
 mod traffic;
 mod workflow;
 
-use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use percent_encoding::percent_decode;
 use serde_json::Value;
 
 use super::App;
@@ -49,9 +47,12 @@ use super::caller::Caller;
 use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
-use crate::engine::is_derived_queue_hidden_from;
+use crate::acl::Right;
+use crate::engine::{self, PauseState, QueueRequest, is_derived_queue_hidden_from};
 use crate::types::pages::Report;
-use crate::types::{EndReason, QueueFigures};
+use crate::types::text_search::Needle;
+use crate::types::{EndReason, QueueFigures, UnixMillis};
+use actions::parse;
 use cluster::Queues;
 use partitions::Sum;
 use traffic::{Counters, Interval};
@@ -85,6 +86,7 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("notices.js"),
     script!("orders.js"),
     script!("patch.js"),
+    script!("pauses.js"),
     script!("plots.js"),
     script!("policy.js"),
     script!("queues.js"),
@@ -130,6 +132,7 @@ pub(super) async fn respond(
         only(Method::Get, request)?;
         caller.check_command(command)?;
     }
+    let run = async |words| actions::run(words, caller, app).await.map(|_| serde_json::json!({}));
     let value = match path {
         "/api/overview" => overview(caller, app).await?,
         "/api/nodes" => serde_json::json!({ "nodes": app.reports(Report::Node).await?.0 }),
@@ -147,16 +150,12 @@ pub(super) async fn respond(
         "/api/resume" => bulk::ids_to_resume(request, caller, app).await?,
         "/api/workflow" => workflow::around_job(request, caller, app).await?,
         "/api/schedules" => schedules::list(caller, app).await?,
-        "/api/pause" => actions::run(request, caller, app, json::pause, json::PAUSE_USAGE).await?,
+        "/api/pause" => run(parse(request, json::pause)?).await?,
         "/api/order" => bulk::run(request, caller, app).await?,
-        "/api/schedule" => actions::run(request, caller, app, schedules::action, schedules::USAGE).await?,
-        "/api/add-job" => actions::run(request, caller, app, edits::add_job, edits::JOB_USAGE).await?,
-        "/api/set-policy" => {
-            actions::run(request, caller, app, edits::set_policy, edits::POLICY_USAGE).await?
-        }
-        "/api/set-schedule" => {
-            actions::run(request, caller, app, edits::set_schedule, edits::SCHEDULE_USAGE).await?
-        }
+        "/api/schedule" => schedules::act(request, caller, app).await?,
+        "/api/add-job" => actions::add_job(parse(request, edits::add_job)??, caller, app).await?,
+        "/api/set-policy" => run(parse(request, edits::set_policy)?).await?,
+        "/api/set-schedule" => run(parse(request, edits::set_schedule)??).await?,
         _ => return Ok(None),
     };
     Ok(Some(Response::json(&value)))
@@ -167,18 +166,17 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut overview = json::overview(&app.event_loop.call(Call::Overview).await?);
     let may_view = |path| command_of_view(path).is_some_and(|command| caller.check_command(command).is_ok());
     overview["user"] = json::bytes(caller.user.name());
-    overview["has_older_member"] = app.has_older_member().await.unwrap_or(false).into();
+    let rights = caller.user.restriction();
+    let is_own = |pattern| rights.readable.contains(pattern) || caller.user.may_read(pattern);
     overview["may"] = serde_json::json!({
-        "all_queues": caller.user.has_all_queues(),
         "on_all_queues": caller.actions_on(b"*"),
         "failures": may_view("/api/causes"),
         "policy": may_view("/api/policy"),
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
         "schedules": may_view("/api/schedules"),
-        "add_job": caller.check_command("addjob").is_ok(),
-        "set_policy": caller.check_command("qconf|set").is_ok(),
-        "set_schedule": caller.check_command("cron|set").is_ok(),
+        "add_job": caller.check_command("addjob").is_ok() && !rights.writable.is_empty(),
+        "set_schedule": caller.check_command("cron|set").is_ok() && rights.writable.iter().any(is_own),
     });
     Ok(overview)
 }
@@ -214,16 +212,11 @@ impl<'a> Line<'a> {
     }
 }
 
-/// Returns the queues whose names contain `find`, and with `is_folded` the sums of prefixes.
-fn select<'a>(
-    all: &'a Queues,
-    find: &[u8],
-    is_folded: bool,
-    caller: &Caller,
-) -> (Vec<&'a QueueFigures>, Vec<Sum>) {
+/// Returns the queues whose names contain `find`, and the sums of prefixes.
+fn select<'a>(all: &'a Queues, find: &[u8], caller: &Caller) -> (Vec<&'a QueueFigures>, Vec<Sum>) {
     let mut rows: Vec<&QueueFigures> = all.rows.iter().collect();
     if find.is_empty() {
-        let names = all.rows.iter().map(|row| &*row.name).filter(|_| is_folded);
+        let names = all.rows.iter().map(|row| &*row.name);
         let prefixes = partitions::shared_prefixes(names, partitions::MIN_LISTED, caller);
         rows.retain(|row| partitions::folded_under(&row.name, &prefixes).is_none());
         return (rows, prefixes.iter().map(|prefix| Sum::of(prefix, &all.rows)).collect());
@@ -231,21 +224,18 @@ fn select<'a>(
     // A search for `sync/` or `api.*` begins with the sum of that prefix.
     let prefix = find.strip_suffix(b"*").or(find.ends_with(b"/").then_some(find)).filter(|prefix| {
         let pattern = partitions::pattern(prefix);
-        is_folded && !prefix.is_empty() && all.get(&pattern).is_none() && caller.user.may_read(&pattern)
+        !prefix.is_empty() && all.get(&pattern).is_none() && caller.user.may_read(&pattern)
     });
-    let text = prefix.unwrap_or(find).to_ascii_lowercase();
-    let has = |name: &[u8]| name.to_ascii_lowercase().windows(text.len()).any(|part| part == text);
-    // The key of a partition is percent-encoded.
-    rows.retain(|row| has(&row.name) || (is_folded && has(&Cow::from(percent_decode(&row.name)))));
+    let needle = Needle::new(prefix.unwrap_or(find));
+    rows.retain(|row| partitions::has_text(&row.name, &needle));
     (rows, Vec::from_iter(prefix.map(|prefix| Sum::of(prefix, &all.rows)).filter(|sum| sum.queues > 0)))
 }
 
 /// The queues that match the search, in the requested order.
 async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let all = app.cluster_queues().await?.seen_by(&caller.user);
-    let (find, is_folded) =
-        (request.parameter("find").unwrap_or_default(), request.parameter("fold").is_some());
-    let (rows, sums) = select(&all, &find, is_folded, caller);
+    let find = request.parameter("find").unwrap_or_default();
+    let (rows, sums) = select(&all, &find, caller);
     let sort = request.parameter("sort").unwrap_or_default();
     let history = app.history.borrow();
     let interval = history.traffic();
@@ -262,8 +252,7 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
     let totals =
         json::queue_with_rates(&all.totals, interval.total(|name| caller.user.may_read(name)), interval);
     let mut answer = json::queues(&all, shown.collect(), totals, lines.len());
-    let folded = is_folded.then(|| partitions::failing(&all.rows, caller));
-    answer["failing"] = causes::failing_queues(folded.as_ref().unwrap_or(&all.rows), |_| 0);
+    answer["failing"] = causes::failing_queues(&partitions::failing(&all.rows, caller), |_| 0);
     Ok(answer)
 }
 
@@ -277,6 +266,7 @@ fn sort_key(sort: &[u8], line: &Line<'_>) -> Reverse<(u64, u64)> {
         b"retrying" => (queue.retrying, 0),
         b"working" => (queue.in_flight, 0),
         b"dead" => (queue.dead, 0),
+        b"jobs" => (queue.len + queue.in_flight + queue.retrying + queue.delayed + queue.dead, 0),
         b"workers" => (queue.blocked, 0),
         b"age" => (queue.oldest.0, 0),
         b"in" => (traffic.incoming(), queue.jobs_in + queue.ended.by(EndReason::Distributed)),
@@ -298,23 +288,30 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     let unknown = QueueFigures { name: name.into(), ..QueueFigures::default() };
     let prefix = name.strip_suffix(b"*").filter(|_| all.get(name).is_none());
     let sum = prefix.map(|prefix| Sum::of(prefix, &all.clone().seen_by(&caller.user).rows));
-    let row = sum.as_ref().map(|sum| &sum.figures).or(all.get(name)).unwrap_or(&unknown);
-    let (mut paused_until, mut paused_topic) = (None, None);
-    if row.paused_in + row.paused_out > 0 {
-        let queue = name.to_vec();
-        paused_until = policy::end_of_pause(name, app).await?;
-        paused_topic =
-            app.event_loop.read(move |engine, _| engine.policies().paused_topic_of(&queue)).await?;
-    }
+    let row = all.get(name).or_else(|| all.dead_letter_queues.iter().find(|row| *row.name == *name));
+    let (asked, user) = (name.to_vec(), caller.user.clone());
+    let read = app.event_loop.read(move |engine, _| {
+        let resume = QueueRequest::Pause { queue: &asked, change: Some(PauseState::NONE), broadcast: true };
+        let is_foreign = |queue: &[u8]| !user.has_right(queue, Right::Both);
+        let policies = engine.policies();
+        (policies.pause_of(&asked), policies.weakens_hold(&engine::Request::Queue(resume), is_foreign))
+    });
+    let ((pause, ends, topic), holds_foreign_queue) = read.await?;
     let history = app.history.borrow();
     let interval = history.traffic();
-    let line =
-        sum.as_ref().map_or_else(|| Line::of_queue(row, interval), |sum| Line::of_sum(sum, interval, caller));
-    let mut queue = line.to_json(interval);
-    (queue["paused_until"], queue["may"]) = (paused_until.into(), caller.actions_on(name));
-    if let Some((topic, is_paused_itself)) = paused_topic {
-        (queue["paused_topic"], queue["paused_itself"]) = (json::bytes(&topic), is_paused_itself.into());
-    }
+    let of_queue = || Line::of_queue(row.unwrap_or(&unknown), interval);
+    let mut queue =
+        sum.as_ref().map_or_else(of_queue, |sum| Line::of_sum(sum, interval, caller)).to_json(interval);
+    let until = |is_paused: bool, end: Option<UnixMillis>| {
+        is_paused.then(|| serde_json::json!({ "end": end.map(|end| end.0) }))
+    };
+    let topic = topic.as_deref().map(json::bytes);
+    queue["pause"] = serde_json::json!({ "in": until(pause.input, ends[0]), "out": until(pause.output, ends[1]), "topic": topic });
+    queue["exists"] = (row.is_some() || sum.is_some_and(|sum| sum.queues > 0)).into();
+    queue["may"] = caller.actions_on(name);
+    queue["may_resume"] = (!holds_foreign_queue).into();
+    queue["may_add"] =
+        (caller.check_command("addjob").is_ok() && caller.user.has_right(name, Right::Write)).into();
     Ok(
         serde_json::json!({ "now": all.now.0, "nodes": all.sources.nodes, "silent": all.sources.silent, "queue": queue }),
     )

@@ -1,7 +1,7 @@
 //! Lets the dashboard show the partitions of a task, the queues `TASK/KEY`, as one queue `TASK/*`.
 //!
 //! The server does not know which tasks are partitioned, so it *folds* many queues whose names agree up to their last
-//! slash. A view is folded only if the request has `fold`, because programs read the same routes.
+//! slash.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -16,6 +16,16 @@ use crate::types::text_search::Needle;
 pub(super) const MIN_LISTED: usize = 20;
 /// The same for queues with failures, where each cause keeps its row.
 pub(super) const MIN_FAILING: usize = 4;
+
+/// Whether `name` is that of the queue, or a prefix of it followed by `*`.
+pub(super) fn covers(name: &[u8], queue: &[u8]) -> bool {
+    name.strip_suffix(b"*").map_or(name == queue, |prefix| queue.starts_with(prefix))
+}
+
+/// Whether some queue is covered by both names.
+pub(super) fn overlap(a: &[u8], b: &[u8]) -> bool {
+    covers(a, b) || covers(b, a)
+}
 
 /// Returns a queue's name up to and including its last slash.
 pub(super) fn prefix_of(queue: &[u8]) -> Option<&[u8]> {

@@ -8,13 +8,14 @@ use serde_json::{Value, json};
 
 use super::cluster::Queues;
 use super::json;
+use super::partitions::{covers, overlap};
 use crate::engine::{Binder, PolicyField, QConf, QueueRequest, Reply, Request, TopicRequest};
 use crate::net::http::App;
 use crate::net::http::call::Call;
 use crate::net::http::caller::Caller;
 use crate::net::http::mailbox::Unavailable;
 use crate::net::http::response::Response;
-use crate::types::{EndReason, QueueFigures};
+use crate::types::QueueFigures;
 
 /// The most topics in one response.
 const MAX_TOPICS: usize = 1000;
@@ -65,6 +66,8 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
     let is_topic = app.event_loop.read(move |engine, _| engine.policies().is_only_topic(&queue)).await?;
     let fields = fields.iter().map(|[field, value, source]| {
         let known = PolicyField::named(field);
+        let reset =
+            Request::Queue(QueueRequest::QConf(QConf::Del { queue: &name, fields: Vec::from_iter(known) }));
         json!({
             "field": json::bytes(field),
             "value": json::bytes(value),
@@ -72,13 +75,17 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
             "help": known.map(|field| field.doc().concat().trim().to_owned()),
             "unit": known.map(unit),
             "default": known.map(|field| json::bytes(&field.default_value())),
+            "may_set": caller.check_command("qconf|set").is_ok() && caller.may(&reset),
             "ignored": is_topic && known.is_some_and(|field| !field.acts_on_topic()),
         })
     });
     let mut bindings = bindings(caller, app).await?;
-    bindings.retain(|binding| binding.queue == name || covers(&binding.topic, &name));
+    bindings.retain(|binding| covers(&name, &binding.queue) || overlap(&binding.topic, &name));
+    let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let bindings = bindings.iter().map(|Binding { topic, queue, filter }| {
-        json!({ "topic": json::bytes(topic), "queue": json::bytes(queue), "filter": json::bytes(filter) })
+        // A queue that the name covers is paused as one of its own, and not as a bound queue.
+        let is_paused = !covers(&name, queue) && queues.get(queue).is_some_and(|queue| queue.paused_out > 0);
+        json!({ "topic": json::bytes(topic), "queue": json::bytes(queue), "filter": json::bytes(filter), "paused": is_paused })
     });
     Ok(json!({ "fields": fields.collect::<Value>(), "bindings": bindings.collect::<Value>() }))
 }
@@ -112,17 +119,7 @@ fn unit(field: PolicyField) -> &'static str {
     }
 }
 
-/// Returns when the timed pause of a queue ends, in Unix milliseconds, if it has one.
-pub(super) async fn end_of_pause(name: &[u8], app: &App) -> Result<Option<u64>, Unavailable> {
-    let fields = app.event_loop.call(|to| Call::Table(Table::Policy(name.to_vec()), to)).await?;
-    // The source of a timed pause reads `paused until <time>: <name>`.
-    Ok(fields.iter().find_map(|[_, _, source]| {
-        let end = source.strip_prefix(b"paused until ")?.split(|byte| *byte == b':').next()?;
-        str::from_utf8(end).ok()?.parse().ok()
-    }))
-}
-
-/// Each topic with the number of jobs published to it, and its bound queues.
+/// Each topic with the rate of jobs published to it, and its bound queues.
 pub(super) async fn topics(caller: &Caller, app: &App) -> Result<Value, Response> {
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let mut topics: BTreeMap<Vec<u8>, Vec<Value>> = BTreeMap::new();
@@ -135,18 +132,15 @@ pub(super) async fn topics(caller: &Caller, app: &App) -> Result<Value, Response
             "queue": json::bytes(&queue),
             "filter": json::bytes(&filter),
             "waiting": statistics.map(|queue| queue.len),
-            "in": statistics.map(|queue| queue.jobs_in),
             "rate": statistics.and_then(|queue| interval.per_second(interval.of(&queue.name).enqueued)),
         }));
     }
     let total = topics.len();
     let rows = topics.into_iter().take(MAX_TOPICS).map(|(name, bindings)| {
-        let published =
-            |count: &dyn Fn(&QueueFigures) -> u64| covered_by(&name, &queues).map(count).sum::<u64>();
+        let published = covered_by(&name, &queues).map(|row| interval.of(&row.name).published).sum();
         json!({
             "name": json::bytes(&name),
-            "published": published(&|row| row.ended.by(EndReason::Distributed)),
-            "rate": interval.per_second(published(&|row| interval.of(&row.name).published)),
+            "rate": interval.per_second(published),
             "bindings": bindings,
         })
     });
@@ -159,11 +153,6 @@ fn covered_by<'a>(topic: &'a [u8], queues: &'a Queues) -> impl Iterator<Item = &
     let first = topic.strip_suffix(b"*").unwrap_or(topic);
     let rows = queues.rows[queues.rows.partition_point(|row| *row.name < *first)..].iter();
     rows.take_while(|row| covers(topic, &row.name))
-}
-
-/// Whether jobs added to `name` are published to the topic.
-fn covers(topic: &[u8], name: &[u8]) -> bool {
-    topic.strip_suffix(b"*").map_or(topic == name, |prefix| name.starts_with(prefix))
 }
 
 /// The bindings that QBINDINGS would show the caller.

@@ -1,13 +1,12 @@
 //! Reports data that only a node's network layer has: its resource use and its connected workers.
 //!
-//! A report is requested like any other page, and is sent as JSON. A node of an older release answers with an empty
-//! page, and is counted as silent.
+//! A report is requested like any other page, and is sent as JSON.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
-use super::json;
+use super::{json, partitions};
 use crate::admin::Condition;
 use crate::bus::Message;
 use crate::config::Configuration;
@@ -21,7 +20,7 @@ use crate::net::http::response::Response;
 use crate::net::storage::Storage;
 use crate::net::telemetry::Telemetry;
 use crate::types::pages::{Answer, Page, PageRequest, Report};
-use crate::types::{NodeId, UnixMillis};
+use crate::types::{JobId, NodeId, UnixMillis};
 
 /// The most workers in one page of a node's report, and in one response.
 const MAX_WORKERS: usize = 500;
@@ -88,8 +87,10 @@ impl Report {
             }
             Report::Workers(first) => {
                 let clients = connections.iter().skip_while(|(slot, _)| *slot < first);
-                let mut workers =
-                    clients.filter_map(|(slot, client)| Some((slot, worker(client, engine, now)?)));
+                let orphans = renewed_orphans(connections, engine);
+                let mut workers = clients.filter_map(|(slot, client)| {
+                    Some((slot, worker(client, |id| orphans.get(id) == Some(&slot), engine, now)?))
+                });
                 let (mut listed, mut queues) = (Vec::new(), 0);
                 while listed.len() < MAX_WORKERS
                     && queues < MAX_QUEUES_PER_PAGE
@@ -148,16 +149,11 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     }
     let (reports, silent) = app.reports(Report::Workers(0)).await?;
     let is_readable = |name: &Value| json::name(name).is_some_and(|name| caller.user.may_read(&name));
-    // A worker's queue may be a pattern.
-    let is_wanted = |name: &Value| {
-        let (Some(queue), Some(name)) = (queue, json::name(name)) else { return true };
-        name.strip_suffix(b"*").map_or(name == queue, |prefix| queue.starts_with(prefix))
-    };
+    let is_wanted =
+        |name: &Value| queue.zip(json::name(name)).is_none_or(|(a, b)| partitions::overlap(a, &b));
     let sees_all = caller.user.may_read(b"*");
-    let (mut workers, mut truncated, mut has_unknown) = (Vec::new(), false, false);
+    let (mut workers, mut has_unknown) = (Vec::new(), false);
     for report in &reports {
-        // A node of an earlier release sends only its first page.
-        truncated |= report["truncated"] == true;
         for worker in report["workers"].as_array().into_iter().flatten().filter(|worker| worker.is_object()) {
             let queues: Vec<&Value> =
                 worker["queues"].as_array().into_iter().flatten().filter(|name| is_readable(name)).collect();
@@ -170,26 +166,43 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
                 }
                 workers.push(worker);
             } else {
-                // Earlier releases do not say whether a list is complete, and name at most eight queues.
-                let named = worker["queues"].as_array().map_or(0, Vec::len);
-                has_unknown |= !worker["has_all_queues"].as_bool().unwrap_or((1..8).contains(&named));
+                has_unknown |= worker["has_all_queues"] != true;
             }
         }
     }
-    truncated |= workers.len() > MAX_WORKERS;
+    let truncated = workers.len() > MAX_WORKERS;
     workers.truncate(MAX_WORKERS);
     Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent, "has_unknown": has_unknown }))
 }
 
-/// Describes a client as a worker. Returns `None` if it has never fetched jobs.
-fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
-    let is_waiting = client.waits_for_jobs();
-    let latest = client.deliveries().next();
-    if !is_waiting && latest.is_none() && client.fetched_queues().is_empty() {
+/// Returns the running jobs whose deliveries no connection remembers, as after a restart, each with the slot of a
+/// connection that renews its lease.
+fn renewed_orphans(connections: &Connections, engine: &Engine) -> BTreeMap<JobId, u32> {
+    let renewed = connections.iter().flat_map(|(slot, client)| client.renewals().map(move |job| (job, slot)));
+    let running = renewed.filter(|(job, _)| engine.monitoring().is_leased(job));
+    let mut orphans: BTreeMap<JobId, u32> = running.map(|(job, slot)| (job.id, slot)).collect();
+    for (job, _) in connections.iter().flat_map(|(_, client)| client.deliveries()) {
+        if orphans.contains_key(&job.id) && engine.monitoring().is_leased(&job) {
+            orphans.remove(&job.id);
+        }
+    }
+    orphans
+}
+
+/// Describes a client as a worker. Returns `None` if it has never fetched jobs, and has adopted no orphan.
+fn worker(
+    client: &Client,
+    has_adopted: impl Fn(&JobId) -> bool,
+    engine: &Engine,
+    now: UnixMillis,
+) -> Option<Value> {
+    let (is_waiting, latest) = (client.waits_for_jobs(), client.deliveries().next());
+    let deliveries = client.deliveries().take(DELIVERIES_CHECKED).map(|(job, at)| (job, Some(at)));
+    let jobs = deliveries.chain(client.renewals().filter(|job| has_adopted(&job.id)).map(|job| (job, None)));
+    let leases: Vec<_> = jobs.filter(|(handed, _)| engine.monitoring().is_leased(handed)).collect();
+    if !is_waiting && latest.is_none() && leases.is_empty() && client.fetched_queues().is_empty() {
         return None;
     }
-    let deliveries = client.deliveries().take(DELIVERIES_CHECKED);
-    let leases: Vec<_> = deliveries.filter(|(handed, _)| engine.monitoring().is_leased(handed)).collect();
     // Show the job that the worker has had longest.
     let job = leases.iter().rev().find_map(|(handed, at)| {
         let queue = engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN)?;
@@ -206,13 +219,13 @@ fn worker(client: &Client, engine: &Engine, now: UnixMillis) -> Option<Value> {
         "connected": now.since(client.connected_at()).0,
         "waiting": is_waiting,
         "queues": queues.into_iter().map(json::bytes).collect::<Value>(),
-        "has_all_queues": client.fetched_queues().is_complete(),
+        "has_all_queues": client.fetched_queues().is_complete() || !is_waiting && latest.is_none(),
         "last_delivery": latest.map(|(_, at)| now.since(at).0),
         "jobs": leases.len(),
         "job": job.as_ref().map(|(id, queue, at)| json!({
             "id": String::from_utf8_lossy(&id.text()),
             "queue": json::bytes(queue),
-            "for": now.since(*at).0,
+            "for": at.map(|at| now.since(at).0),
         })),
     }))
 }

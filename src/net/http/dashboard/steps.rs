@@ -14,7 +14,7 @@ use crate::net::http::App;
 use crate::net::http::caller::{queue_of, source_queue_of};
 use crate::net::http::mailbox::Unavailable;
 use crate::types::criteria::Criteria;
-use crate::types::extras::{DEAD_LETTER, ENDED};
+use crate::types::extras::{DEAD_LETTER, ENDED, REDRIVEN};
 use crate::types::failure::{self, LastFailure};
 use crate::types::search::Search;
 use crate::types::{FoundJob, JobId, after, callback};
@@ -32,6 +32,7 @@ const MEMBERS_PER_LOOKUP: usize = 5000;
 /// The jobs whose members an index has.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
+    /// Also the redriven callbacks, which wait for as long as a member is an earlier dead letter.
     Dead,
     Delayed,
 }
@@ -53,6 +54,8 @@ pub(super) struct Step {
     pub(super) status: Status,
     /// Whether it is a callback that was dead-lettered because a member had failed, and all its members are known.
     pub(super) is_consequence: bool,
+    /// Whether it is an unfinished job that a redrive has made.
+    pub(super) is_redriven: bool,
     pub(super) members: Vec<usize>,
     /// The steps that have this one as a member.
     pub(super) dependents: Vec<usize>,
@@ -105,7 +108,8 @@ impl Steps {
         });
         let (status, at) = (found.map_or(Status::Unknown, Status::of), self.steps.len());
         let (members, dependents) = (Vec::new(), Vec::new());
-        self.steps.push(Step { id, kind, status, is_consequence: false, members, dependents });
+        let is_redriven = status == Status::Pending && found.is_some_and(is_redriven);
+        self.steps.push(Step { id, kind, status, is_consequence: false, is_redriven, members, dependents });
         self.positions.insert(id, at);
         at
     }
@@ -131,6 +135,10 @@ impl Steps {
 struct MemberList {
     of: usize,
     ids: Vec<JobId>,
+}
+
+fn is_redriven(found: &FoundJob<'_>) -> bool {
+    found.job.extras.get(REDRIVEN).is_some()
 }
 
 fn kind_of(found: &FoundJob<'_>) -> Kind {
@@ -178,14 +186,16 @@ impl App {
         if jobs <= MAX_UNFILTERED_JOBS {
             search.criteria = Criteria::default();
         }
-        cache.get_or_scan(CACHE_FACTOR, self.scan_steps(search)).await
+        let unfinished = (scope == Scope::Dead).then(|| Search { dead: false, ..callbacks(scope) });
+        let searches = Vec::from_iter([search].into_iter().chain(unfinished));
+        cache.get_or_scan(CACHE_FACTOR, self.scan_steps(&searches)).await
     }
 
-    /// Builds the index of the jobs that a search finds.
-    pub(super) async fn scan_steps(&self, search: Search) -> Result<(Steps, Sources), Unavailable> {
-        let mut capacity = if search.dead { MAX_DEAD_MEMBERS } else { MAX_DELAYED_MEMBERS };
+    /// Builds the index of the jobs that the first search finds, and of the redriven jobs that the others find.
+    pub(super) async fn scan_steps(&self, searches: &[Search]) -> Result<(Steps, Sources), Unavailable> {
+        let mut capacity = if searches[0].dead { MAX_DEAD_MEMBERS } else { MAX_DELAYED_MEMBERS };
         let (mut steps, mut lists, mut wide) = (Steps::default(), Vec::new(), Vec::new());
-        let take = |found: &FoundJob<'_>| {
+        let mut take = |found: &FoundJob<'_>| {
             let Some((members, is_cut)) = members_of(found) else { return true };
             if is_cut {
                 wide.push(found.job.id);
@@ -197,7 +207,14 @@ impl App {
                 capacity.saturating_sub(if is_cut { after::MAX_SHOWN_MEMBERS } else { members.len().max(1) });
             capacity > 0
         };
-        let (_, sources) = self.scan_matches(search, take).await?;
+        let (_, sources) = self.scan_matches(searches[0].clone(), &mut take).await?;
+        for search in &searches[1..] {
+            let mut seen = 0..MAX_DELAYED_MEMBERS;
+            self.scan_matches(search.clone(), |found| {
+                seen.next().is_some() && (!is_redriven(found) || take(found))
+            })
+            .await?;
+        }
         for id in wide {
             let replicas = self.replicas(Criteria::containing(&id.text()), |_| true).await?;
             let Some((found, (members, is_cut))) =

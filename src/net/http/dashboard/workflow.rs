@@ -80,7 +80,8 @@ pub(super) async fn around_job(request: &Request, caller: &Caller, app: &App) ->
         "edges": graph.edges,
         "truncated": graph.is_truncated,
         "may_lack_later": dead.is_truncated || delayed.is_truncated,
-        "later": { "waiting": plan.waiting.len(), "resumed": plan.resumed.len() },
+        "later": { "waiting": plan.waiting.len(), "resumed": plan.resumed.len(), "held": plan.held },
+        "is_stranded": at.is_some_and(|at| consequences.is_stranded(at)),
         "causes": causes,
     }))
 }
@@ -108,6 +109,9 @@ impl Graph<'_> {
                     member: None,
                 }));
             }
+            // A redriven step can be in both indexes.
+            let mut seen = BTreeSet::new();
+            later.retain(|job| seen.insert(job.id));
             let may_grow = levels > 0 && self.nodes.len() < MAX_NODES / 2;
             let (from, (nodes, added)) = (self.positions[&id], self.add_neighbours(later, may_grow).await?);
             self.edges.extend(nodes.into_iter().map(|to| (from, to)));

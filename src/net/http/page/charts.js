@@ -2,7 +2,7 @@
 
 import { make, timeOfDay } from './words.js';
 
-/** @typedef {{ period: number, times: number[], waiting: number[], working: number[], failing: number[], in: number[], out: number[], failed: number[], wait: (number | null)[], run: (number | null)[] }} History */
+/** @typedef {{ period: number, times: number[], partial: boolean[], waiting: number[], working: number[], failing: number[], in: number[], out: number[], failed: number[], wait: (number | null)[], run: (number | null)[] }} History */
 /** @typedef {{ label: string, current: string, values: (number | null)[] }} Series */
 
 const MINUTE = 60000;
@@ -76,15 +76,27 @@ function axisMaximum(value) {
 }
 
 /**
- * A chart of the selected range that ends at `now`.
+ * Splits a list wherever `kindOf` changes.
+ * @template T
+ * @param {T[]} items
+ * @param {(item: T) => boolean} kindOf
+ * @returns {T[][]}
+ */
+export function runs(items, kindOf) {
+  const starts = items.flatMap((item, at) => (at === 0 || kindOf(item) !== kindOf(items[at - 1]) ? [at] : []));
+  return starts.map((start, at) => items.slice(start, starts[at + 1]));
+}
+
+/**
+ * A chart of the selected range that ends at `now`. Samples that lack a node are dashed, and not joined to the others.
  * @param {string} title
  * @param {number} now
- * @param {number[]} times
+ * @param {History} history
  * @param {Series[]} series
  * @param {(value: number) => string} [format] For the labels of the y-axis.
  * @returns {Element}
  */
-export function chart(title, now, times, series, format = compact.format) {
+export function chart(title, now, { times, partial }, series, format = compact.format) {
   const top = axisMaximum(Math.max(0, ...series.flatMap(({ values }) => values.map((value) => value ?? 0))));
   const drawing = make('svg', {
     viewBox: `0 0 ${SIZE} ${SIZE}`,
@@ -96,20 +108,20 @@ export function chart(title, now, times, series, format = compact.format) {
   series.forEach(({ values }, index) => {
     const points = values.flatMap((value, at) => {
       const x = SIZE * Math.min(1, 1 - (now - times[at]) / range);
-      return value === null || x < 0 ? [] : [`${x.toFixed(1)},${(SIZE * (1 - value / top)).toFixed(1)}`];
+      if (value === null || x < 0) return [];
+      return [{ text: `${x.toFixed(1)},${(SIZE * (1 - value / top)).toFixed(1)}`, isPartial: partial[at] }];
     });
-    // The first point is repeated, so that a single one is drawn as a dot.
-    if (points.length > 0)
-      drawing.append(
-        make('polyline', {
-          points: [points[0], ...points].join(' '),
-          class: points.length > 1 ? COLORS[index] : `${COLORS[index]} dot`,
-        }),
-      );
+    for (const run of runs(points, ({ isPartial }) => isPartial)) {
+      const kinds = [COLORS[index], run.length === 1 && 'dot', run[0].isPartial && 'partial'];
+      // The first point is repeated, so that a single one is drawn as a dot.
+      const line = [run[0], ...run].map(({ text }) => text).join(' ');
+      drawing.append(make('polyline', { points: line, class: kinds.filter(Boolean).join(' ') }));
+    }
   });
   const legend = series.map(({ label, current }, index) =>
     make('span', { class: `key ${COLORS[index]}` }, make('b', {}, current), ` ${label}`),
   );
+  if (drawing.querySelector('.partial')) legend.push(make('span', { class: 'key partial' }, 'nodes missing'));
   const yLabels = [top, top / 2, 0].map((value) => make('span', {}, format(value)));
   const xLabels = [5, 4, 3, 2, 1, 0].map((step) => make('span', {}, timeOfDay(now - (range * step) / 5).slice(0, 5)));
   return make(

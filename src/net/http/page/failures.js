@@ -2,10 +2,10 @@
 
 import { matchingJobs, orderButtons } from './orders.js';
 import { patch } from './patch.js';
-import { heldSteps, resumeButton, stepsWait } from './resume.js';
-import { addressOfList, jobIdIn, onTyped } from './search.js';
+import { heldSteps, resumeButton, stepsWait, strandedSteps } from './resume.js';
+import { addressOfList, jobIdIn, onTyped, text, view } from './search.js';
 import { slowView } from './slow.js';
-import { cell, fill, queueLink, setText } from './tables.js';
+import { cell, covers, fill, queueLink, queueName, setText } from './tables.js';
 import { ask, clock, coded, count, counted, decoded, el, make, shown, span } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
@@ -23,7 +23,8 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  * @property {number} last
  * @property {{ queue: boolean }} may
  * @property {boolean} blames_member Whether the jobs are callbacks that were given up because of a member.
- * @property {import('./resume.js').Later & { queues: { name: Name, count: number }[] }} later
+ * @property {number} stranded How many of them would be given up again.
+ * @property {import('./resume.js').Later & { queues: { name: Name, state: string, count: number }[] }} later
  */
 /**
  * @typedef {object} List
@@ -37,30 +38,22 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  */
 /** @typedef {{ total: number, later?: number, queues: { name: Name, dead: number, retrying: number }[] }} Failing */
 
-/** What the page shows. The queue is percent-encoded. @type {{ queue: string | null, find: Name }} */
-const view = { queue: null, find: '' };
-const [slowList, slowAlike, slowFailing, slowLater] = [slowView(), slowView(), slowView(), slowView()];
+const [slowList, slowFailing, slowLater] = [slowView(), slowView(), slowView()];
+const [slowAlike, slowAlikeInAll] = [slowView(), slowView()];
 
 const searchField = () => /** @type {HTMLInputElement} */ (el('failures-find'));
 
-/** @returns {string} */
-export const currentAddress = () =>
-  `#${view.queue === null ? '' : `queue=${view.queue}&`}failures${view.find ? `&find=${coded(view.find)}` : ''}`;
-
-/** @param {Record<string, string | undefined>} address Its parts, percent-encoded. */
-export function show(address) {
-  Object.assign(view, { queue: address.queue ?? null, find: decoded(address.find ?? '') });
-  searchField().value = view.find ? shown(view.find) : '';
+export function show() {
+  searchField().value = text();
 }
 
-/** @param {() => void} refresh */
-export function begin(refresh) {
+/** @param {() => void} changed Updates the address and the list. */
+export function begin(changed) {
   onTyped(searchField(), () => {
-    // Enter opens the job of an ID, which must stay in the address.
-    if (jobIdIn(searchField().value) !== undefined || location.hash.startsWith('#job=')) return;
-    view.find = searchField().value.trim();
-    history.replaceState(null, '', currentAddress());
-    refresh();
+    // Enter opens the job of an ID.
+    if (jobIdIn(searchField().value) !== undefined) return;
+    view.conditions.find = searchField().value.trim();
+    changed();
   });
 }
 
@@ -71,7 +64,7 @@ export function begin(refresh) {
  * @returns {Promise<List>}
  */
 async function loadGroups(slow, query) {
-  const path = `api/causes?fold=yes&${query}`;
+  const path = `api/causes?${query}`;
   const list = await slow(path);
   if (list !== undefined) return list;
   /** @type {List} */
@@ -83,7 +76,10 @@ async function loadGroups(slow, query) {
 
 /** @returns {Promise<List>} */
 export const load = () =>
-  loadGroups(slowList, `limit=200&find=${coded(view.find)}${view.queue === null ? '' : `&queue=${view.queue}`}`);
+  loadGroups(
+    slowList,
+    `limit=200&find=${coded(view.conditions.find ?? '')}${view.queue === null ? '' : `&queue=${view.queue}`}`,
+  );
 
 /**
  * Returns the failing queues, without the steps that only failed because of others if that is known.
@@ -93,7 +89,7 @@ export const load = () =>
  */
 export async function loadFailing({ totals, failing }, mayList) {
   if (!mayList || totals.dead === 0) return failing;
-  const answer = await slowFailing('api/causes?fold=yes&brief=yes&limit=0').catch(() => undefined);
+  const answer = await slowFailing('api/causes?brief=yes&limit=0').catch(() => undefined);
   return answer?.failing.later > 0 ? answer.failing : failing;
 }
 
@@ -104,7 +100,7 @@ export async function loadFailing({ totals, failing }, mayList) {
  * @returns {Promise<import('./resume.js').Later | undefined>}
  */
 export async function loadLaterSteps(queue, error) {
-  const path = `api/causes?fold=yes&error=${coded(error)}${queue === null ? '' : `&queue=${queue}`}`;
+  const path = `api/causes?error=${coded(error)}${queue === null ? '' : `&queue=${queue}`}`;
   /** @type {List | undefined} */
   const list = await slowLater(path).catch(() => undefined);
   return list?.groups.find(({ later }) => later.resumed > 0)?.later;
@@ -127,15 +123,21 @@ const ago = (time, now) => make('span', { title: clock(time) }, `${span(Math.max
  * @returns {Element[]}
  */
 function redriveButton(group, all, refresh) {
-  const { queue, state, error, may, later } = group;
+  const { queue, state, error, may, later, stranded } = group;
   // A search would take such a name for a pattern.
   if (error === null || (shown(queue).endsWith('*') && !group.is_sum) || !may.queue) return [];
+  if (stranded >= group.count) return [];
   /** @type {(number: number) => string} */
-  const describe = (number) => `${jobsOf({ count: number, state })} of ${shown(queue)} failing with “${shown(error)}”`;
-  const [query, suffix] = [`queue=${coded(queue)}&state=${state}&error=${coded(error)}`, all + count(group.count)];
+  const describe = (number) =>
+    `${jobsOf({ count: number, state })} of ${queueName(queue)} failing with “${shown(error)}”`;
+  const [query, suffix] = [
+    `queue=${coded(queue)}&state=${state}&error=${coded(error)}`,
+    stranded > 0 ? count(group.count - stranded) : all + count(group.count),
+  ];
   if (state !== 'dead')
     return orderButtons(state, matchingJobs(queue, query, suffix, describe), refresh, { queue: true });
-  const label = later.resumed > 0 ? `Resume ${all}${counted(group.count + later.resumed, 'job')}` : `Redrive ${suffix}`;
+  const label =
+    later.resumed > 0 ? `Resume ${all}${counted(group.count - stranded + later.resumed, 'job')}` : `Redrive ${suffix}`;
   return [make('div', { class: 'actions' }, resumeButton(label, later, { queue, query, describe }, refresh))];
 }
 
@@ -144,13 +146,13 @@ function redriveButton(group, all, refresh) {
  * @param {Group} group
  * @returns {Element[]}
  */
-function laterSteps({ count: jobs, later: { waiting, resumed, queues } }) {
+function laterSteps({ count: jobs, later: { waiting, held, queues } }) {
   if (waiting === 0) return [];
-  const links = queues.map(({ name, count: steps }) =>
+  const links = queues.map(({ name, state, count: steps }) =>
     make(
       'a',
-      { class: 'chip', href: addressOfList(coded(name), 'dead') },
-      `${shown(name)} `,
+      { class: 'chip', href: addressOfList(coded(name), state) },
+      `${queueName(name)} `,
       make('b', {}, count(steps)),
     ),
   );
@@ -162,7 +164,7 @@ function laterSteps({ count: jobs, later: { waiting, resumed, queues } }) {
       make('span', {}, `${count(jobs)} failed, and ${stepsWait(waiting)} for ${jobs === 1 ? 'it' : 'them'}`),
       ...links,
       ...(others > 0 ? [make('span', { class: 'soft' }, `and ${count(others)} more`)] : []),
-      ...(resumed < waiting ? [make('span', { class: 'soft held' }, heldSteps(waiting - resumed))] : []),
+      ...(held > 0 ? [make('span', { class: 'soft held' }, heldSteps(held))] : []),
     ),
   ];
 }
@@ -175,7 +177,11 @@ function laterSteps({ count: jobs, later: { waiting, resumed, queues } }) {
  */
 function row(group, now, refresh) {
   const { queue, state, error, example, names, uniform } = group;
-  const notes = [!uniform && `Latest: ${example}`, names.length > 0 && `Names include: ${names.map(shown).join(', ')}`];
+  const notes = [
+    !uniform && `Latest: ${example}`,
+    names.length > 0 && `Names include: ${names.map(shown).join(', ')}`,
+    group.stranded > 0 && `${strandedSteps(group.stranded)}.`,
+  ];
   const title =
     error === null ? 'Other errors' : make('a', { href: addressOf(group, error) }, uniform ? example : shown(error));
   return make(
@@ -188,11 +194,7 @@ function row(group, now, refresh) {
       ...notes.flatMap((note) => (note ? [make('div', { class: 'soft example' }, note)] : [])),
       ...laterSteps(group),
     ),
-    cell(
-      'queue',
-      'wrap',
-      group.is_sum ? make('a', { href: `#queue=${coded(queue)}` }, shown(queue)) : queueLink(queue),
-    ),
+    cell('queue', 'wrap', queueLink(queue)),
     cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),
@@ -205,8 +207,8 @@ function row(group, now, refresh) {
  * @param {() => void} refresh
  */
 export function draw({ now, total, silent, groups, lacks_older_nodes, truncated, isBrief }, refresh) {
-  const { queue, find } = view;
-  setText('failures-title', queue === null ? 'Failures by cause' : `Failures of ${shown(decoded(queue))}`);
+  const [{ queue }, find] = [view, text()];
+  setText('failures-title', queue === null ? 'Failures by cause' : `Failures of ${queueName(decoded(queue))}`);
   const emptyText =
     silent > 0
       ? 'The nodes that answered have no failed job. The others may have some.'
@@ -214,7 +216,7 @@ export function draw({ now, total, silent, groups, lacks_older_nodes, truncated,
   fill(
     'failures',
     groups.map((group) => row(group, now, refresh)),
-    find ? `No error or queue matches “${shown(find)}”.` : emptyText,
+    find ? `No error or queue matches “${find}”.` : emptyText,
   );
   const sentences = [
     groups.length < total
@@ -246,7 +248,7 @@ export function drawFailingQueues({ total, queues, later = 0 }, mayList) {
     const link = make(
       'a',
       { 'data-key': coded(name), class: 'failing-queue' },
-      make('b', {}, shown(name)),
+      make('b', {}, queueName(name)),
       ' ',
       make('span', { class: dead > 0 ? 'bad' : 'warn' }, counts),
     );
@@ -264,26 +266,35 @@ export function drawFailingQueues({ total, queues, later = 0 }, mayList) {
 }
 
 /**
- * Describes the jobs that failed like one job, for that job's details.
+ * Describes the jobs that failed like one job, for that job's details: those of its queue, and those of all partitions.
  * @param {{ queue: Name, state: string, error: Name }} failure
  * @param {() => void} refresh
  * @returns {Promise<Element[]>}
  */
 export async function alikeSection({ queue, state, error }, refresh) {
-  const { now, groups } = await loadGroups(slowAlike, `queue=${coded(queue)}&error=${coded(error)}`);
-  return groups
-    .filter((group) => group.state === state && coded(group.queue) === coded(queue))
-    .flatMap((group) => [
+  const [{ now, groups: own }, all] = await Promise.all([
+    loadGroups(slowAlike, `queue=${coded(queue)}&error=${coded(error)}`),
+    shown(queue).includes('/') ? loadGroups(slowAlikeInAll, `error=${coded(error)}`) : undefined,
+  ]);
+  /** @type {(group: Group) => boolean} */
+  const hasJob = (group) => group.state === state && covers(group.queue, queue);
+  const groups = own.filter(hasJob);
+  const sums = all?.groups.filter((sum) => sum.is_sum && hasJob(sum) && sum.count > (groups[0]?.count ?? 0)) ?? [];
+  return [...groups, ...sums].map((group) =>
+    make(
+      'div',
+      { class: 'callout', 'data-key': JSON.stringify([group.queue, group.error]) },
       make(
         'p',
         {},
         make('a', { href: addressOf(group, group.error ?? error) }, jobsOf(group)),
-        ' failed like this, the first ',
+        ` of ${queueName(group.queue)} failed like this, the first `,
         ago(group.first, now),
         ` (${clock(group.first)}) and the last `,
         ago(group.last, now),
         group.count > 1 && group.later.waiting > 0 ? `. ${stepsWait(group.later.waiting)} for them.` : '.',
       ),
       ...(group.count > 1 ? redriveButton(group, 'all ', refresh) : []),
-    ]);
+    ),
+  );
 }

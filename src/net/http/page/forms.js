@@ -1,7 +1,8 @@
-// The forms that add a job, pause a queue for a time, and change a policy or a schedule.
+// Forms, and those that add a job and change a policy or a schedule.
 
 import { post, tell } from './orders.js';
-import { ask, counted, fault, make, shown } from './words.js';
+import { queueName } from './tables.js';
+import { ask, coded, counted, fault, make, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
@@ -54,7 +55,7 @@ function control({ name, label, value = '', example = '', help = [], kind, choic
  * @param {string} verb
  * @param {(values: Record<string, Name>) => Promise<string>} submit Returns what to tell the user.
  */
-function openForm(title, fields, verb, submit) {
+export function openForm(title, fields, verb, submit) {
   const dialog = /** @type {HTMLDialogElement} */ (document.getElementById('question'));
   const controls = fields.map(control);
   const yes = /** @type {HTMLButtonElement} */ (make('button', { type: 'submit', class: 'yes' }, verb));
@@ -84,46 +85,42 @@ function openForm(title, fields, verb, submit) {
   dialog.showModal();
 }
 
+/** Options with which a job cannot get a generated key. */
+const KEY_OPTIONS = /(^|\s)(DEDUP|WINDOW|REPLACE)(\s|$)/i;
+
 /**
- * @param {Name} queue
+ * @param {Name} queue A queue, or a prefix that the user completes.
  * @param {() => void} refresh
  */
 export function addJob(queue, refresh) {
+  const prefix = typeof queue === 'string' && queue.endsWith('*') ? queue.slice(0, -1) : undefined;
+  const help = prefix?.endsWith('/') ? [`Append the key of a partition, percent-encoded: ${prefix}a%2Eb for a.b.`] : [];
+  /** The key of each job that the form has sent. As in the packages, it keeps a resend from adding a second job. */
+  const keys = new Map();
   openForm(
     'Add a job',
     [
-      { name: 'queue', label: 'Queue', value: queue, kind: 'required' },
+      { name: 'queue', label: 'Queue', value: prefix ?? queue, help, kind: 'required' },
       { name: 'body', label: 'Body', kind: 'lines' },
       { name: 'options', label: 'ADDJOB options', example: 'DELAY 10m ATTR user alice' },
     ],
     'Add',
     async (values) => {
-      const { id, known, bound_queues: bound } = await post('api/add-job', values);
+      if (values.queue === prefix || shown(values.queue).endsWith('*'))
+        throw new Error(`${shown(values.queue)} is a prefix of many queues. Enter the whole name of one.`);
+      const [job, name, hasOwnKey] = [
+        JSON.stringify(values),
+        queueName(values.queue),
+        KEY_OPTIONS.test(String(values.options)),
+      ];
+      if (!keys.has(job)) keys.set(job, `disque-resend:${crypto.getRandomValues(new Uint32Array(3)).join('-')}`);
+      const options = hasOwnKey ? values.options : `DEDUP ${keys.get(job)} WINDOW 1h ${values.options}`;
+      const { id, known, bound_queues: bound } = await post('api/add-job', { ...values, options });
       refresh();
-      const name = shown(values.queue);
+      if (known && !hasOwnKey) return `The earlier attempt has added job ${id} to ${name}. It was not added again.`;
       if (known) return `Nothing was added: job ${id} of ${name} has this key.`;
       if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, and is dropped.`;
       return bound ? `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.` : `Job ${id} is in ${name}.`;
-    },
-  );
-}
-
-/**
- * @param {Name} queue
- * @param {() => void} refresh
- */
-export function pauseFor(queue, refresh) {
-  openForm(
-    `Pause ${shown(queue)} for a time, on all nodes`,
-    [
-      { name: 'for', label: 'Duration', example: '30s, 10m or 2h', kind: 'required' },
-      { name: 'state', label: 'What stops', choices: { out: 'Delivery', in: 'Input', all: 'Both' } },
-    ],
-    'Pause',
-    async (values) => {
-      await post('api/pause', { queue, ...values });
-      refresh();
-      return `${shown(queue)}: paused for at least ${shown(values.for)}. Resume ends it earlier.`;
     },
   );
 }
@@ -136,24 +133,64 @@ export function pauseFor(queue, refresh) {
 export const withoutMarkdown = (text) => text.replace(/\[(.*?)\]\(.*?\)/g, '$1').replace(/`(.*?)`/g, '“$1”');
 
 /**
+ * Sets a field, or removes it if `value` is null. Describes the value that then applies.
  * @param {Name} queue
- * @param {{ field: string, value: Name, help: string, unit: string, default: Name, ignored: boolean }} row
+ * @param {string} field
+ * @param {Name | null} value
+ * @param {() => void} refresh
+ * @returns {Promise<string>}
+ */
+export async function setPolicy(queue, field, value, refresh) {
+  await post('api/set-policy', { queue, field, value });
+  refresh();
+  /** @type {{ fields: import('./policy.js').PolicyField[] }} */
+  const { fields } = await ask(`api/policy?name=${coded(queue)}`);
+  return `The ${field} of ${queueName(queue)} is now ${shown(fields.find((row) => row.field === field)?.value ?? '')}.`;
+}
+
+/**
+ * @param {Name} queue
+ * @param {import('./policy.js').PolicyField} row
  * @param {() => void} refresh
  */
 export function editPolicy(queue, row, refresh) {
   const { field, value } = row;
   const help = [withoutMarkdown(row.help), `Value: ${row.unit}. Default: ${shown(row.default)}.`];
   if (row.ignored) help.unshift('This field has no effect on a topic. Set it on the bound queues.');
+  // The value of a timed or local pause is not that of the field, so saving it would make the pause last on all nodes.
+  const isOtherPause = shown(row.source).startsWith('paused ');
+  if (isOtherPause)
+    help.unshift('This pause is timed, or applies to one node. Another value has no end, and applies to all.');
   openForm(
-    `Policy of ${shown(queue)}, on all nodes`,
+    `Policy of ${queueName(queue)}, on all nodes`,
     [{ name: 'value', label: field, value, help, kind: 'required' }],
     'Save',
-    async (values) => {
-      await post('api/set-policy', { queue, field, value: values.value });
-      refresh();
-      return `${shown(queue)}: ${field} is ${shown(values.value)}.`;
-    },
+    async (values) =>
+      isOtherPause && shown(values.value).trim().toLowerCase() === value
+        ? 'Nothing was changed.'
+        : setPolicy(queue, field, values.value, refresh),
   );
+}
+
+/**
+ * Throws unless the server still has the schedule that the form began with. CRON SET would replace any other.
+ * @param {Name} name
+ * @param {Schedule | null} original
+ * @returns {Promise<void>}
+ */
+async function checkUnchanged(name, original) {
+  /** @type {{ schedules: Schedule[] }} */
+  const { schedules } = await ask('api/schedules');
+  const current = schedules.find((each) => coded(each.name) === coded(name));
+  /** @type {(schedule: Schedule) => string} */
+  const definition = ({ schedule, tz, queue, body, options }) => JSON.stringify([schedule, tz, queue, body, options]);
+  if (original === null) {
+    if (current) throw new Error(`A schedule named ${shown(name)} exists already.`);
+  } else if (current === undefined) {
+    throw new Error('Nothing was saved: this schedule has been deleted meanwhile.');
+  } else if (definition(current) !== definition(original)) {
+    throw new Error('Nothing was saved: this schedule has been changed meanwhile. Go back, and edit it again.');
+  }
 }
 
 /**
@@ -188,16 +225,10 @@ export function editSchedule(schedule, refresh) {
     ],
     'Save',
     async (values) => {
-      // CRON SET would replace it without a word.
-      if (
-        schedule === null &&
-        (await ask('api/schedules')).schedules.some((/** @type {Schedule} */ { name }) => name === values.name)
-      ) {
-        throw new Error(`A schedule named ${shown(values.name)} exists already.`);
-      }
+      await checkUnchanged(values.name, schedule).finally(refresh);
       await post('api/set-schedule', values);
       refresh();
-      return `${shown(values.name)}: saved.`;
+      return `The schedule ${shown(values.name)} is saved.`;
     },
   );
 }

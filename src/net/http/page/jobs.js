@@ -5,17 +5,17 @@ import { batchSection } from './batches.js';
 import { bodyText, resultText } from './bodies.js';
 import { alikeSection, loadLaterSteps } from './failures.js';
 import { fieldRows, moment, withLocalTime } from './fields.js';
-import { button, pauseFor } from './forms.js';
 import { prettyPrint } from './json.js';
-import { knownJobs, listedJobs, matchingJobs, orderButtons, pauseButtons } from './orders.js';
+import { knownJobs, listedJobs, matchingJobs, orderButtons } from './orders.js';
 import { patch, pointerReleased } from './patch.js';
-import { cards, healthCards, pauseWords } from './queues.js';
+import { pauseButtons, pauseFacts } from './pauses.js';
+import { cards, healthCards } from './queues.js';
 import { resumeButton } from './resume.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
-import { queueLink, setText } from './tables.js';
+import { queueName, setText } from './tables.js';
 import { beginsWithLine, errorSection, errorText } from './traces.js';
-import { ask, clock, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
+import { ask, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 import { blamesMember, graphSection, loadWorkflow, recoverySection, showCurrentStep } from './workflow.js';
 
 const { view } = search;
@@ -94,7 +94,7 @@ function buttonsForAll() {
   const queue = view.queue === null ? null : decoded(view.queue);
   // A search could read such a name as a pattern.
   if (view.conditions.group || (queue !== null && shown(queue).endsWith('*') && !isSum)) return [];
-  const [kind, scope] = [`${view.state} job`, `${queue === null ? 'all queues' : shown(queue)}${search.described()}`];
+  const [kind, scope] = [`${view.state} job`, `${queue === null ? 'all queues' : queueName(queue)}${search.described()}`];
   const describe = (number) => `${counted(number, kind)} of ${scope}`;
   const suffix = `all ${count(matches)}`;
   const target = matches === jobs.length
@@ -122,9 +122,9 @@ const NO_JOBS = {
   doneMatching: 'A completed job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
 };
 
-export function draw({ now, matches, jobs, after, refusal, later }, { queue = null, nodes, now: countedAt }, lines, overview) {
+export function draw({ now, matches, jobs, after, refusal, later, silent }, { queue = null, nodes, now: countedAt }, lines, overview) {
   const [, heading] = STATES.find(([state]) => state === view.state);
-  setText('jobs-title', view.queue === null ? `${heading} jobs` : shown(decoded(view.queue)));
+  setText('jobs-title', view.queue === null ? `${heading} jobs` : queueName(decoded(view.queue)));
   drawQueue(queue, nodes, lines, now ?? countedAt);
   el('jobs-order').options[0].text = view.state === 'waiting' && view.queue !== null ? 'by priority, then earliest' : 'earliest first';
   const rows = jobs.map((job) => row(job, now));
@@ -134,7 +134,12 @@ export function draw({ now, matches, jobs, after, refusal, later }, { queue = nu
   } else if (rows.length === 0) {
     const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${view.state} jobs.`;
     const why = view.state === 'done' ? ` ${NO_JOBS.doneMatching}` : '';
-    rows.push(make('p', { class: 'empty soft' }, view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`));
+    const text = view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`;
+    rows.push(make('p', { class: 'empty soft' }, text, silent > 0 ? ' The nodes that did not answer may have some.' : ''));
+    // The text may come from a list that searches the names of queues.
+    if (search.text() !== '' && search.searchedId() === undefined && (queue === null || queue.sum)) {
+      rows.push(make('p', { class: 'empty' }, make('a', { href: `#find=${coded(view.conditions.find)}` }, 'Search the names of queues instead')));
+    }
   }
   patch(el('jobs'), ...rows);
   listed = { matches, jobs, after, later, isSum: queue?.sum !== undefined, may: queue?.may ?? overview.may.on_all_queues };
@@ -163,7 +168,7 @@ function row(job, now) {
   const tries = Number(letterOf(job)?.deliveries ?? job.failures);
   const about = [];
   const queue = letterOf(job)?.from ?? job.queue ?? job.ended_in;
-  if (queue !== null && (view.queue === null || shown(decoded(view.queue)).endsWith('*'))) about.push(make('span', { class: 'queue' }, shown(queue)));
+  if (queue !== null && (view.queue === null || coded(decoded(view.queue)) !== coded(queue))) about.push(make('span', { class: 'queue' }, queueName(queue)));
   if (extra(job, 'priority') !== undefined) about.push(make('span', {}, `priority ${extra(job, 'priority')}`));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
   about.push(...firstFailure(job.history, now));
@@ -205,19 +210,17 @@ function drawQueue(queue, nodes, lines, now) {
   if (queue === null) return patch(el('queue-facts'));
   patch(el('queue-cards'), ...(lines === null ? [] : [...cards(now, queue, lines), ...healthCards(now, queue, lines)]));
   const facts = queue.sum ? [counted(queue.sum.queues, 'queue')] : [];
-  if (queue.paused_until !== null) facts.push(`resumes in ${span(Math.max(0, queue.paused_until - now))}, at ${clock(queue.paused_until)}`);
+  if (queueName(queue.name) !== shown(queue.name)) facts.push(`named ${shown(queue.name)} in commands`);
   if (queue.age !== null) facts.push(`oldest job ${span(queue.age)}`);
   facts.push(counted(queue.workers, 'idle connection'), `${count(queue.ended.acknowledged)} acknowledged`);
   for (const [reason, text] of [['distributed', 'published'], ['expired', 'expired'], ['dead', 'dead-lettered'], ['deleted', 'deleted'], ['evicted', 'evicted']]) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
-  const pause = pauseWords(queue, nodes);
-  const topic = queue.paused_topic === undefined ? [] : ['delivers nothing while its topic ', queueLink(queue.paused_topic), ' is paused · '];
-  const pauses = pauseButtons(queue, lookAgain);
-  pauses.append(button('Pause for…', 'pause-for', () => pauseFor(queue.name, lookAgain)));
+  const unknown = `No ${queue.sum ? 'queue has this prefix' : 'queue has this name'}. Check its spelling. A queue exists from its first job or worker until it has been idle for five minutes.`;
   patch(el('queue-facts'),
-    make('p', { class: 'soft' }, ...(pause === '' ? [] : [make('span', { class: 'badge warn' }, pause), ' ']), ...topic, facts.join(' · ')),
-    ...(queue.may.pause ? [pauses] : []));
+    ...(queue.exists ? [] : [make('div', { class: 'notice warn', id: 'no-queue' }, unknown)]),
+    make('p', { class: 'soft' }, ...pauseFacts(queue, nodes, now), queue.exists ? facts.join(' · ') : 'no statistics'),
+    ...(queue.may.pause ? [pauseButtons(queue, lookAgain)] : []));
 }
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
@@ -252,7 +255,7 @@ export async function refreshOpen() {
     patch(el('detail-body'), ...parts);
   } catch (error) {
     if (mine !== opened || el('detail-body').querySelector('.facts') === null) return;
-    const why = error.cause === 404 ? 'This job has ended without a record, or its nodes do not answer' : `Update failed: ${error.message}`;
+    const why = error.cause === 404 ? 'This job has ended without a record' : `Update failed: ${error.message}`;
     for (const outdated of el('detail-body').querySelectorAll('.actions, #outdated')) outdated.remove();
     el('detail-body').prepend(make('p', { class: 'notice warn', id: 'outdated' }, `${why}. Showing its last known state.`));
   }
@@ -261,8 +264,7 @@ export async function refreshOpen() {
 /** Loads the details of a job. Sections that need another request are filled when the promises in `loading` resolve. */
 async function details(codedId) {
   const id = search.jobIdIn(shown(decoded(codedId)));
-  const answer = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
-  const { now, job, nodes } = answer.successor ?? answer;
+  const { now, job, nodes, is_confirmed } = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
   const [state, parts, loading] = [stateOf(job), [], []];
   const later = (id, content) => {
     const section = make('div', { id });
@@ -272,6 +274,8 @@ async function details(codedId) {
   const again = () => { el('detail').close(); lookAgain(); };
   const follow = () => { refreshOpen(); lookAgain(); };
   if (job.id !== id) parts.push(make('p', { class: 'soft', id: 'successor' }, `The job ${id} ${state === 'dead' ? 'became this dead letter' : 'was moved or redriven, and became this job'}.`));
+  if (!is_confirmed) parts.push(make('p', { class: 'notice warn', id: 'unconfirmed' }, 'A node that may know this job better has not answered, so this may be out of date.'));
+  else if (extra(job, 'ended') === 'dead') parts.push(make('p', { class: 'notice warn', id: 'no-letter' }, 'This job has failed. Its dead letter, which had its error and its body, was deleted or moved, or has expired.'));
   const { queue } = addressed(job, state);
   const workflow = loadWorkflow(job);
   if (job.failure !== null) {
@@ -294,7 +298,7 @@ async function details(codedId) {
   if (job.has_members || (state !== 'dead' && extra(job, 'barrier') !== undefined)) parts.push(later('batch', batchSection(job)));
   parts.push(...drawOne(job, nodes, now));
   const place = queue ?? job.ended_in;
-  return { title: place === null ? 'Completed job' : `${state === 'dead' ? 'Dead letter of' : 'Job in'} ${shown(place)}`, parts, loading };
+  return { title: place === null ? 'Completed job' : `${state === 'dead' ? 'Dead letter of' : 'Job in'} ${queueName(place)}`, parts, loading };
 }
 
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
@@ -359,17 +363,15 @@ function drawOne(job, nodes, now) {
 
 let lookAgain = async () => {};
 
-/** Sees to the controls; `look` asks the server anew. */
-export function begin(look) {
+/** Sees to the controls; `look` asks the server anew, and `changed` also updates the address. */
+export function begin(look, changed) {
   lookAgain = look;
   selection.begin(drawActions);
   const setCondition = (name, text) => {
     Object.assign(view, { conditions: { ...view.conditions, [name]: text }, limit: search.PAGE_SIZE, pages: [] });
-    // The address says what is shown, for a colleague or for later.
-    history.replaceState(null, '', search.currentAddress());
     selection.clear();
     el('bulk').hidden = true;
-    look();
+    changed();
   };
   search.onTyped(el('jobs-find'), () => setCondition('find', el('jobs-find').value));
   // Until the new list arrives, the old one must not be acted on.
@@ -378,7 +380,7 @@ export function begin(look) {
   el('queue-charts').open = matchMedia('(min-width: 70rem)').matches;
   // A filter is malformed while it is being typed, so it applies on Enter.
   el('jobs-where').addEventListener('change', () => setCondition('where', el('jobs-where').value.trim()));
-  el('jobs-order').addEventListener('change', () => { Object.assign(view, { order: el('jobs-order').value, pages: [] }); look(); });
+  el('jobs-order').addEventListener('change', () => { Object.assign(view, { order: el('jobs-order').value, pages: [] }); changed(); });
   el('jobs-more').addEventListener('click', () => { view.limit = Math.min(search.MAX_PAGE_SIZE, view.limit * 3); look(); });
   const turnTo = async (pages) => {
     view.pages = pages;
@@ -396,7 +398,7 @@ export function begin(look) {
 export function show(address) {
   const before = search.currentAddress();
   const state = STATES.some(([word]) => word === address.state) ? address.state : 'waiting';
-  if ((state === 'done') !== (view.state === 'done')) view.order = state === 'done' ? 'latest' : '';
+  view.order = ['', 'latest'].includes(address.order) ? address.order : search.defaultOrder(state);
   el('jobs-order').value = view.order;
   Object.assign(view, { queue: address.queue ?? null, state, conditions: search.conditionsOf(address) });
   for (const name of ['find', 'where']) el(`jobs-${name}`).value = view.conditions[name] ? shown(view.conditions[name]) : '';

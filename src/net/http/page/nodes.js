@@ -57,14 +57,23 @@ function spillState({ status, bodies, bytes, max }) {
 
 /**
  * @param {Member[]} members
- * @param {Report[]} reports Missing for nodes that are down or run an older release.
+ * @param {Report[] | undefined} reports Undefined if the nodes were not asked.
+ * @returns {Member[]} Those that have sent no report, although the cluster does not suspect them yet.
+ */
+export const silentMembers = (members, reports) =>
+  members.filter(({ id, state }) => state === 'good' && reports?.every((report) => report.id !== id));
+
+/**
+ * @param {Member[]} members
+ * @param {Report[] | undefined} reports
  */
 export function draw(members, reports) {
+  const silent = silentMembers(members, reports);
   fill(
     'nodes',
     members.map((member) => {
-      const [state, kind] = STATES[member.state];
-      const report = reports.find(({ id }) => id === member.id);
+      const [state, kind] = silent.includes(member) ? ['sends no data', 'warn'] : STATES[member.state];
+      const report = reports?.find(({ id }) => id === member.id);
       const notes = [member.leaving && 'leaving', member.myself ? 'this node' : !member.linked && 'no link'].filter(
         Boolean,
       );

@@ -1,7 +1,7 @@
 // What an operator can do to jobs and queues: each deed is asked about before it is done, in words that say what will happen.
 
 import { forgetAnswers } from './slow.js';
-import { ask, count, counted, el, fault, make, shown } from './words.js';
+import { ask, count, counted, el, fault, make } from './words.js';
 
 /** For each state its actions: operation, button, and consequence. */
 const DEEDS = {
@@ -69,7 +69,11 @@ function csrfToken() {
 /** Has the server do something. */
 export async function post(path, wish) {
   const headers = { 'Content-Type': 'application/json', 'X-Disque-Action': csrfToken() };
-  return ask(path, { method: 'POST', headers, signal: AbortSignal.timeout(90000), body: JSON.stringify(wish) });
+  return ask(path, { method: 'POST', headers, signal: AbortSignal.timeout(90000), body: JSON.stringify(wish) }).catch((error) => {
+    // A proxy answers 502 or 504 if it has lost the server's reply.
+    const isLost = [undefined, 502, 504].includes(error.cause);
+    throw isLost ? new Error('No reply has arrived, so the action may or may not have been carried out.') : error;
+  });
 }
 
 /** The target of an action on jobs that are on the page. Each of `jobs` is an ID with its queue. */
@@ -183,27 +187,4 @@ export function orderButtons(state, target, after, may) {
     return button;
   });
   return buttons.length === 0 ? [] : [make('div', { class: 'actions', role: 'group', 'aria-label': 'Actions' }, ...buttons)];
-}
-
-const PAUSES = [
-  ['none', 'Resume', (name) => `Resume ${name} on all nodes?`],
-  ['in', 'Pause input', (name) => `Pause the input of ${name} on all nodes? New jobs are refused. Workers still receive waiting jobs.`],
-  ['out', 'Pause delivery', (name) => `Pause the delivery of ${name} on all nodes? Workers receive no jobs. New jobs are still accepted.`],
-  ['all', 'Pause both', (name) => `Pause ${name} on all nodes? New jobs are refused, and workers receive none from this queue.`],
-];
-
-export function pauseButtons(queue, after) {
-  // These buttons do not change the pause of a topic that holds the queue back.
-  const output = queue.paused_itself ?? queue.paused_out > 0;
-  const now = queue.paused_in > 0 ? (output ? 'all' : 'in') : output ? 'out' : 'none';
-  const buttons = PAUSES.map(([state, verb, text]) => {
-    const button = make('button', { type: 'button', 'aria-pressed': String(state === now), 'data-state': state }, state === 'none' && now === 'none' ? 'Active' : verb);
-    button.onclick = () => question(text(shown(queue.name)), verb, async () => {
-      await post('api/pause', { queue: queue.name, state });
-      after();
-      return `${shown(queue.name)}: ${verb.toLowerCase()}.`;
-    });
-    return button;
-  });
-  return make('div', { class: 'actions', role: 'group', 'aria-label': 'Pause on all nodes' }, make('span', { class: 'soft' }, 'On all nodes:'), ...buttons);
 }

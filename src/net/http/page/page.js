@@ -6,7 +6,7 @@ import { restoreFocus } from './focus.js';
 import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
 import * as nodes from './nodes.js';
-import { drawNotices } from './notices.js';
+import { drawNotices, loadLargest } from './notices.js';
 import { patch, pointerReleased } from './patch.js';
 import { PERIOD } from './plots.js';
 import * as policy from './policy.js';
@@ -17,12 +17,11 @@ import { setText } from './tables.js';
 import { ask, coded, count, counted, decoded, el, make, shown, timeOfDay } from './words.js';
 import * as workers from './workers.js';
 
-const seen = { overview: null, lines: null, linesOf: null, linesAt: 0 };
+/** `address` is that of the view that was drawn last, and `counts` are those of the tabs of `queue`. */
+const seen = { overview: null, address: null, queue: null, counts: null, lines: null, linesOf: null, linesAt: 0 };
 let place = 'queues';
 /** The automatic refresh is off. Links and actions still load what they show. */
 let isPaused = false;
-/** The address of the view behind the job dialog. */
-let behind = '#';
 
 // ---- Where one is: the address says it --------------------------------------------------------------------------------
 
@@ -39,26 +38,37 @@ function follow() {
     if (el('detail').open) el('detail').close();
     const named = ['failures', 'nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy'] : [])].find((view) => view in address);
     place = named ?? ('queue' in address || 'state' in address ? 'jobs' : 'queues');
-    behind = location.hash || '#';
-    if (place === 'failures') failures.show(address);
-    jobs.show(['jobs', 'failures', 'workers', 'policy'].includes(place) ? address : {});
+    jobs.show(['jobs', 'failures', 'workers', 'policy'].includes(place) ? address : { find: address.find, where: address.where });
+    if (place === 'failures') failures.show();
+    if (place === 'queues') queues.show(address);
   }
   for (const view of document.querySelectorAll('main > section')) view.hidden = view.id !== `${place}-view`;
   look();
 }
 
-/** Counts of the queue that is shown, or of all. */
-function drawTabs(figures) {
+/** The address of the view, which may be behind the job dialog. */
+const currentAddress = () => (place === 'jobs' ? search.currentAddress() : place === 'queues' ? queues.currentAddress() : search.addressOfView(place));
+
+/** Follows a change of a search or an order. The address says what is shown, for a colleague or for later. */
+function changed() {
+  if (parts().job === undefined) history.replaceState(null, '', currentAddress());
+  // A click on a tab may be what has ended the typing.
+  if (seen.overview !== null) drawTabs();
+  look();
+}
+
+/** Counts of the queue that is shown, or of all. Each tab keeps the search, so that no action covers more than it found. */
+function drawTabs() {
   const inQueue = search.view.queue !== null;
+  const figures = seen.queue === search.view.queue ? seen.counts : null;
   const tab = (href, text, number, on) => make('a', { href, 'data-key': text, ...(on && { 'aria-current': 'page' }) }, text,
     ...(number === null ? [] : [' ', make('b', { class: text === 'Dead' && number > 0 ? 'bad' : '' }, count(number))]));
   const states = jobs.STATES.map(([state, heading, field]) =>
-    tab(search.addressOfList(search.view.queue, state, { group: search.view.conditions.group }), heading, field === null ? null : figures[field], place === 'jobs' && search.view.state === state));
-  const first = inQueue ? tab('#', '‹ All queues', null, false) : tab('#', 'Queues', null, place === 'queues');
+    tab(search.addressOfList(search.view.queue, state, search.view.conditions), heading, figures?.[field] ?? null, place === 'jobs' && search.view.state === state));
+  const first = inQueue ? tab('#', '‹ All queues', null, false) : tab(queues.currentAddress(), 'Queues', null, place === 'queues');
   const last = (inQueue ? ['Failures', 'Workers', 'Policy'] : ['Failures', 'Workers', 'Topics', 'Schedules', 'Nodes']).flatMap((heading) => {
     const view = heading.toLowerCase();
-    const href = inQueue ? `#queue=${search.view.queue}&${view}` : `#${view}`;
-    return seen.overview.may[view] === false ? [] : [tab(href, heading, view === 'nodes' ? seen.overview.nodes.length : null, place === view)];
+    return seen.overview.may[view] === false ? [] : [tab(search.addressOfView(view), heading, view === 'nodes' ? seen.overview.nodes.length : null, place === view)];
   });
   const before = el('tabs').querySelector('[aria-current]')?.textContent.replace(/[\d, ]+$/, '');
   patch(el('tabs'), first, ...states, ...last);
@@ -100,8 +110,9 @@ function look() {
 
 async function load() {
   const mine = ++looking;
+  let overview;
   try {
-    const overview = await ask('api/overview');
+    overview = await ask('api/overview');
     if (mine !== looking) return;
     const inQueue = search.view.queue !== null;
     const path = inQueue ? `api/queue?name=${search.view.queue}` : place === 'queues' ? queues.path() : 'api/queues?limit=0';
@@ -113,16 +124,19 @@ async function load() {
     const listing = () => (place === 'jobs' ? jobs.load() : place === 'failures' ? failures.load() : wanted ? ask(wanted) : null);
     const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), listing(), drawn, ask(nodes.path)]);
     const failing = place === 'queues' && figures !== null ? await failures.loadFailing(figures, overview.may.failures) : null;
+    const largest = await loadLargest(reports?.nodes);
     await pointerReleased();
     if (mine !== looking) return; // a later look is under way
-    seen.overview = overview;
+    Object.assign(seen, { overview, address: currentAddress() });
+    el('refusal').hidden = true;
     const me = overview.nodes.find((node) => node.myself);
     setText('about', `${counted(overview.nodes.length, 'node')} · version ${overview.version}${overview.user === 'default' ? '' : ` · user ${shown(overview.user)}`}`);
     document.title = `disque ${me.address ?? me.port}`;
-    drawNotices(overview, figures?.silent ?? 0, reports?.nodes ?? []);
-    if (place === 'nodes') nodes.draw(overview.nodes, reports?.nodes ?? []);
+    drawNotices(overview, Math.max(figures?.silent ?? 0, list?.silent ?? 0), reports?.nodes, largest);
+    if (place === 'nodes') nodes.draw(overview.nodes, reports?.nodes);
     if (figures !== null) {
-      drawTabs(inQueue ? figures.queue : figures.totals);
+      Object.assign(seen, { queue: search.view.queue, counts: inQueue ? figures.queue : figures.totals });
+      drawTabs();
       if (place === 'queues') queues.draw(figures, back);
       if (place === 'queues') failures.drawFailingQueues(failing, overview.may.failures);
       if (place === 'failures') failures.draw(list, look);
@@ -130,20 +144,33 @@ async function load() {
       if (place === 'jobs') jobs.draw(list, figures, back, overview);
       if (place === 'workers') workers.draw(list, search.view.queue);
       if (place === 'topics') policy.drawTopics(list);
-      if (place === 'policy') policy.draw(list, search.view.queue, figures.queue.may.set_policy ? look : null);
+      if (place === 'policy') policy.draw(list, search.view.queue, look);
     }
-    el('add-job').hidden = !overview.may.add_job;
+    el('add-job').hidden = !(figures?.queue?.may_add ?? overview.may.add_job);
     el('add-schedule').hidden = !overview.may.set_schedule;
     restoreFocus();
     showAge();
     document.body.dataset.looked = 'yes';
   } catch (error) {
     if (mine !== looking || error.name === 'AbortError') return;
+    const why = error.name === 'TimeoutError' ? 'timed out' : error.message;
+    // What is known stays only if it is of this view, and the user may still see it.
+    if (seen.address !== currentAddress() || [401, 403].includes(error.cause)) return showRefusal(why, overview);
     const known = seen.overview ? `; showing data from ${timeOfDay(seen.overview.now)}` : '';
-    el('state').textContent = `Update failed: ${error.name === 'TimeoutError' ? 'timed out' : error.message}${known}`;
+    el('state').textContent = `Update failed: ${why}${known}`;
     el('state').className = 'late';
   }
 }
+
+function showRefusal(why, overview) {
+  Object.assign(seen, { overview: overview ?? seen.overview, address: null, counts: null });
+  setText('refusal', `This view cannot be shown: ${why}`);
+  el('refusal').hidden = false;
+  el('add-job').hidden = true;
+  if (seen.overview !== null) drawTabs();
+  showAge();
+}
+
 async function lookOn() {
   // A page that nobody sees asks once, and then rests.
   if (Date.now() >= restUntil && (!(document.hidden || isPaused) || seen.overview === null)) await look();
@@ -215,7 +242,7 @@ document.addEventListener('keydown', (event) => {
 el('close').addEventListener('click', () => el('detail').close());
 el('detail').addEventListener('close', () => {
   // Back to what is behind it, unless a link has led elsewhere.
-  if (parts().job !== undefined) location.hash = place === 'jobs' ? search.currentAddress() : place === 'failures' ? failures.currentAddress() : behind;
+  if (parts().job !== undefined) location.hash = currentAddress();
 });
 el('theme').addEventListener('click', nextTheme);
 el('refresh').addEventListener('click', toggleRefresh);
@@ -226,9 +253,9 @@ addEventListener('hashchange', follow);
 
 setTheme(THEMES.includes(savedTheme()) ? savedTheme() : 'system');
 charts.begin(look);
-queues.begin(look);
-jobs.begin(look);
-failures.begin(look);
+queues.begin(changed);
+jobs.begin(look, changed);
+failures.begin(changed);
 follow();
 setTimeout(lookOn, PERIOD);
 setTimeout(watchJob, PERIOD);

@@ -1,9 +1,9 @@
 // A queue's policy and bindings, and the traffic of topics.
 
-import { button, editPolicy, withoutMarkdown } from './forms.js';
-import { post, question } from './orders.js';
+import { button, editPolicy, setPolicy, withoutMarkdown } from './forms.js';
+import { question } from './orders.js';
 import { patch } from './patch.js';
-import { cell, fill, queueLink, setText } from './tables.js';
+import { cell, fill, queueLink, queueName, setText } from './tables.js';
 import { clock, count, counted, decoded, make, rate, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
@@ -25,14 +25,14 @@ export const path = (queue) => `api/policy?name=${queue}`;
 const filterCell = (filter) =>
   filter === '' ? cell('filter', 'soft', 'all jobs') : cell('filter', 'mono wrap', shown(filter));
 
-/** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name, ignored: boolean }} PolicyField */
+/** @typedef {{ field: string, value: Name, source: Name, help: string, unit: string, default: Name, ignored: boolean, may_set: boolean }} PolicyField */
 
 /**
  * Setting `purged-until` deletes jobs, which the job list does after a confirmation.
  * @param {PolicyField} row
  * @returns {boolean}
  */
-const isEditable = ({ field }) => field !== 'purged-until';
+const isEditable = ({ field, may_set }) => may_set && field !== 'purged-until';
 
 /**
  * @param {PolicyField} row
@@ -61,13 +61,9 @@ const sourceText = ({ source }) =>
 function policyButtons(queue, row, refresh) {
   const reset = () =>
     question(
-      `Remove the ${row.field} of ${shown(queue)} on all nodes? A prefix's value or the default then applies.`,
+      `Remove the ${row.field} of ${queueName(queue)} on all nodes? A prefix's value or the default then applies.`,
       'Reset',
-      async () => {
-        await post('api/set-policy', { queue, field: row.field, value: null });
-        refresh();
-        return `${shown(queue)}: ${row.field} is reset.`;
-      },
+      () => setPolicy(queue, row.field, null, refresh),
     );
   const isOwn = shown(row.source) === `set for ${shown(queue)}`;
   return [
@@ -79,11 +75,11 @@ function policyButtons(queue, row, refresh) {
 /**
  * @param {{ fields: PolicyField[], bindings: { topic: Name, queue: Name, filter: Name }[] }} policy
  * @param {string} queue Percent-encoded.
- * @param {(() => void) | null} refresh Null for a user who may not change policies.
+ * @param {() => void} refresh
  */
 export function draw({ fields, bindings }, queue, refresh) {
   const name = decoded(queue);
-  setText('policy-title', `Policy of ${shown(name)}`);
+  setText('policy-title', `Policy of ${queueName(name)}`);
   fill(
     'policy',
     fields
@@ -100,20 +96,19 @@ export function draw({ fields, bindings }, queue, refresh) {
             sourceText(row),
             ...(row.ignored ? [' ', make('span', { class: 'badge warn' }, 'no effect on a topic')] : []),
           ),
-          cell('', 'buttons', ...(refresh && isEditable(row) ? policyButtons(name, row, refresh) : [])),
+          cell('', 'buttons', ...(isEditable(row) ? policyButtons(name, row, refresh) : [])),
         ),
       ),
-    `All fields have their defaults.${refresh ? ' Click a value below to change it.' : ''}`,
+    `All fields have their defaults.${fields.some(isEditable) ? ' Click a value below to change it.' : ''}`,
   );
   patch(
     document.getElementById('defaults'),
     ...fields
       .filter(({ source }) => source === 'default')
       .map((row) => {
-        const value =
-          refresh && isEditable(row)
-            ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh))
-            : shown(row.value);
+        const value = isEditable(row)
+          ? button(shown(row.value), `edit-${row.field}`, () => editPolicy(name, row, refresh))
+          : shown(row.value);
         return make(
           'div',
           { 'data-key': row.field, title: withoutMarkdown(row.help) },

@@ -3,21 +3,23 @@
 import { coded, count, counted, el, make, rate, shown, span } from './words.js';
 import { chart, perSecond, range } from './charts.js';
 import { patch } from './patch.js';
+import { pauseWords } from './pauses.js';
 import { plot } from './plots.js';
-import { onTyped } from './search.js';
-import { setText } from './tables.js';
+import * as search from './search.js';
+import { queueName, setText } from './tables.js';
 
 const SHOWN = 100;
 const MOST = 1000;
 
-const view = { sort: 'waiting', find: '', limit: SHOWN };
+const DEFAULT_SORT = 'waiting';
+const view = { sort: DEFAULT_SORT, limit: SHOWN };
 const key = (name) => (typeof name === 'string' ? 's' + name : 'b' + name.base64);
 
 /** The columns: heading, how to sort by it, what it means, and what stands there. Phones show what is not zero. */
 const COLUMNS = [
-  ['Queue', 'name', '', (queue) => shown(queue.name)],
+  ['Queue', 'name', '', (queue) => queueName(queue.name)],
   ['Waiting', 'waiting', 'Jobs waiting for a worker', (queue) => count(queue.waiting)],
-  ['Trend', '', '', (queue) => plot([queue.line], 'Waiting jobs in the selected time range')],
+  ['Trend', '', '', (queue) => plot(queue.line, 'Waiting jobs in the selected time range')],
   ['Working', 'working', 'Jobs delivered and not yet acknowledged', (queue) => count(queue.working)],
   ['Retrying', 'retrying', 'Failed jobs in backoff', (queue) => count(queue.retrying)],
   ['Delayed', 'delayed', 'Jobs scheduled for later, snoozed, prepared, or waiting for other jobs', (queue) => count(queue.delayed)],
@@ -29,25 +31,34 @@ const COLUMNS = [
 ];
 const LINKS = { waiting: '', working: 'working', retrying: 'retrying', delayed: 'delayed', dead: 'dead' };
 
-export const path = () => `api/queues?fold=yes&sort=${view.sort}&limit=${view.limit}&range=${range}&find=${encodeURIComponent(view.find)}`;
+export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&range=${range}&find=${coded(search.view.conditions.find ?? '')}`;
+
+export const currentAddress = () => search.addressOfView(...(view.sort === DEFAULT_SORT ? [] : [`sort=${view.sort}`]));
+
+/** Shows what an address says. */
+export function show({ sort }) {
+  view.sort = sort && COLUMNS.some(([, known]) => known === sort) ? sort : DEFAULT_SORT;
+  el('find').value = search.text();
+}
 
 export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
 
 export function draw({ now, queues, total, found, totals, nodes }, lines) {
+  const find = search.text();
   patch(el('numbers'), ...cards(now, totals, lines));
   const rows = queues.map((queue) => row(queue, nodes));
   if (rows.length === 0) {
     const cell = make('td', { colspan: COLUMNS.length });
-    if (view.find !== '') cell.append(`No queue has “${view.find}” in its name.`);
+    if (find !== '') cell.append(`No queue has “${find}” in its name.`);
     else cell.append('There are no queues yet. This adds a first job: ', make('code', {}, 'disque ADDJOB emails "welcome alice" 0'));
     rows.push(make('tr', { class: 'empty' }, cell));
   }
   patch(el('queues').tBodies[0], ...rows);
-  const filtered = view.find === '' ? '' : ` with “${view.find}”`;
+  const filtered = find === '' ? '' : ` with “${find}”`;
   // In a search, a sum is listed beside its queues. Otherwise it stands for them.
   const sums = queues.filter((queue) => queue.sum);
-  const listed = queues.length - sums.length + (view.find === '' ? sums.reduce((all, { sum }) => all + sum.queues, 0) : 0);
-  const matches = view.find === '' ? total : found - sums.length;
+  const listed = queues.length - sums.length + (find === '' ? sums.reduce((all, { sum }) => all + sum.queues, 0) : 0);
+  const matches = find === '' ? total : found - sums.length;
   setText('shown', listed < matches ? `${count(listed)} of ${count(matches)} queues${filtered}` : `${counted(matches, 'queue')}${filtered}` + (matches < total ? ` of ${count(total)}` : ''));
   el('more').hidden = queues.length >= found || view.limit >= MOST;
   for (const button of document.querySelectorAll('[data-sort]')) {
@@ -87,16 +98,6 @@ function partitionsButton({ name, sum }) {
   return button;
 }
 
-/** What is closed, and on how many nodes if not on all. */
-export function pauseWords(queue, nodes) {
-  const part = (paused) => (paused < nodes ? ` on ${paused} of ${nodes} nodes` : '');
-  const { paused_in: input, paused_out: output } = queue;
-  if (input > 0 && output > 0) return 'paused' + part(Math.min(input, output));
-  if (input > 0) return 'paused (input)' + part(input);
-  if (output > 0) return 'paused (delivery)' + part(output);
-  return queue.sum?.paused > 0 ? `${count(queue.sum.paused)} paused` : '';
-}
-
 /** What else keeps waiting jobs from workers. */
 function holdupWords(queue) {
   // Each node counts the groups of its own jobs.
@@ -110,9 +111,9 @@ export function cards(now, queue, lines) {
   const traffic = (label) => ({ label, current: rate(queue.rates[label]), values: perSecond(lines[label], lines.times) });
   const jobs = (label, number) => ({ label, current: count(number), values: lines[label] });
   return [
-    chart('Jobs', now, lines.times, [jobs('waiting', queue.waiting), jobs('working', queue.working)]),
-    chart('Throughput, jobs / s', now, lines.times, [traffic('in'), traffic('out')]),
-    chart('Retrying and dead', now, lines.times, [jobs('failing', queue.retrying + queue.dead)]),
+    chart('Jobs', now, lines, [jobs('waiting', queue.waiting), jobs('working', queue.working)]),
+    chart('Throughput, jobs / s', now, lines, [traffic('in'), traffic('out')]),
+    chart('Retrying and dead', now, lines, [jobs('failing', queue.retrying + queue.dead)]),
   ];
 }
 
@@ -121,13 +122,13 @@ export function healthCards(now, queue, lines) {
   const failed = { label: 'failed', current: rate(queue.rates.failed), values: perSecond(lines.failed, lines.times) };
   const duration = (title, values) => {
     const latest = values.findLast((value) => value !== null);
-    return chart(title, now, lines.times, [{ label: 'mean', current: latest === undefined ? '–' : span(latest), values }], span);
+    return chart(title, now, lines, [{ label: 'mean', current: latest === undefined ? '–' : span(latest), values }], span);
   };
-  return [chart('Failed deliveries / s', now, lines.times, [failed]), duration('Waiting time', lines.wait), duration('Run time', lines.run)];
+  return [chart('Failed deliveries / s', now, lines, [failed]), duration('Waiting time', lines.wait), duration('Run time', lines.run)];
 }
 
-/** Sees to the controls; `look` asks the server anew. */
-export function begin(look) {
+/** Sees to the controls; `changed` updates the address and asks the server anew. */
+export function begin(changed) {
   const heads = COLUMNS.map(([heading, sort, title]) => {
     const kind = sort === 'name' ? '' : sort === '' ? 'plot' : 'number';
     if (sort === '') return make('th', { class: kind }, heading);
@@ -135,9 +136,9 @@ export function begin(look) {
   });
   el('queues').tHead.rows[0].replaceChildren(...heads);
   el('sort').append(...COLUMNS.filter(([, sort]) => sort !== '').map(([heading, sort]) => make('option', { value: sort }, heading)));
-  const sortBy = (sort) => { view.sort = sort; look(); };
+  const sortBy = (sort) => { view.sort = sort; changed(); };
   for (const button of document.querySelectorAll('[data-sort]')) button.addEventListener('click', () => sortBy(button.dataset.sort));
   el('sort').addEventListener('change', () => sortBy(el('sort').value));
-  onTyped(el('find'), () => { view.find = el('find').value; view.limit = SHOWN; look(); });
-  el('more').addEventListener('click', () => { view.limit = Math.min(MOST, view.limit * 3); look(); });
+  search.onTyped(el('find'), () => { search.view.conditions.find = el('find').value; view.limit = SHOWN; changed(); });
+  el('more').addEventListener('click', () => { view.limit = Math.min(MOST, view.limit * 3); changed(); });
 }

@@ -5,8 +5,9 @@ import { ask, count, counted, make } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
- * The later steps that wait for some dead letters, and how many of them wait for no other failure.
- * @typedef {{ waiting: number, resumed: number }} Later
+ * The later steps that wait for some dead letters. Those that are neither `resumed` with them nor `held` by another failure
+ * have been redriven already.
+ * @typedef {{ waiting: number, resumed: number, held: number }} Later
  */
 /**
  * @typedef {object} Target
@@ -14,7 +15,7 @@ import { ask, count, counted, make } from './words.js';
  * @property {string} query The parameters that select the dead letters.
  * @property {(number: number) => string} describe Words a number of them.
  */
-/** @typedef {{ ids: string[], more: number, later: { queue: Name, ids: string[] }[], held: number, truncated: boolean }} Plan */
+/** @typedef {{ ids: string[], more: number, later: { queue: Name, ids: string[] }[], held: number, stranded: number, truncated: boolean }} Plan */
 
 const TIMEOUT = 90000;
 
@@ -25,6 +26,10 @@ export const stepsWait = (steps) => `${counted(steps, 'later step')} ${steps ===
 export const heldSteps = (steps) =>
   `${counted(steps, 'later step')} also ${steps === 1 ? 'depends' : 'depend'} on another failure`;
 
+/** @type {(steps: number) => string} */
+export const strandedSteps = (steps) =>
+  `${counted(steps, 'step')} would fail again, because an earlier step was deleted or cancelled, or is no longer known`;
+
 /**
  * Asks whether to carry out a plan.
  * @param {Target} target
@@ -32,8 +37,9 @@ export const heldSteps = (steps) =>
  * @param {() => void} refresh
  */
 function confirm({ queue, describe }, plan, refresh) {
-  const { ids, more, later, held, truncated } = plan;
-  if (ids.length === 0) return tell('No such job is left.');
+  const { ids, more, later, held, stranded, truncated } = plan;
+  if (ids.length === 0)
+    return tell(stranded > 0 ? `Nothing was redriven: ${strandedSteps(stranded)}.` : 'No such job is left.');
   // Requests follow the order of `created`, so the steps go last, each after its members.
   const steps = later
     .flatMap(({ queue, ids }) => ids.map((id) => ({ queue, id, dependent: true })))
@@ -45,6 +51,7 @@ function confirm({ queue, describe }, plan, refresh) {
       ? `Redrive ${subject}, and ${counted(steps.length, 'later step')}? Steps that have succeeded do not run again.`
       : `Redrive ${subject}? Dead letters return to their original queue.`,
     held > 0 && `Left alone: ${heldSteps(held)}, or on a queue that you may not use.`,
+    stranded > 0 && `Left alone: ${strandedSteps(stranded)}.`,
     truncated && 'There are too many later steps to find at once. Resume the rest from Failures afterwards.',
   ];
   const verb = steps.length > 0 ? 'Resume' : 'Redrive';

@@ -5,7 +5,7 @@ import { jobsOf } from './failures.js';
 import { post, question } from './orders.js';
 import { addressOf } from './queues.js';
 import { addressOfList } from './search.js';
-import { fill } from './tables.js';
+import { fill, queueName } from './tables.js';
 import { coded, make, shown, span } from './words.js';
 
 export const path = 'api/schedules';
@@ -18,6 +18,12 @@ const DEEDS = {
   resume: ['Resume', (name) => `Resume the schedule ${name}?`],
   delete: ['Delete', (name) => `Delete the schedule ${name}? The jobs that it has added stay. ${isOfTask(name) ? RESTORED : 'This cannot be undone.'}`],
 };
+
+/** Says what an action has done. `id` is the job of a run, and `known` says that it was there before. */
+function resultOf(action, name, { id, known }) {
+  if (action !== 'run') return `The schedule ${name} is ${action}d.`;
+  return known ? `Nothing was added: job ${id}, an earlier run of ${name}, still has its key.` : `The schedule ${name} has added job ${id}.`;
+}
 
 export function draw({ schedules }, now, after) {
   const example = make('code', {}, 'disque CRON SET nightly "0 3 * * *" QUEUE reports BODY all');
@@ -47,9 +53,7 @@ function row(schedule, now, after) {
     const [verb, text] = DEEDS[action];
     const button = make('button', { type: 'button', 'data-action': action, class: action === 'delete' ? 'danger' : '' }, verb);
     button.onclick = () => question(text(name), verb, async () => {
-      await post('api/schedule', { name: schedule.name, action });
-      after();
-      return `${name}: ${verb.toLowerCase()}.`;
+      return resultOf(action, name, await post('api/schedule', { name: schedule.name, action }).finally(after));
     }, { destroys: action === 'delete' });
     return button;
   });
@@ -61,7 +65,7 @@ function row(schedule, now, after) {
   return make('tr', { 'data-key': coded(schedule.name) },
     make('td', { class: 'name wrap', title: name }, name, ...refusal, ...schedule.failures.map((group) => failureLine(schedule, group, now))),
     cell('schedule', make('span', { class: 'mono' }, when)),
-    cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, shown(schedule.queue))),
+    cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, queueName(schedule.queue))),
     cell('next', nextRun(schedule, now), 'number'),
     cell('last', last, ['dead', 'retrying', 'expired'].includes(schedule.outcome) ? 'number failed' : 'number'),
     make('td', { class: 'buttons' }, ...buttons));

@@ -1,4 +1,4 @@
-// What the job list shows: queue, state, conditions and page. The address holds all but the page, so it can be shared.
+// What the lists show: queue, state, conditions and page. The address holds all but the page, so it can be shared.
 
 import { ask, coded, decoded, shown } from './words.js';
 
@@ -58,8 +58,26 @@ export function addressOfList(queue, state, conditions = {}) {
   return `#${[...parts, ...parameters(conditions)].join('&')}`;
 }
 
+/**
+ * Returns the address of a view other than a job list. It has the typed conditions, so that they outlast a change of tabs.
+ * @param {...string} parts
+ * @returns {string}
+ */
+export function addressOfView(...parts) {
+  const { find, where } = view.conditions;
+  return `#${[...(view.queue === null ? [] : [`queue=${view.queue}`]), ...parts, ...parameters({ find, where })].join('&')}`;
+}
+
+/** @type {(state: string) => string} */
+export const defaultOrder = (state) => (state === 'done' ? 'latest' : '');
+
 /** @returns {string} */
-export const currentAddress = () => addressOfList(view.queue, view.state, view.conditions);
+export const currentAddress = () =>
+  addressOfList(view.queue, view.state, view.conditions) +
+  (view.order === defaultOrder(view.state) ? '' : `&order=${view.order}`);
+
+/** @returns {string} The search text, which all lists share. */
+export const text = () => (view.conditions.find ? shown(view.conditions.find) : '');
 
 /**
  * @param {Record<string, string | undefined>} address Its parts, percent-encoded.
@@ -117,7 +135,8 @@ export function onTyped(field, apply) {
 }
 
 /**
- * Requests the current page. A search that the server refuses, such as a malformed filter, is a result with a `refusal`.
+ * Requests the current page. A search that the server refuses, such as a malformed filter or the ID of a job whose nodes
+ * do not answer, is a result with a `refusal`.
  * @returns {Promise<object>}
  */
 export async function load() {
@@ -129,7 +148,8 @@ export async function load() {
     const signal = AbortSignal.any([running.signal, AbortSignal.timeout(TIMEOUT)]);
     return await ask(`api/jobs?${parts.join('&')}`, { signal });
   } catch (error) {
-    if (error instanceof Error && error.cause === 400) return { matches: 0, jobs: [], refusal: error };
+    if (error instanceof Error && (error.cause === 400 || (error.cause === 503 && searchedId())))
+      return { matches: 0, jobs: [], refusal: error };
     throw error;
   }
 }

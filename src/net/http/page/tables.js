@@ -1,7 +1,7 @@
 // What the tables of nodes, workers, topics and policies have in common.
 
 import { patch } from './patch.js';
-import { coded, make, shown } from './words.js';
+import { coded, decoded, make, shown } from './words.js';
 
 /** @typedef {string | { base64: string }} Name Text, or bytes that are not UTF-8. */
 
@@ -17,15 +17,32 @@ export function cell(label, kind, ...content) {
 }
 
 /**
- * A link to a queue, or plain text for a pattern.
+ * Returns a queue's name with the key of its partition decoded. A key stays encoded if it would be invisible, or make the
+ * name look like a prefix.
+ * @param {Name} name
+ * @returns {string}
+ */
+export const queueName = (name) =>
+  shown(name).replace(/(?<=\/)(?:[\w-]|%[0-9A-F]{2})+$/, (/** @type {string} */ encoded) => {
+    const key = decoded(encoded);
+    return typeof key === 'string' && !/\p{C}|^\s|[\s*]$/u.test(key) ? key : encoded;
+  });
+
+/**
+ * Returns whether `name` is that of the queue, or a prefix of it followed by `*`.
+ * @param {Name} name
+ * @param {Name} queue
+ * @returns {boolean}
+ */
+export const covers = (name, queue) =>
+  shown(name).endsWith('*') ? shown(queue).startsWith(shown(name).slice(0, -1)) : coded(name) === coded(queue);
+
+/**
+ * A link to a queue or a prefix.
  * @param {Name} name
  * @returns {Element}
  */
-export function queueLink(name) {
-  return shown(name).endsWith('*')
-    ? make('span', {}, shown(name))
-    : make('a', { href: `#queue=${coded(name)}` }, shown(name));
-}
+export const queueLink = (name) => make('a', { href: `#queue=${coded(name)}` }, queueName(name));
 
 /**
  * Updates a table's rows in place.

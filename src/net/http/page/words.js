@@ -14,7 +14,8 @@ export function make(tag, attributes = {}, ...children) {
 
 /** What the server answers; an error says why it did not. */
 export async function ask(path, options) {
-  const answer = await fetch(path, { cache: 'no-store', signal: AbortSignal.timeout(15000), ...options });
+  // A relative path would inherit a password in the page's URL, which `fetch` refuses.
+  const answer = await fetch(new URL(path, location.origin + location.pathname).href, { cache: 'no-store', signal: AbortSignal.timeout(15000), ...options });
   if (!answer.ok) throw new Error((await answer.text()).trim() || answer.statusText, { cause: answer.status });
   return answer.json();
 }

@@ -1,7 +1,7 @@
 // The connections of all nodes that fetch jobs. Those with the same name are one worker, and so are unnamed ones
 // of one host that fetch from the same queues.
 
-import { cell, fill, queueLink, setText } from './tables.js';
+import { cell, fill, queueLink, queueName, setText } from './tables.js';
 import { coded, count, counted, decoded, make, shown, span } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
@@ -15,7 +15,8 @@ import { coded, count, counted, decoded, make, shown, span } from './words.js';
  * @property {boolean} waiting
  * @property {Name[]} queues
  * @property {number | null} last_delivery
- * @property {{ id: string, queue: Name, for: number } | null} job Its oldest job in flight.
+ * @property {{ id: string, queue: Name, for: number | null } | null} job Its oldest job in flight. Its time is unknown if
+ * another connection has fetched it.
  * @property {number} [jobs] How many it has. Older nodes do not say.
  */
 
@@ -57,7 +58,9 @@ function byName(connections) {
  */
 function row(connections) {
   const [{ name, address, user }] = connections;
-  const [job] = connections.flatMap((connection) => connection.job ?? []).sort((a, b) => b.for - a.for);
+  const [job] = connections
+    .flatMap((connection) => connection.job ?? [])
+    .sort((a, b) => (b.for ?? Infinity) - (a.for ?? Infinity));
   const jobs = connections.reduce((sum, connection) => sum + (connection.jobs ?? Number(connection.job !== null)), 0);
   const state =
     jobs > 1
@@ -75,7 +78,7 @@ function row(connections) {
     .slice(1);
   const rest = all.slice(QUEUES_SHOWN);
   if (rest.length > 0)
-    queues.push(make('span', { title: rest.map(shown).join('\n') }, ` and ${count(rest.length)} more`));
+    queues.push(make('span', { title: rest.map(queueName).join('\n') }, ` and ${count(rest.length)} more`));
   const deliveries = connections.flatMap((connection) => connection.last_delivery ?? []);
   const addresses = make(
     'span',
@@ -91,7 +94,13 @@ function row(connections) {
     cell(
       'job',
       '',
-      job ? make('a', { href: `#job=${coded(job.id)}` }, `${shown(job.queue)}, for ${span(job.for)}`) : '–',
+      job
+        ? make(
+            'a',
+            { href: `#job=${coded(job.id)}` },
+            `${queueName(job.queue)}${job.for === null ? '' : `, for ${span(job.for)}`}`,
+          )
+        : '–',
     ),
     cell('last delivery', 'number', deliveries.length === 0 ? '–' : `${span(Math.min(...deliveries))} ago`),
     cell('connections', 'mono', connections.length === 1 ? address : addresses),
@@ -106,7 +115,7 @@ function row(connections) {
  * @param {string | null} queue Percent-encoded.
  */
 export function draw({ workers: connections, truncated, silent, has_unknown: hasUnknown }, queue) {
-  setText('workers-title', queue === null ? 'Workers' : `Workers of ${shown(decoded(queue))}`);
+  setText('workers-title', queue === null ? 'Workers' : `Workers of ${queueName(decoded(queue))}`);
   const workers = byName(connections);
   const none =
     hasUnknown || silent > 0

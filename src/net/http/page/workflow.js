@@ -3,10 +3,11 @@
 // Each column divides its height evenly among its slots. The lines between two columns are therefore drawn in fractions of
 // that height, and nothing has to be measured.
 
-import { heldSteps, resumeButton, stepsWait } from './resume.js';
+import { heldSteps, resumeButton, stepsWait, strandedSteps } from './resume.js';
 import { addressOfList } from './search.js';
 import { slowView } from './slow.js';
-import { coded, count, counted, make, shown } from './words.js';
+import { queueName } from './tables.js';
+import { coded, count, counted, make } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
@@ -28,6 +29,7 @@ import { coded, count, counted, make, shown } from './words.js';
  * @property {boolean} may_lack_later
  * @property {import('./resume.js').Later} later
  * @property {Step[]} causes
+ * @property {boolean} is_stranded
  */
 /**
  * A place in a column. Without a `node`, a line passes through it.
@@ -131,7 +133,7 @@ function addressOf({ id, queue, state }, hasMembers) {
 function drawStep(step, { node, before }) {
   const { id, count: jobs, queue, state, error, has_failed, is_waiting_for_jobs } = step;
   const isConsequence = state === 'dead' && blamesMember(error);
-  const name = queue !== null ? shown(queue) : jobs === undefined ? 'job' : 'other jobs';
+  const name = queue !== null ? queueName(queue) : jobs === undefined ? 'job' : 'other jobs';
   const words = isConsequence
     ? 'dead, did not run'
     : is_waiting_for_jobs
@@ -205,21 +207,23 @@ export function showCurrentStep() {
  * @param {() => void} refresh
  * @returns {Element[]}
  */
-export function recoverySection({ causes, later }, { id, queue, mayRedrive }, refresh) {
+export function recoverySection({ causes, later, is_stranded }, { id, queue, mayRedrive }, refresh) {
+  if (is_stranded)
+    return [make('div', { class: 'callout' }, make('p', {}, `${strandedSteps(1).replace(/^1/, 'This')}.`))];
   if (causes.length > 0) {
     const links = causes.map((cause) =>
       make(
         'li',
         {},
         make('a', { href: `#job=${coded(cause.id ?? '')}` }, cause.error ?? 'A dead letter'),
-        ` in ${shown(cause.queue ?? '')}`,
+        ` in ${queueName(cause.queue ?? '')}`,
       ),
     );
     const text = `This step did not run. Fix and resume its ${causes.length === 1 ? 'cause' : 'causes'}:`;
     return [make('div', { class: 'callout' }, make('div', {}, make('p', {}, text), make('ul', {}, ...links)))];
   }
   if (later.waiting === 0) return [];
-  const held = later.waiting - later.resumed;
+  const { held } = later;
   const text = `${stepsWait(later.waiting)} for this job.${held > 0 ? ` ${heldSteps(held)}.` : ''}`;
   const target = { queue, query: `queue=${coded(queue)}&find=${coded(id)}`, describe: () => 'this job' };
   const label = `Resume ${counted(1 + later.resumed, 'job')}`;

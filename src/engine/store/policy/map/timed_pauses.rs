@@ -16,6 +16,7 @@
 use std::collections::BTreeMap;
 
 use super::entry::{Entry, Register};
+use super::pauses::Scope;
 use super::{Name, PAUSE, PolicyMap};
 use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
@@ -64,6 +65,16 @@ impl PolicyMap {
     /// The end of a timed pause of exactly this name.
     pub(crate) fn pause_end(&self, name: &[u8], field: &[u8]) -> Option<UnixMillis> {
         self.value(name, field).map(end_of)
+    }
+
+    /// Returns when the pauses of a name's input and of its output end, for each that only timed pauses hold.
+    pub(crate) fn ends_of_pause(&self, name: &[u8]) -> [Option<UnixMillis>; 2] {
+        let (untimed, entries) = (self.untimed_pause(name), Vec::from_iter(self.matches(name, false)));
+        let first = entries.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
+        [(INPUT, untimed.input), (OUTPUT, untimed.output)].map(|(start, lasts)| {
+            let ends = entries[first..].iter().flat_map(|found| found.entry.values_from(start));
+            ends.map(|(_, end)| end_of(end)).max().filter(|_| !lasts)
+        })
     }
 
     /// The fields of the timed pauses of exactly this name, whichever node has set them.
