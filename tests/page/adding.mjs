@@ -28,6 +28,21 @@ test('a job for a topic is reported with its number of queues, or as dropped', a
   await expect(page.locator('#told')).toContainText('goes to 1 queue of the topic orders.');
 });
 
+test('the key that the form gives a job goes with the other options', async ({ page }) => {
+  const member = await run(0, 'ADDJOB members x 0');
+  await open(page, nodes[0].url);
+  for (const [at, options] of [
+    'RETRY 0 REPLICATE 1',
+    'TTL 10 KEEP 1 ASYNC MAXLEN 5',
+    'PREPARED 5m',
+    'GROUP g BARRIER',
+    `AFTER 1 ${member}`,
+  ].entries()) {
+    await addJob(page, `options-${at}`, options);
+    await expect(page.locator('#told')).toContainText(`is in options-${at}.`);
+  }
+});
+
 test('the form names a wrong option or duration', async ({ page, errors }) => {
   errors.expected = /status of 400/;
   await open(page, nodes[0].url);

@@ -21,7 +21,7 @@ test('the notice of a node that is down says that totals lack it', async ({ page
 
 test('charts set the samples apart that lack a node', async ({ page }) => {
   await loseNode(page);
-  await shows(page, '#numbers .chart:first-child .key.partial', 'nodes missing');
+  await shows(page, '#numbers .chart:first-child .key.partial', 'partial');
   await expect(page.locator('#numbers .chart:first-child polyline.first').last()).toHaveClass(/partial/);
 });
 

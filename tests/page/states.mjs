@@ -64,6 +64,15 @@ test('a job whose only node is down is not said to have ended', async ({ page, e
   await shows(page, '#jobs', 'a node that may know this job does not answer');
 });
 
+test('a job whose owner is frozen is shown as its replicas know it, with a warning', async ({ page }) => {
+  const [node, owner] = await startCluster('--cluster-node-timeout', 600_000);
+  const { ids, stop } = await startShop(owner, 'delayed');
+  await stop();
+  owner.freeze();
+  await openJob(page, node, ids.job);
+  await shows(page, '#unconfirmed, #job-facts dd:first-of-type', /may be out of date. \| delayed, in /);
+});
+
 test('the first ID leads to a job that was redriven four times', async ({ page }) => {
   const [node, owner] = await startCluster();
   const { ids, stop } = await startShop(owner, 'failure');

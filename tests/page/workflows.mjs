@@ -212,7 +212,11 @@ test('status codes are separate failures, and numbers of orders are not', async 
 
 test('Done says what its search covers, and Policy that tasks have other defaults', async ({ page }) => {
   await open(page, `${url}#state=done&find=alice`);
-  await shows(page, '#jobs', /^No done jobs matching “alice”. .* only if its queue has the policy keep-body.$/);
+  await shows(
+    page,
+    '#jobs p:first-child',
+    /^No done jobs matching “alice”. .* only if its queue has the policy keep-body.$/,
+  );
   await go(page, '#queue=mail&policy');
   await expect(page.getByText('Tasks have other defaults: max-deliveries 5')).toBeVisible();
 });

@@ -52,6 +52,7 @@ const scenarios = {
   },
   failure: async () => ({ job: await charge.enqueue({}) }),
   running: async () => ({ job: await render.enqueue({}) }),
+  delayed: async () => ({ job: await archive.enqueue({}, { delay: 3_600_000 }) }),
   unreplicated: async () => ({ job: await archive.enqueue({}, { replicate: 1 }) }),
   backlog: async () => void (await archive.enqueueMany(Array(300).fill({ text: 'x'.repeat(10_000) }))),
   async customers() {

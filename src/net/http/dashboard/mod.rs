@@ -166,6 +166,7 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut overview = json::overview(&app.event_loop.call(Call::Overview).await?);
     let may_view = |path| command_of_view(path).is_some_and(|command| caller.check_command(command).is_ok());
     overview["user"] = json::bytes(caller.user.name());
+    overview["has_older_member"] = app.has_older_member().await.unwrap_or(false).into();
     let rights = caller.user.restriction();
     let is_own = |pattern| rights.readable.contains(pattern) || caller.user.may_read(pattern);
     overview["may"] = serde_json::json!({

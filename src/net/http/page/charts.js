@@ -121,7 +121,8 @@ export function chart(title, now, { times, partial }, series, format = compact.f
   const legend = series.map(({ label, current }, index) =>
     make('span', { class: `key ${COLORS[index]}` }, make('b', {}, current), ` ${label}`),
   );
-  if (drawing.querySelector('.partial')) legend.push(make('span', { class: 'key partial' }, 'nodes missing'));
+  if (drawing.querySelector('.partial'))
+    legend.push(make('span', { class: 'key partial', title: 'A node has sent no data' }, 'partial'));
   const yLabels = [top, top / 2, 0].map((value) => make('span', {}, format(value)));
   const xLabels = [5, 4, 3, 2, 1, 0].map((step) => make('span', {}, timeOfDay(now - (range * step) / 5).slice(0, 5)));
   return make(

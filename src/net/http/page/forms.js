@@ -90,9 +90,10 @@ const KEY_OPTIONS = /(^|\s)(DEDUP|WINDOW|REPLACE)(\s|$)/i;
 
 /**
  * @param {Name} queue A queue, or a prefix that the user completes.
+ * @param {boolean} hasRc1Member Such a node takes no replica of a job with a key.
  * @param {() => void} refresh
  */
-export function addJob(queue, refresh) {
+export function addJob(queue, hasRc1Member, refresh) {
   const prefix = typeof queue === 'string' && queue.endsWith('*') ? queue.slice(0, -1) : undefined;
   const help = prefix?.endsWith('/') ? [`Append the key of a partition, percent-encoded: ${prefix}a%2Eb for a.b.`] : [];
   /** The key of each job that the form has sent. As in the packages, it keeps a resend from adding a second job. */
@@ -114,7 +115,7 @@ export function addJob(queue, refresh) {
         KEY_OPTIONS.test(String(values.options)),
       ];
       if (!keys.has(job)) keys.set(job, `disque-resend:${crypto.getRandomValues(new Uint32Array(3)).join('-')}`);
-      const options = hasOwnKey ? values.options : `DEDUP ${keys.get(job)} WINDOW 1h ${values.options}`;
+      const options = hasOwnKey || hasRc1Member ? values.options : `DEDUP ${keys.get(job)} WINDOW 1h ${values.options}`;
       const { id, known, bound_queues: bound } = await post('api/add-job', { ...values, options });
       refresh();
       if (known && !hasOwnKey) return `The earlier attempt has added job ${id} to ${name}. It was not added again.`;

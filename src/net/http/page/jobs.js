@@ -122,10 +122,10 @@ const NO_JOBS = {
   doneMatching: 'A completed job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
 };
 
-export function draw({ now, matches, jobs, after, refusal, later, silent }, { queue = null, nodes, now: countedAt }, lines, overview) {
+export function draw({ now, matches, jobs, after, refusal, later, silent }, { queue = null, nodes, now: countedAt, silent: lacking }, lines, overview) {
   const [, heading] = STATES.find(([state]) => state === view.state);
   setText('jobs-title', view.queue === null ? `${heading} jobs` : queueName(decoded(view.queue)));
-  drawQueue(queue, nodes, lines, now ?? countedAt);
+  drawQueue(queue, nodes, lines, now ?? countedAt, lacking > 0);
   el('jobs-order').options[0].text = view.state === 'waiting' && view.queue !== null ? 'by priority, then earliest' : 'earliest first';
   const rows = jobs.map((job) => row(job, now));
   const conditions = search.described();
@@ -148,7 +148,7 @@ export function draw({ now, matches, jobs, after, refusal, later, silent }, { qu
   drawConditions();
   const skipped = view.pages.reduce((sum, page) => sum + page.jobs, 0);
   const part = skipped > 0 && jobs.length > 0 ? `${count(skipped + 1)} to ${count(skipped + jobs.length)} of ` : matches > jobs.length ? `${count(jobs.length)} of ` : '';
-  setText('jobs-shown', `${part}${counted(matches, 'job')}${conditions}`);
+  setText('jobs-shown', refusal ? '' : `${part}${counted(matches, 'job')}${conditions}`);
   const hasMore = jobs.length >= view.limit && matches > jobs.length;
   el('jobs-more').hidden = !hasMore || view.limit >= search.MAX_PAGE_SIZE;
   el('jobs-next').hidden = !hasMore;
@@ -204,7 +204,7 @@ function letterOf(job) {
   return story === undefined ? undefined : Object.fromEntries(story);
 }
 
-function drawQueue(queue, nodes, lines, now) {
+function drawQueue(queue, nodes, lines, now, isPartial) {
   // Only the busiest queues have a history, so that of a prefix would be incomplete.
   el('queue-charts').hidden = queue === null || queue.sum !== undefined;
   if (queue === null) return patch(el('queue-facts'));
@@ -216,7 +216,7 @@ function drawQueue(queue, nodes, lines, now) {
   for (const [reason, text] of [['distributed', 'published'], ['expired', 'expired'], ['dead', 'dead-lettered'], ['deleted', 'deleted'], ['evicted', 'evicted']]) {
     if (queue.ended[reason] > 0) facts.push(`${count(queue.ended[reason])} ${text}`);
   }
-  const unknown = `No ${queue.sum ? 'queue has this prefix' : 'queue has this name'}. Check its spelling. A queue exists from its first job or worker until it has been idle for five minutes.`;
+  const unknown = `No queue has this ${queue.sum ? 'prefix' : 'name'}${isPartial ? ' on the nodes that answered' : ''}. Check its spelling. A queue exists from its first job or worker until it has been idle for five minutes.`;
   patch(el('queue-facts'),
     ...(queue.exists ? [] : [make('div', { class: 'notice warn', id: 'no-queue' }, unknown)]),
     make('p', { class: 'soft' }, ...pauseFacts(queue, nodes, now), queue.exists ? facts.join(' · ') : 'no statistics'),

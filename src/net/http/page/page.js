@@ -246,7 +246,7 @@ el('detail').addEventListener('close', () => {
 });
 el('theme').addEventListener('click', nextTheme);
 el('refresh').addEventListener('click', toggleRefresh);
-el('add-job').addEventListener('click', () => addJob(decoded(search.view.queue ?? ''), look));
+el('add-job').addEventListener('click', () => addJob(decoded(search.view.queue ?? ''), seen.overview.has_older_member, look));
 el('add-schedule').addEventListener('click', () => editSchedule(null, look));
 document.addEventListener('visibilitychange', () => { if (!document.hidden && !isPaused) look(); });
 addEventListener('hashchange', follow);

@@ -43,13 +43,14 @@ export function show({ sort }) {
 
 export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
 
-export function draw({ now, queues, total, found, totals, nodes }, lines) {
+export function draw({ now, queues, total, found, totals, nodes, silent }, lines) {
   const find = search.text();
   patch(el('numbers'), ...cards(now, totals, lines));
   const rows = queues.map((queue) => row(queue, nodes));
   if (rows.length === 0) {
     const cell = make('td', { colspan: COLUMNS.length });
-    if (find !== '') cell.append(`No queue has “${find}” in its name.`);
+    if (silent > 0) cell.append(`The nodes that answered have no ${find === '' ? '' : 'such '}queue.`);
+    else if (find !== '') cell.append(`No queue has “${find}” in its name.`);
     else cell.append('There are no queues yet. This adds a first job: ', make('code', {}, 'disque ADDJOB emails "welcome alice" 0'));
     rows.push(make('tr', { class: 'empty' }, cell));
   }
