@@ -19,11 +19,11 @@ async function addJob(page, queue, options) {
   await click(page, '#question .yes');
 }
 
-test('a job for a topic is reported with its number of queues, or as dropped', async ({ page }) => {
+test('a job for a topic is reported with its number of queues, or as unmatched', async ({ page }) => {
   await run(0, 'QBIND orders parcels WHERE country=de');
   await open(page, nodes[0].url);
   await addJob(page, 'orders', 'ATTR country fr');
-  await expect(page.locator('#told')).toContainText('matches no binding of the topic orders, and is dropped.');
+  await expect(page.locator('#told')).toContainText('matches no binding of the topic orders, so no queue gets it.');
   await addJob(page, 'orders', 'ATTR country de');
   await expect(page.locator('#told')).toContainText('goes to 1 queue of the topic orders.');
 });

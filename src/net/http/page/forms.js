@@ -120,7 +120,7 @@ export function addJob(queue, hasRc1Member, refresh) {
       refresh();
       if (known && !hasOwnKey) return `The earlier attempt has added job ${id} to ${name}. It was not added again.`;
       if (known) return `Nothing was added: job ${id} of ${name} has this key.`;
-      if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, and is dropped.`;
+      if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, so no queue gets it.`;
       return bound ? `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.` : `Job ${id} is in ${name}.`;
     },
   );
