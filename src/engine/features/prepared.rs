@@ -30,8 +30,6 @@ use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, set_attribute};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
-/// How many status checks are added before a prepared job is abandoned.
-const MAX_STATUS_CHECKS: u32 = 15;
 /// The maximum interval between two status checks.
 const MAX_CHECK_INTERVAL: Millis = Millis(3_600_000);
 
@@ -115,17 +113,11 @@ pub(crate) fn check_on_prepared(
     let job = &local.store.jobs[index];
     let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
     let (check_due, next_at) = last_due(job.ctime.millis(), first, local.store.now);
-    // Count only the checks that were really added. Nobody could answer those that fell due while this node was down,
-    // or that its clock skipped.
     let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, while the previous check is still the latest
     // one due.
     let check_due =
         check_due.filter(|check_due| check_due.number >= asked || next_at > local.store.now + Millis(1000));
-    if check_due.is_some_and(|check_due| check_due.number.min(asked) >= MAX_STATUS_CHECKS) {
-        replicator.end_known(local, index, EndReason::Unanswered, out);
-        return;
-    }
     let checks = [local.store.queues.name(job.queue), CHECK_SUFFIX].concat();
     // If the check's queue is a topic without capacity, try again within a second.
     if check_due.is_some() && check_fan_out_capacity(&local.store, &checks, index).is_err() {

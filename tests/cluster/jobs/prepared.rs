@@ -20,12 +20,13 @@ fn a_prepared_job_outlives_a_night_in_which_its_node_did_not_run() {
 }
 
 #[test]
-fn a_prepared_job_ends_after_fifteen_status_checks() {
+fn a_prepared_job_gets_hourly_status_checks_until_its_ttl_ends() {
     let mut net = Net::of(1);
-    let job = net.add_job(0, "ADDJOB q hello 0 TTL 7d PREPARED 1h");
-    net.run(Millis(16 * HOUR - 1000));
-    assert_eq!(net.holders(&job), 1);
-    net.run(Millis(2000));
+    let job = net.add_job(0, "ADDJOB q hello 0 TTL 3d PREPARED 1h");
+    net.run(Millis(70 * HOUR + 1000));
+    assert!(net.take(0, "q.check").is_some());
+    assert_eq!(net.show(0, &job, "additional-deliveries").as_deref(), Some("70"));
+    net.run(Millis(2 * HOUR));
     assert_eq!(net.holders(&job), 0);
 }
 
