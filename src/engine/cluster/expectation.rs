@@ -1,7 +1,8 @@
 //! Detects that this node runs alone at the address of a cluster's member, as after the loss of its directory.
 //!
 //! The members find another ID at that address, and ping it every second, since the node may lose its directory again. From
-//! the first ping on, this node is *not joined*: it is neither ready nor the master.
+//! the first ping on, this node is *not joined*: it is neither ready nor the master, and refuses jobs with the default
+//! number of replicas.
 //!
 //! That ends when it joins, when it gets CLUSTER READY, or when a member *releases* the address because the old
 //! node was forgotten or has answered elsewhere.

@@ -318,7 +318,8 @@ impl Cluster {
         let is_meeting_more =
             self.handshakes.iter().any(|handshake| handshake.origin == handshake::Origin::Gossip)
                 && !self.table.is_alone();
-        self.table.default_replicate(self.unmet_seeds().max(is_meeting_more.into()))
+        let expects_member = is_meeting_more || self.is_not_joined();
+        self.table.default_replicate(self.unmet_seeds().max(expects_member.into()))
     }
 
     /// Like [`Cluster::default_replicate`], but without the nodes that are yet to join.

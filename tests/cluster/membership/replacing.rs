@@ -296,3 +296,15 @@ fn a_result_stays_while_one_former_holder_keeps_its_data() {
         assert!(outcome.ends_with("acknowledged $2 42"), "{outcome}");
     }
 }
+
+#[test]
+fn an_emptied_member_that_has_not_joined_confirms_no_job_with_one_replica() {
+    let mut net = Net::cluster(3);
+    net.kill(2);
+    let emptied = net.add_at(net.nodes[2].ip);
+    net.run(Millis(3000));
+    assert!(net.call(emptied, "ADDJOB q x 100").starts_with("-NOREPL"));
+    net.add_job(emptied, "ADDJOB q x 100 REPLICATE 1");
+    net.call_ok(emptied, "CLUSTER READY");
+    net.add_job(emptied, "ADDJOB q x 100");
+}
