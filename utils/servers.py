@@ -83,7 +83,7 @@ class Node(Connection):
         os.mkdir(folder)
         self.login = login
         self.port = free_port()
-        self.arguments = ["--port", str(self.port), "--dir", folder, "--bind", "127.0.0.1", *options]
+        self.arguments = ["--port", str(self.port), "--dir", folder, "--bind", "127.0.0.1", "--appendonly", "no", *options]
         self.start(programs)
 
     def start(self, programs):

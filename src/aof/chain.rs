@@ -10,6 +10,7 @@
 //! | `disque.aof.N.base.tmp`   | a base that is being written                                                |
 //! | `disque.aof.N.incomplete` | an empty marker: changes before log N were not logged, so base N is needed  |
 //! | `disque.aof.N.stale`      | an empty marker: the AOF was turned off before log N, and the node ran on   |
+//! | `disque.aof.live`         | an empty mark: the last run logged to these files, or they were restored    |
 //! | `disque.aof.N.bodies`     | a segment with spilled bodies; segments are numbered separately             |
 //! | `disque.aof`              | a file of Disque 1.0-rc1 (RC1), used as base 0; only a torn tail is removed |
 //! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again       |
@@ -148,6 +149,11 @@ impl Names {
     /// downgrade.
     pub fn replaced_rc1(&self) -> String {
         format!("{}.rc1", self.prefix)
+    }
+
+    /// Returns the name of the mark without which a server loads the files only if `appendonly yes` is named.
+    pub fn live_mark(&self) -> String {
+        format!("{}.live", self.prefix)
     }
 
     /// Returns the name of the lock file, which a process locks before it uses the other files.

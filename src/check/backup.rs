@@ -66,7 +66,7 @@ impl Locations {
             let config = startup.config;
             if aof.is_none() && !config.appendonly {
                 return Err(io::Error::other(format!(
-                    "{} does not set appendonly yes, so the AOF may be missing or old; to copy it anyway, name it",
+                    "{} sets appendonly no, so the AOF may be missing or old; to copy it anyway, name it",
                     path_text(path)
                 )));
             }

@@ -218,6 +218,8 @@ fn write_base(
     [names.base(1), names.unfinished_base(1), names.log(1)]
         .into_iter()
         .for_each(|name| written.add(dir.join(name)));
+    written.add(dir.join(names.live_mark()));
+    layer.create(&names.live_mark())?;
     let mut rewriter = Rewriter::new(layer, names, &Chain::default());
     rewriter.make_log(1, origin()?).map_err(failed)?;
     let base = origin()?;

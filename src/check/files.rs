@@ -181,7 +181,7 @@ pub(super) fn create_dir_durably(dir: &Path, mode: u32) -> io::Result<()> {
         |error: io::Error| io::Error::new(error.kind(), format!("cannot create {}: {error}", dir.display()));
     DirBuilder::new().recursive(true).mode(mode).create(&dir).map_err(with_path)?;
     for parent in dir.ancestors().skip(1).take(new) {
-        match File::open(parent).and_then(|parent| parent.sync_all()) {
+        match File::open(parent).and_then(|parent| crate::disk::sync_directory(&parent)) {
             // A parent that this user cannot read, or on a read-only file system, has no entry that was
             // created here.
             Err(error)

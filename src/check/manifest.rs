@@ -91,7 +91,7 @@ impl Manifest {
         let mut file = File::create_new(dir.join(MANIFEST))?;
         file.write_all(self.text().as_bytes())?;
         file.sync_all()?;
-        File::open(dir)?.sync_all()
+        crate::disk::sync_directory(&File::open(dir)?)
     }
 
     /// Formats the manifest as JSON.

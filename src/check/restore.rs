@@ -96,6 +96,7 @@ fn prepare(
         entry.check(staging).map_err(io::Error::other)?;
     }
     copies.keep();
+    write(&staging.join(Names::new(&backup.manifest.aof_name).live_mark()), "")?;
     let nodes_path = staging.join(&backup.nodes_name);
     if let Some(name) = cluster_name {
         backup
@@ -161,7 +162,7 @@ fn install(staging: &Path, to: &Path, nodes_name: &str) -> io::Result<()> {
         // need not.
         let _ = chown(staging.join(&name), Some(owner.uid()), Some(owner.gid()));
         fs::rename(staging.join(&name), to.join(&name))?;
-        File::open(to)?.sync_all()?;
+        crate::disk::sync_directory(&File::open(to)?)?;
     }
     fs::remove_dir(staging)
 }

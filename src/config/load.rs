@@ -51,12 +51,14 @@ pub enum Invocation {
 pub struct Startup {
     /// The parameters. `dir` is absolute if the start directory was.
     pub config: Configuration,
+    /// The parameters to which a line has given a value other than the empty one.
+    pub named: SettingSet,
     /// The main file, absolute; what INFO shows and CONFIG REWRITE writes. `None` without a file, and for
     /// `-`.
     pub file: Option<PathBuf>,
     /// What to log, once.
     pub warnings: Vec<Warning>,
-    /// Warnings about values that were probably not meant. The released `Warning` has no variants for them.
+    /// Warnings about values that were probably not meant.
     pub(crate) value_warnings: Vec<String>,
     /// Commands to rename, in order. The caller must check that they exist.
     pub renamed_commands: Vec<RenamedCommand>,
@@ -168,8 +170,6 @@ fn option_line(directive: &[u8]) -> Vec<u8> {
 struct Loader<'a, 'r> {
     loaded: Startup,
     included_files: usize,
-    /// The parameters to which a line has given a value other than the empty one.
-    given: SettingSet,
     read: &'a mut ReadSource<'r>,
 }
 
@@ -178,12 +178,13 @@ impl<'a, 'r> Loader<'a, 'r> {
         let config = Configuration { dir: Directory::new(start_dir), ..Configuration::default() };
         let loaded = Startup {
             config,
+            named: SettingSet::default(),
             file: None,
             warnings: Vec::new(),
             value_warnings: Vec::new(),
             renamed_commands: Vec::new(),
         };
-        Loader { loaded, included_files: 0, given: SettingSet::default(), read }
+        Loader { loaded, included_files: 0, read }
     }
 
     fn read_source(&mut self, source: &Source, included_at: Option<&Place>) -> Result<Vec<u8>, ConfigError> {
@@ -250,7 +251,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             (b"rename-command", _) => Err(bad_line(place, Problem::WrongWords(retired::RENAME_USAGE))),
             // The container image's entry point appends its defaults in this form, so that any configuration overrides them.
             (b"fallback", [name, values @ ..]) if place.source == Source::CommandLine => {
-                if Setting::named(name).is_some_and(|parameter| self.given.contains(parameter)) {
+                if Setting::named(name).is_some_and(|parameter| self.loaded.named.contains(parameter)) {
                     return Ok(());
                 }
                 self.parameter(name, values, depth).map_err(|problem| bad_line(place, problem))
@@ -277,7 +278,7 @@ impl<'a, 'r> Loader<'a, 'r> {
             config.assign(parameter, values).map_err(bad_value)?;
             self.loaded.value_warnings.extend(value_warnings::unexpanded_variable(parameter, values));
             if values.iter().any(|value| !value.is_empty()) {
-                self.given.insert(parameter);
+                self.loaded.named.insert(parameter);
             }
             // CONFIG REWRITE must write such a parameter below the `include`.
             if depth > 0 {

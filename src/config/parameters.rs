@@ -189,7 +189,8 @@ parameters! {
     "Memory" {
         /// The memory limit for jobs and queues; 0 means none.
         /// Above 75%, the node places new jobs on other nodes if it can. Above 95%, maxmemory-policy applies.
-        /// Connection buffers are extra, so use two thirds of the memory available to the process.
+        /// Connection buffers are extra, so use two thirds of the memory available to the process. The default is
+        /// lowered to that.
         MaxMemory = "maxmemory", maxmemory: ByteSize = ByteSize(1 << 30), AtRunTime;
 
         /// What to do when memory runs short: acks or noeviction.
@@ -209,8 +210,9 @@ parameters! {
 
     "Append-only file" {
         /// Log jobs to an append-only file (AOF), so that they survive a restart.
-        /// Without it, a job survives only while another node holds a replica.
-        AppendOnly = "appendonly", appendonly: bool = false, AtRunTime;
+        /// With no, a job survives only while another node holds a replica.
+        /// Unless yes is named, a start sets aside files that the last run did not log to.
+        AppendOnly = "appendonly", appendonly: bool = true, AtRunTime;
 
         /// The prefix of the AOF's files in dir: NAME.N.base (snapshot) and NAME.N.log (later changes).
         /// A Disque 1.0-rc1 file called NAME is loaded if there is no base.
@@ -243,7 +245,8 @@ parameters! {
         AofLoadTruncated = "aof-load-truncated", aof_load_truncated: bool = true, AtRunTime;
 
         /// The disk space for job bodies that do not fit in memory; 0 keeps all bodies in memory.
-        /// With appendonly yes, bodies move to files NAME.N.bodies while over half of maxmemory is in use.
+        /// With the AOF, bodies move to files NAME.N.bodies while over half of maxmemory is in use. The default is
+        /// lowered to half of the free space, and is 0 if dir is in memory (tmpfs).
         SpillMaxBytes = "spill-max-bytes", spill_max_bytes: ByteSize = ByteSize(100 << 30), AtRunTime;
 
         /// At the next start only, load the AOF regardless of appendonly, and queue all waiting jobs at once.

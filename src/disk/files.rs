@@ -3,7 +3,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
-use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -62,6 +62,37 @@ impl OsFiles {
         let stats = rustix::fs::statvfs(&self.dir).ok().filter(|stats| stats.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
         Some(Capacity { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })
+    }
+
+    /// Whether the directory is on a tmpfs, which keeps its files in memory.
+    pub(crate) fn is_in_memory(&self) -> bool {
+        const TMPFS_MAGIC: u32 = 0x0102_1994;
+        cfg!(target_os = "linux")
+            && rustix::fs::statfs(&self.dir).is_ok_and(|stats| i128::from(stats.f_type) == TMPFS_MAGIC.into())
+    }
+
+    /// Whether the directory has room for so many more bytes. They are reserved for a moment, in a file without a name.
+    pub(crate) fn can_allocate(&self, bytes: u64) -> bool {
+        let path = self.path("disque-space.tmp");
+        let file = File::create(&path);
+        fs::remove_file(&path).is_ok() && file.is_ok_and(|file| super::lock::allocate(&file, bytes))
+    }
+
+    /// Returns the disk space that the files with the selected names take.
+    pub(crate) fn allocated_bytes(&self, is_selected: impl Fn(&str) -> bool) -> u64 {
+        let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
+        let selected = entries.filter(|entry| entry.file_name().to_str().is_some_and(&is_selected));
+        selected.filter_map(|entry| entry.metadata().ok()).map(|file| file.blocks() * 512).sum()
+    }
+}
+
+/// Makes the names in a directory durable. Some network shares cannot sync a directory, and write its changes at once.
+pub(crate) fn sync_directory(directory: &File) -> io::Result<()> {
+    match directory.sync_all() {
+        Err(error) if matches!(error.kind(), io::ErrorKind::InvalidInput | io::ErrorKind::Unsupported) => {
+            Ok(())
+        }
+        synced => synced,
     }
 }
 
@@ -124,6 +155,6 @@ impl FileLayer for OsFiles {
     }
 
     fn sync_dir(&mut self) -> io::Result<()> {
-        self.open_directory()?.sync_all()
+        sync_directory(&self.open_directory()?)
     }
 }

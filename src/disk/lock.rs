@@ -40,6 +40,15 @@ impl fmt::Display for LockError {
 
 impl std::error::Error for LockError {}
 
+/// Reserves disk space in a file without changing its length. Returns false if the system cannot.
+pub(super) fn allocate(_file: &File, bytes: u64) -> bool {
+    #[cfg(target_os = "linux")]
+    let is_allocated = rustix::fs::fallocate(_file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes).is_ok();
+    #[cfg(not(target_os = "linux"))]
+    let is_allocated = bytes == 0;
+    is_allocated
+}
+
 impl Lock {
     /// Locks the file, and creates it if necessary. The file is never removed, because two processes could
     /// then lock different files with the same name.
@@ -68,17 +77,13 @@ impl Lock {
     /// The server frees this space with `deallocate` when the disk is nearly full, so that it can still
     /// write.
     pub(crate) fn allocate(&self, bytes: u64) -> bool {
-        #[cfg(target_os = "linux")]
-        let is_allocated =
-            rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes).is_ok();
-        #[cfg(not(target_os = "linux"))]
-        let is_allocated = bytes == 0;
-        is_allocated
+        allocate(&self.file, bytes)
     }
 
-    /// Frees the reserved space, even if an earlier process reserved it.
-    pub(crate) fn deallocate(&self) {
-        let _ = self.file.set_len(0);
+    /// Frees the reserved space, even if an earlier process reserved it. Returns false if that has failed, as it can under a
+    /// quota.
+    pub(crate) fn deallocate(&self) -> bool {
+        self.file.set_len(0).is_ok()
     }
 }
 

@@ -13,8 +13,8 @@ mod segments;
 mod threads;
 
 pub(crate) use access::Access;
-pub(crate) use files::Capacity;
 pub use files::OsFiles;
+pub(crate) use files::{Capacity, sync_directory};
 pub use lock::{Lock, LockError};
 pub(crate) use memory_limit::memory_limit;
 pub(crate) use segments::{NotWritten, SegmentDisk, SegmentResult, SegmentTask};

@@ -6,6 +6,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use crate::disk::sync_directory;
+
 /// Atomically replaces `path`: `write` fills a temporary file next to it, which is synced and renamed over `path`, and
 /// then the directory is synced. Returns the new file. It is locked before the rename, so that a lock on the old file
 /// carries over without a gap.
@@ -54,13 +56,13 @@ fn replace_by(
             let given = fchown(&file, Some(old.uid()), Some(old.gid()));
             given.or_else(|error| if owner == Owner::Kept { Err(error) } else { Ok(()) })?;
         }
-        file.set_permissions(old.permissions())?;
+        set_mode(&file, old.permissions())?;
     }
     write(&mut file)?;
     file.sync_all()?;
     file.try_lock()?;
     fs::rename(temp_path, path)?;
-    sync_directory(path)?;
+    sync_parent(path)?;
     Ok(file)
 }
 
@@ -114,11 +116,21 @@ fn temp_path(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-fn sync_directory(path: &Path) -> io::Result<()> {
-    match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
+/// Sets a file's permissions, unless the file system gives all files the same ones, as some network shares do.
+pub(crate) fn set_mode(file: &File, permissions: fs::Permissions) -> io::Result<()> {
+    match file.set_permissions(permissions) {
+        Err(error)
+            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
+        {
+            Ok(())
+        }
+        set => set,
     }
+}
+
+fn sync_parent(path: &Path) -> io::Result<()> {
+    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    sync_directory(&File::open(parent.unwrap_or(Path::new(".")))?)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod durable;
 mod fragmentation;
 mod http;
 mod log_limit;
+mod machine_defaults;
 mod peers;
 mod process;
 mod reactor;
@@ -37,7 +38,7 @@ use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
 use crate::command::{CommandTable, RenameError};
-use crate::config::{Configuration, Invocation, Problem, Startup, Warning};
+use crate::config::{Configuration, Invocation, Problem, SettingSet, Startup, Warning};
 use crate::engine::{Engine, Seed};
 use crate::types::{Millis, NodeId, UnixMillis};
 use config_file::ConfigFile;
@@ -162,8 +163,10 @@ fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     secrets::take(&mut config).map_err(ServeError::Secret)?;
     take_cluster_name(&mut config).map_err(ServeError::Secret)?;
     grant_descriptors(&mut config);
+    machine_defaults::apply(&mut config, loaded.named);
     process::warn_of_memory_limit(config.maxmemory.0);
-    let mut server = Server::new(assemble(config, commands, log, config_file)?).map_err(ServeError::Loop)?;
+    let mut server = Server::new(assemble((config, loaded.named), commands, log, config_file)?)
+        .map_err(ServeError::Loop)?;
     server.start().map_err(ServeError::Secret)?;
     run_loop(server, &start_dir)
 }
@@ -219,7 +222,7 @@ fn grant_descriptors(config: &mut Configuration) {
 /// Opens the node table (`nodes.conf`), the listeners and the AOF, and builds the engine and the server's other
 /// parts.
 fn assemble(
-    config: Configuration,
+    (config, named): (Configuration, SettingSet),
     commands: CommandTable,
     log: LogFile,
     config_file: ConfigFile,
@@ -272,7 +275,7 @@ fn assemble(
     let peers = Peers::start(bus_listeners, resolver, &engine.stored().node_table(), &config, now);
     let run_id = identity[20..].iter().map(|byte| format!("{byte:02x}")).collect();
     let http = http::start(&config, waker).map_err(ServeError::Listen)?;
-    let storage = Storage::open(nodes_file, &config, &reactor).map_err(ServeError::Aof)?;
+    let storage = Storage::open(nodes_file, &config, named, &reactor).map_err(ServeError::Aof)?;
     let security = Security::new(commands, tls.clone());
     let connections = Connections::new(listeners, tls, &config, &reactor).map_err(ServeError::Loop)?;
     let telemetry = Telemetry::new(&config, now, log, run_id);

@@ -60,7 +60,7 @@ class Server {
   }
 
   async start() {
-    const options = ['--port', this.port, '--bind', '127.0.0.1', '--dir', this.dir, ...this.options];
+    const options = ['--port', this.port, '--bind', '127.0.0.1', '--dir', this.dir, '--appendonly', 'no', ...this.options];
     this.process = spawn(process.env.DISQUE_SERVER, options.map(String), { stdio: 'ignore' });
     await eventually(() => answers(this.port), 'the server listens');
     return this;

@@ -66,7 +66,7 @@ class Server:
 
     def start(self) -> None:
         self.process = subprocess.Popen(
-            [os.environ["DISQUE_SERVER"], "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir, *self.options],
+            [os.environ["DISQUE_SERVER"], "--port", str(self.port), "--bind", "127.0.0.1", "--dir", self.dir, "--appendonly", "no", *self.options],
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
         )

@@ -21,7 +21,7 @@ mod start_marker;
 mod watchdog;
 mod worker;
 
-use crate::config::Configuration;
+use crate::config::{Configuration, Setting, SettingSet};
 use crate::engine::Engine;
 use crate::net::reactor::Reactor;
 use crate::types::UnixMillis;
@@ -49,11 +49,13 @@ impl Storage {
     pub(in crate::net) fn open(
         nodes_file: NodesFile,
         config: &Configuration,
+        named: SettingSet,
         reactor: &Reactor,
     ) -> Result<Storage, AofError> {
         let now = reactor.now();
         let nodes = nodes_saver::NodesSaver::start(nodes_file, aof::wake(reactor.waker()), now)
             .map_err(AofError::Io)?;
+        aof::prepare_start(config, named.contains(Setting::AppendOnly), now)?;
         Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes })
     }
 

@@ -76,6 +76,12 @@ impl fmt::Display for NodesFileError {
                  give each node its own directory with --dir, or its own file with --cluster-config-file",
                 path.display()
             ),
+            NodesFileError::Io(path, error) if error.kind() == io::ErrorKind::ResourceBusy => write!(
+                f,
+                "the cluster configuration file {} is mounted as a single file, so the node cannot replace it safely; \
+                 mount its directory instead",
+                path.display()
+            ),
             NodesFileError::Io(path, error) => write!(
                 f,
                 "the cluster configuration file {}: {error}; the node keeps its identity there, \
@@ -150,7 +156,7 @@ impl NodesFile {
         }
         if update.has_users {
             // A new file takes the mode of the old one.
-            self.locked.set_permissions(fs::Permissions::from_mode(0o600))?;
+            durable::set_mode(&self.locked, fs::Permissions::from_mode(0o600))?;
         }
         self.locked.write_all_at(update.changes.as_bytes(), self.sizes.file)?;
         self.sizes.file += update.changes.len() as u64;

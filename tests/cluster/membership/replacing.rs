@@ -301,8 +301,8 @@ fn a_result_stays_while_one_former_holder_keeps_its_data() {
 fn an_emptied_member_that_has_not_joined_confirms_no_job_with_one_replica() {
     let mut net = Net::cluster(3);
     net.kill(2);
-    let emptied = net.add_at(net.nodes[2].ip);
-    net.run(Millis(3000));
+    let emptied = net.start(ip(3), net.nodes[2].settings.clone(), NodesConf::alone(id(9), 7711));
+    net.run(Millis(5100));
     assert!(net.call(emptied, "ADDJOB q x 100").starts_with("-NOREPL"));
     net.add_job(emptied, "ADDJOB q x 100 REPLICATE 1");
     net.call_ok(emptied, "CLUSTER READY");

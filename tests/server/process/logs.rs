@@ -35,11 +35,11 @@ fn the_start_up_log_names_the_build_the_persistence_and_the_dashboard() {
             launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --logfile log {args}")));
         fs::read_to_string(dir.path().join("log")).expect("it is text")
     };
-    let log = log_with(&format!("--http-port {}", free_port()));
+    let log = log_with(&format!("--appendonly no --http-port {}", free_port()));
     assert_eq!(log.contains("debug build"), cfg!(debug_assertions), "{log}");
     assert!(log.contains("only in memory") && !log.contains("dashboard"), "{log}");
     let port = free_port();
-    let log = log_with(&format!("--appendonly yes --http-port {port} --http-page yes"));
+    let log = log_with(&format!("--http-port {port} --http-page yes"));
     assert!(log.contains(&format!("The dashboard is at http://127.0.0.1:{port}/\n")), "{log}");
     assert!(!log.contains("only in memory"), "{log}");
 }

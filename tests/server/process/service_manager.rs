@@ -63,7 +63,7 @@ impl Manager {
         for _ in 0..5 {
             let port = free_port();
             let mut child = Command::new(PROGRAM)
-                .args(words(&format!("--bind 127.0.0.1 --port {port} {options}")))
+                .args(words(&format!("--bind 127.0.0.1 --port {port} --appendonly no {options}")))
                 .current_dir(dir)
                 .env("NOTIFY_SOCKET", &self.name)
                 .envs(self.variables.iter().copied())

@@ -40,7 +40,7 @@ fn a_shutdown_exits_0_and_removes_the_pidfile_and_socket() {
         let mut left: Vec<_> =
             fs::read_dir(dir.path()).expect("it is there").flatten().map(|entry| entry.file_name()).collect();
         left.sort();
-        assert_eq!(left, ["nodes.conf"], "{end}");
+        assert_eq!(left, ["disque.aof.1.log", "disque.aof.live", "disque.aof.lock", "nodes.conf"], "{end}");
     }
 }
 
@@ -154,7 +154,8 @@ fn a_failed_save_of_the_node_table_is_reported_and_retried() {
 fn debug_restarts_keep_the_process_and_the_node() {
     let dir = Scratch::new();
     fs::create_dir(dir.path().join("data")).expect("it can be made");
-    fs::write(dir.path().join("my.conf"), "dir data\nbind 127.0.0.1\n").expect("it is writable");
+    fs::write(dir.path().join("my.conf"), "dir data\nbind 127.0.0.1\nappendonly no\n")
+        .expect("it is writable");
     // The path of the file is relative to the directory of the start, which `dir` is not.
     let server = launch(dir.path(), |port| {
         words(&format!("my.conf --port {port} --unixsocket my.sock --pidfile my.pid"))

@@ -242,7 +242,8 @@ fn a_configuration_that_was_rewritten_survives_a_restart() {
     let file = "# mine\nmaxclients 100\ndir data\n\n\nrename-command DEBUG DBG\nbind 127.0.0.1\n";
     fs::write(&conf, file).expect("it is writable");
     fs::set_permissions(&conf, Permissions::from_mode(0o640)).expect("it is ours");
-    let args = |port: &str| words(&format!("my.conf --port {port}"));
+    // The default of `spill-max-bytes` follows the free space, which other tests change.
+    let args = |port: &str| words(&format!("my.conf --port {port} --spill-max-bytes 1gb"));
     let server = launch(dir.path(), args);
     let mut client = server.connect();
     for set in ["maxclients 200", "loglevel warning", "client-output-buffer-limit", "timeout 3000"] {

@@ -15,7 +15,9 @@ use crate::tools::{
 const FSYNC: [&str; 3] = ["always", "everysec", "no"];
 
 pub fn start(dir: &Path, more: &str) -> Server {
-    launch(dir, |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly yes {more}")))
+    // The small disks of the tests are in memory, where bodies do not spill by default.
+    let options = "--bind 127.0.0.1 --appendonly yes --spill-max-bytes 100gb";
+    launch(dir, |port| words(&format!("--port {port} {options} {more}")))
 }
 
 pub fn kill(mut server: Server) {
@@ -27,7 +29,9 @@ pub fn kill(mut server: Server) {
 pub fn files(dir: &Path) -> Vec<String> {
     let names = fs::read_dir(dir).expect("it is there").flatten();
     let mut names: Vec<String> = names.filter_map(|entry| entry.file_name().into_string().ok()).collect();
-    names.retain(|name| name.starts_with("disque.aof") && !name.ends_with(".lock"));
+    names.retain(|name| {
+        name.starts_with("disque.aof") && !name.ends_with(".lock") && !name.ends_with(".live")
+    });
     names.sort();
     names
 }
@@ -227,7 +231,7 @@ fn info_reports_the_true_aof_size_after_a_rewrite() {
 #[test]
 fn the_aof_is_turned_on_and_off_at_run_time() {
     let dir = Scratch::new();
-    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1")));
+    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly no")));
     let mut client = server.connect();
     client.run("ADDJOB q before 0");
     assert_eq!(info(&mut client, "aof_state"), "off");
@@ -251,7 +255,7 @@ fn the_aof_is_turned_on_and_off_at_run_time() {
 #[test]
 fn a_rewrite_with_the_aof_off_writes_one_snapshot() {
     let dir = Scratch::new();
-    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1")));
+    let server = launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly no")));
     let mut client = server.connect();
     client.run("ADDJOB q kept 0");
     assert_eq!(client.run("BGREWRITEAOF"), Value::status("Background append only file rewriting started"));
@@ -317,7 +321,7 @@ fn a_controlled_restart_queues_what_was_queued_and_only_once() {
 fn a_controlled_restart_of_this_server_keeps_the_queues() {
     let dir = Scratch::new();
     let conf = dir.path().join("disque.conf");
-    fs::write(&conf, "").expect("it can be written");
+    fs::write(&conf, "appendonly no\n").expect("it can be written");
     let launch = || launch(dir.path(), |port| words(&format!("disque.conf --port {port} --bind 127.0.0.1")));
     let mut server = launch();
     let mut client = server.connect();

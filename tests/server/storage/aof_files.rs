@@ -62,8 +62,8 @@ fn an_unloaded_aof_is_logged_and_never_overwritten() {
     server.connect().run("ADDJOB q old 0");
     signal(&server, "TERM");
     server.wait();
-    // Somebody forgets to turn the file on, and does so later.
-    let options = "--bind 127.0.0.1 --logfile my.log";
+    // Somebody starts it with the file turned off, and turns it on later.
+    let options = "--bind 127.0.0.1 --logfile my.log --appendonly no";
     let log = || fs::read_to_string(dir.path().join("my.log")).expect("it is text");
     let server = launch(dir.path(), |port| words(&format!("--port {port} {options}")));
     assert!(log().contains("jobs are NOT loaded, since appendonly is no"), "{}", log());

@@ -18,7 +18,7 @@ const BACKUP: &str = "--backup copy disque.aof";
 
 /// Starts a server without an AOF, and adds ten jobs.
 fn start_in_memory(dir: &Path) -> (Server, Connection) {
-    let server = launch(dir, |port| words(&format!("--port {port} --bind 127.0.0.1")));
+    let server = launch(dir, |port| words(&format!("--port {port} --bind 127.0.0.1 --appendonly no")));
     let mut client = server.connect();
     add(&mut client, "q", 0..10, "REPLICATE 1");
     (server, client)

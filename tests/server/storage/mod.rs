@@ -9,6 +9,7 @@ pub mod bad_backups;
 pub mod check_aof;
 pub mod check_aof_single;
 pub mod damaged_files;
+mod defaults;
 pub mod failed_writes;
 pub mod full_disk;
 pub mod incomplete_aof;

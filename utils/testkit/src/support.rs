@@ -213,7 +213,7 @@ fn server_program() -> PathBuf {
 
 fn spawn(dir: &Path, port: u16, args: &[&str]) -> Child {
     Command::new(server_program())
-        .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--dir"])
+        .args(["--port", &port.to_string(), "--bind", "127.0.0.1", "--appendonly", "no", "--dir"])
         .arg(dir)
         .args(args)
         .stdin(Stdio::null())

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use super::{AofError, Load, OpenFile, chain_and_next_number, lock, names, origin, place, policy};
+use super::{AofError, Load, OpenFile, chain_and_next_number, live_mark, lock, names, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Marker, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
 use crate::disk::{Lock, OsFiles};
@@ -87,6 +87,9 @@ impl Storage {
         if let Some(file) = &mut self.aof.file {
             // A file that was to be written only once becomes permanent.
             let stays = purpose == Purpose::Permanent && std::mem::take(&mut file.once);
+            if stays {
+                live_mark::set_or_log(&mut file.space.files().clone(), &names(config), true);
+            }
             return Ok(stays.then_some(Persistence::On));
         }
         let (now, waker) = (reactor.now(), reactor.waker());
@@ -96,6 +99,7 @@ impl Storage {
         self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
         let mut file = OpenFile::turn_on(config, self.aof_location(engine, config)?, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
+        live_mark::set_or_log(&mut file.space.files().clone(), &names(config), !file.once);
         (self.aof.file, self.aof.turned_off) = (Some(Box::new(file)), None);
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
     }
@@ -125,10 +129,11 @@ impl Storage {
         Ok((files, names, lock))
     }
 
-    /// Remembers the jobs that the AOF has. Call this before CONFIG SET turns it off.
+    /// Clears the mark of a live AOF, and remembers the jobs that it has. Call this before CONFIG SET turns it off.
     pub(in crate::net) fn watch_for_changes(&mut self, engine: &Engine, config: &Configuration) {
         if let Some(file) = self.aof.file.as_ref().filter(|file| !file.once) {
-            let (files, names) = (file.space.files().clone(), names(config));
+            let (mut files, names) = (file.space.files().clone(), names(config));
+            live_mark::set_or_log(&mut files, &names, false);
             self.aof.turned_off = Some(Box::new(TurnedOff { files, names, jobs: job_totals(engine) }));
         }
     }

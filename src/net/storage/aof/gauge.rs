@@ -4,8 +4,10 @@
 
 use std::io;
 
+use super::quota::Quota;
 use crate::disk::{Capacity, Lock, OsFiles, Wake};
 use crate::net::storage::worker::Worker;
+use crate::types::UnixMillis;
 
 /// The state of the space that is preallocated in the lock file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,20 +33,38 @@ pub(super) struct Reading {
     pub(super) ballast: Ballast,
 }
 
-pub(super) type Gauge = Worker<Option<BallastChange>, Reading>;
+/// A request for a measurement.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub(super) ballast_change: Option<BallastChange>,
+    /// Whether a quota refuses the log's writes.
+    pub(super) is_over_quota: bool,
+    /// Whether the node refuses jobs for lack of space.
+    pub(super) is_low: bool,
+    pub(super) now: UnixMillis,
+}
+
+pub(super) type Gauge = Worker<Request, Reading>;
 
 /// Starts the thread, which holds the lock of the AOF from now on.
 pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Gauge> {
-    let mut ballast = Ballast::Unknown;
-    Worker::start("aof-space", wake, move |change| {
-        match change {
-            Some(BallastChange::Allocate(bytes)) if lock.allocate(bytes) => ballast = Ballast::Held,
-            Some(BallastChange::Free) => {
-                lock.deallocate();
-                ballast = Ballast::Freed;
-            }
-            Some(BallastChange::Allocate(_)) | None => {}
+    let (mut ballast, mut quota) = (Ballast::Unknown, Quota::default());
+    Worker::start("aof-space", wake, move |request: Request| {
+        let used = || files.allocated_bytes(|_| true);
+        if request.is_over_quota {
+            quota.note_refusal(used());
         }
-        Reading { capacity: files.capacity(), ballast }
+        match request.ballast_change {
+            Some(BallastChange::Allocate(bytes)) if lock.allocate(bytes) => ballast = Ballast::Held,
+            Some(BallastChange::Free) if lock.deallocate() => ballast = Ballast::Freed,
+            _ => {}
+        }
+        if !quota.is_known() {
+            return Reading { capacity: files.capacity(), ballast };
+        }
+        if request.is_low {
+            quota.probe(used(), request.now, |bytes| files.can_allocate(bytes));
+        }
+        Reading { capacity: quota.applied_to(files.capacity(), used()), ballast }
     })
 }

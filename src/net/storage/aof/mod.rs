@@ -12,8 +12,10 @@ mod control;
 mod gate;
 mod gauge;
 mod health;
+mod live_mark;
 mod load;
 mod load_spill;
+mod quota;
 mod references;
 mod rewrite;
 mod segments;
@@ -49,6 +51,7 @@ use space::Space;
 pub(in crate::net) use control::Purpose;
 pub(in crate::net) use health::Stall;
 pub use health::WRITE_TIMEOUT;
+pub(super) use live_mark::prepare_start;
 pub(crate) use load::Load;
 pub(in crate::net) use references::References;
 

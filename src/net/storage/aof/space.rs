@@ -13,7 +13,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use super::OpenFile;
-use super::gauge::{self, Ballast, BallastChange, Gauge, Reading};
+use super::gauge::{self, Ballast, BallastChange, Gauge, Reading, Request};
 use crate::admin::ReserveStats;
 use crate::aof::{Failure, NewSegment, Seq, SyncPolicy};
 use crate::command::DISK_LOW;
@@ -189,11 +189,14 @@ impl OpenFile {
 
     /// Begins a measurement, unless one is running.
     #[cold]
-    fn measure(&mut self) {
+    fn measure(&mut self, now: UnixMillis) {
         if !self.space.gauge.is_busy() {
             let base = self.rewrites.handed_over().saturating_sub(self.disk.base_backlog() as u64);
             self.space.written = Written { log: self.disk.written(), base, rewrites: self.space.rewrites };
-            self.space.gauge.submit(self.space.ballast_change.take());
+            let is_over_quota =
+                self.failure.as_ref().and_then(Failure::kind) == Some(ErrorKind::QuotaExceeded);
+            let (ballast_change, is_low) = (self.space.ballast_change.take(), self.is_low_on_space());
+            self.space.gauge.submit(Request { ballast_change, is_over_quota, is_low, now });
         }
     }
 
@@ -287,7 +290,7 @@ impl Storage {
         {
             file.take_reading(engine, now);
             if file.journal.seq() >= file.space.measure_from {
-                file.measure();
+                file.measure(now);
             }
         }
     }
@@ -297,7 +300,7 @@ impl Storage {
         if let Some(file) = &mut self.aof.file {
             file.take_reading(engine, now);
             if file.space.measure_at <= now {
-                file.measure();
+                file.measure(now);
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::types::UnixMillis;
 pub(super) type Records = Vec<(PathBuf, u64)>;
 
 /// Lists the files with records that a directory has under the configured name.
-fn files_with_records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
+pub(super) fn files_with_records(files: &mut OsFiles, names: &Names) -> Result<Records, AofError> {
     let mut found = Vec::new();
     let all = names.all(&files.list().map_err(AofError::Io)?);
     for name in all.into_iter().filter(|name| names.segment_number(name).is_none()) {
@@ -78,27 +78,30 @@ impl Storage {
         if found.is_empty() || found == self.aof.known {
             return Ok(());
         }
-        let kept = kept_name(&names, now);
         // The segments with spilled bodies that this process uses must keep their names.
-        let is_ours = |name: &String| {
-            names.segment_number(name).is_some_and(|number| engine.segments().contains(number))
-        };
-        for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !is_ours(name))
-        {
-            files.rename(&name, &names.renamed(&name, &kept)).map_err(AofError::Io)?;
-        }
-        files.sync_dir().map_err(AofError::Io)?;
-        tracing::warn!(
-            "the append-only file {} held jobs that this process has not loaded; it is now called {}. To have these jobs \
-             back, start a server with appendfilename {}",
-            names.rc1(),
-            kept.rc1(),
-            kept.rc1()
-        );
-        Ok(())
+        let is_ours =
+            |name: &str| names.segment_number(name).is_some_and(|number| engine.segments().contains(number));
+        set_aside(&mut files, &names, is_ours, now)
     }
 }
 
-fn kept_name(names: &Names, now: UnixMillis) -> Names {
-    Names::new(&format!("{}.kept-{}", names.rc1(), now.0))
+/// Renames the files of the AOF, except those that stay in use.
+pub(super) fn set_aside(
+    files: &mut OsFiles,
+    names: &Names,
+    stays: impl Fn(&str) -> bool,
+    now: UnixMillis,
+) -> Result<(), AofError> {
+    let kept = Names::new(&format!("{}.kept-{}", names.rc1(), now.0));
+    for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !stays(name)) {
+        files.rename(&name, &names.renamed(&name, &kept)).map_err(AofError::Io)?;
+    }
+    files.sync_dir().map_err(AofError::Io)?;
+    tracing::warn!(
+        "the append-only file {0} held jobs that this process has not loaded; it is now called {1}. To have these jobs \
+         back, start a server with appendfilename {1} and appendonly yes",
+        names.rc1(),
+        kept.rc1()
+    );
+    Ok(())
 }
