@@ -66,16 +66,25 @@ impl OsFiles {
 
     /// Whether the directory is on a tmpfs, which keeps its files in memory.
     pub(crate) fn is_in_memory(&self) -> bool {
-        const TMPFS_MAGIC: u32 = 0x0102_1994;
-        cfg!(target_os = "linux")
-            && rustix::fs::statfs(&self.dir).is_ok_and(|stats| i128::from(stats.f_type) == TMPFS_MAGIC.into())
+        self.has_file_system(0x0102_1994)
     }
 
-    /// Whether the directory has room for so many more bytes. They are reserved for a moment, in a file without a name.
-    pub(crate) fn can_allocate(&self, bytes: u64) -> bool {
+    /// Whether the directory is on btrfs.
+    pub(crate) fn is_on_btrfs(&self) -> bool {
+        self.has_file_system(0x9123_683e)
+    }
+
+    /// Whether the directory's file system has this magic number of Linux.
+    fn has_file_system(&self, magic: u32) -> bool {
+        cfg!(target_os = "linux")
+            && rustix::fs::statfs(&self.dir).is_ok_and(|stats| i128::from(stats.f_type) == magic.into())
+    }
+
+    /// Reserves disk space in a file without a name, until that is dropped. Returns `None` if there is no room.
+    pub(crate) fn reserve(&self, bytes: u64) -> Option<File> {
         let path = self.path("disque-space.tmp");
-        let file = File::create(&path);
-        fs::remove_file(&path).is_ok() && file.is_ok_and(|file| super::lock::allocate(&file, bytes))
+        let file = File::create(&path).ok()?;
+        (fs::remove_file(&path).is_ok() && super::lock::allocate(&file, bytes)).then_some(file)
     }
 
     /// Returns the disk space that the files with the selected names take.

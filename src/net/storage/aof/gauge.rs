@@ -9,6 +9,10 @@ use crate::disk::{Capacity, Lock, OsFiles, Wake};
 use crate::net::storage::worker::Worker;
 use crate::types::UnixMillis;
 
+/// At its quota, btrfs refuses to truncate a file, but still deletes one. A spare file of this size is deleted first, so that
+/// the ballast can be freed.
+const SPARE_BYTES: u64 = 2 << 20;
+
 /// The state of the space that is preallocated in the lock file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ballast {
@@ -48,22 +52,32 @@ pub(super) type Gauge = Worker<Request, Reading>;
 
 /// Starts the thread, which holds the lock of the AOF from now on.
 pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Gauge> {
-    let (mut ballast, mut quota) = (Ballast::Unknown, Quota::default());
+    let (mut ballast, mut quota, mut spare) = (Ballast::Unknown, Quota::default(), None);
     Worker::start("aof-space", wake, move |request: Request| {
         let used = || files.allocated_bytes(|_| true);
         if request.is_over_quota {
             quota.note_refusal(used());
         }
         match request.ballast_change {
-            Some(BallastChange::Allocate(bytes)) if lock.allocate(bytes) => ballast = Ballast::Held,
-            Some(BallastChange::Free) if lock.deallocate() => ballast = Ballast::Freed,
-            _ => {}
+            Some(BallastChange::Allocate(bytes)) if lock.allocate(bytes) => {
+                ballast = Ballast::Held;
+                if spare.is_none() && files.is_on_btrfs() {
+                    spare = files.reserve(SPARE_BYTES);
+                }
+            }
+            Some(BallastChange::Free) => {
+                spare = None;
+                if lock.deallocate() {
+                    ballast = Ballast::Freed;
+                }
+            }
+            Some(BallastChange::Allocate(_)) | None => {}
         }
         if !quota.is_known() {
             return Reading { capacity: files.capacity(), ballast };
         }
         if request.is_low {
-            quota.probe(used(), request.now, |bytes| files.can_allocate(bytes));
+            quota.probe(used(), request.now, |bytes| files.reserve(bytes).is_some());
         }
         Reading { capacity: quota.applied_to(files.capacity(), used()), ballast }
     })
