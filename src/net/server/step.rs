@@ -22,6 +22,7 @@ use crate::net::storage::AofError;
 use crate::net::storage::{OutputHold, Stall};
 use crate::types::JobId;
 use crate::types::JobImage;
+use crate::types::UnixMillis;
 use crate::types::job_view::JobStatus;
 use crate::types::pages::Report;
 use std::time::Duration;
@@ -444,17 +445,7 @@ impl Server {
                     if let Message::Policies { rows } = &message {
                         count += rows.len() * CHANGE_COST;
                     }
-                    if let Some((report, request_id)) = Report::requested_by(&message) {
-                        self.send_report(
-                            report,
-                            request_id,
-                            Input::Message { via, header: &header, message },
-                        );
-                    } else if let Message::AskShow { .. } = message {
-                        self.answer_with_workers(Input::Message { via, header: &header, message });
-                    } else {
-                        self.step(Input::of_message(via, &header, message, (sent_at, self.reactor.now())));
-                    }
+                    self.deliver_message(via, &header, message, sent_at);
                 }
                 Err(error) => {
                     self.peers.drop_frame(slot, error, LinkContext::new(&self.reactor, &self.config))
@@ -469,6 +460,18 @@ impl Server {
         self.deliver_notices(&header, &mut notices);
         self.peers.return_notice_buffer(notices);
         count
+    }
+
+    /// Passes one message to the engine, with what only this layer knows if the message asks for that.
+    #[inline]
+    fn deliver_message(&mut self, via: Via, header: &Header, message: Message<'_>, sent_at: UnixMillis) {
+        if let Some((report, request_id)) = Report::requested_by(&message) {
+            self.send_report(report, request_id, Input::Message { via, header, message });
+        } else if let Message::AskShow { .. } = message {
+            self.answer_with_workers(Input::Message { via, header, message });
+        } else {
+            self.step(Input::of_message(via, header, message, (sent_at, self.reactor.now())));
+        }
     }
 
     /// Tells the engine if a frame was rejected for its sender's release. Returns the frame's cost.
