@@ -219,7 +219,7 @@ const PURGE_BY_BODY: &str =
     "ERR QPURGE cannot filter by BODY; MOVE the matching jobs to another queue and purge that";
 const MOVE_SUBCOMMAND: &str = "ERR MOVE has only the subcommands STATE and STOP; if this word is the destination, \
                                append an option such as RATE 10000";
-const NULL_IN_FILTER: &str = "ERR a filter counts null and NaN as missing; test with EXISTS, or quote the word to compare with that text";
+pub(crate) const NULL_IN_FILTER: &str = "ERR a filter counts null and NaN as missing; test with EXISTS, or quote the word to compare with that text";
 const MOVE_FORM: &str = "ERR MOVE takes queue [to] [COUNT count] [RATE jobs-per-second] [WHERE filter], or queue STATE, or queue STOP; \
                          the numbers are above zero, and the queues differ";
 

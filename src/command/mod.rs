@@ -46,6 +46,7 @@ mod transaction;
 pub use arguments::{integer, timeout};
 pub(crate) use cluster::{CLUSTER_HELP, ClusterInShell, MEET_HOST};
 pub use error::CommandError;
+pub(crate) use error::NULL_IN_FILTER;
 pub(crate) use introspection::write_command_info;
 pub use introspection::{
     command_count, command_docs, command_info, command_list, command_reply, command_rows,

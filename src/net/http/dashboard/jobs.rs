@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 
 use super::cluster::{Jobs, Replicas};
 use super::json;
+use crate::command::NULL_IN_FILTER;
 use crate::engine::JobStates;
 use crate::net::http::App;
 use crate::net::http::caller::Caller;
@@ -88,10 +89,14 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Cri
     let [text, filter, error, group] =
         ["find", "where", "error", "group"].map(|name| request.parameter(name).unwrap_or_default());
     let error = failure::pattern(&error);
-    if !filter.is_empty()
-        && let Err(why) = Filter::parse(&filter)
-    {
-        return refusal(&why.to_string());
+    if !filter.is_empty() {
+        match Filter::parse(&filter) {
+            Err(why) => return refusal(&why.to_string()),
+            Ok(filter) if filter.compares_with_null() => {
+                return refusal(NULL_IN_FILTER.trim_start_matches("ERR "));
+            }
+            Ok(_) => {}
+        }
     }
     let mut criteria = Criteria { filter, error, group, ..Criteria::default() };
     if criteria.is_extended() && states.admits_done() {
