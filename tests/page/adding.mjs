@@ -28,6 +28,16 @@ test('a job for a topic is reported with its number of queues, or as unmatched',
   await expect(page.locator('#told')).toContainText('goes to 1 queue of the topic orders.');
 });
 
+test('a partition that is typed as the lists show it gets the job', async ({ page }) => {
+  await open(page, nodes[0].url);
+  for (const [at, typed] of ['imp/“Müller & Co./*”', ' imp/"Müller & Co./*" '].entries()) {
+    await addJob(page, typed, '');
+    await expect.poll(() => run(0, 'QLEN imp/M%C3%BCller%20%26%20Co%2E%2F%2A')).toBe(at + 1);
+    await expect(page.locator('#question')).toBeHidden();
+    await expect(page.locator('#told')).toContainText('is in imp/“Müller & Co./*”.');
+  }
+});
+
 test('the key that the form gives a job goes with the other options', async ({ page }) => {
   const member = await run(0, 'ADDJOB members x 0');
   await open(page, nodes[0].url);

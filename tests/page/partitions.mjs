@@ -32,7 +32,7 @@ test('the task is one line with its totals, and one customer is found and paused
   await click(page, '#queues td.name button');
   await shows(page, '#queues td.name', /^sync\/\* 1,000 queues \| sync\/c0 \| /);
   await page.fill('#find', 'zürich.ch');
-  await shows(page, '#queues td.name', 'sync/zürich.ch');
+  await shows(page, '#queues td.name', 'sync/“zürich.ch”');
   await click(page, '#queues td.name a');
   await page.getByRole('button', { name: 'Pause delivery' }).click();
   await click(page, '#question .yes');
@@ -69,7 +69,7 @@ test('a search of the failures prefers a cause to a key, and decodes keys', asyn
   await page.fill('#failures-find', '401');
   await shows(page, rows, 'sync/* | Redrive 10');
   await page.fill('#failures-find', 'zürich.ch');
-  await shows(page, rows, 'sync/zürich.ch | Redrive 1');
+  await shows(page, rows, 'sync/“zürich.ch” | Redrive 1');
 });
 
 test('a worker that waits for all partitions counts once', async () => {

@@ -40,9 +40,9 @@ test('the workers of a prefix are those of its queues', async ({ page }) => {
 
 test('a partition is shown with its key, and with its name for commands', async ({ page }) => {
   await open(page, `${url}#failures&find=zürich`);
-  await shows(page, '#failures [data-label=queue]', 'sync/zürich.ch');
+  await shows(page, '#failures [data-label=queue]', 'sync/“zürich.ch”');
   await click(page, '#failures [data-label=queue] a');
-  await shows(page, '#jobs-title, #queue-facts p', /^sync\/zürich.ch \| named sync\/z%C3%BCrich%2Ech in commands/);
+  await shows(page, '#jobs-title, #queue-facts p', /^sync\/“zürich.ch” \| named sync\/z%C3%BCrich%2Ech in commands/);
 });
 
 for (const [tab, field] of [
@@ -58,7 +58,7 @@ for (const [tab, field] of [
     await expect(page.locator('#jobs-find')).toHaveValue('zürich');
     await expect(page.locator('#orders button:visible')).toHaveCount(0);
     await click(page, '#jobs .empty a');
-    await shows(page, '#queues td.name', 'sync/zürich.ch');
+    await shows(page, '#queues td.name', 'sync/“zürich.ch”');
   });
 }
 

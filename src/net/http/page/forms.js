@@ -1,7 +1,7 @@
 // Forms, and those that add a job and change a policy or a schedule.
 
 import { post, tell } from './orders.js';
-import { queueName } from './tables.js';
+import { queueName, queueShownAs } from './tables.js';
 import { ask, coded, counted, fault, make, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
@@ -95,7 +95,7 @@ const KEY_OPTIONS = /(^|\s)(DEDUP|WINDOW|REPLACE)(\s|$)/i;
  */
 export function addJob(queue, hasRc1Member, refresh) {
   const prefix = typeof queue === 'string' && queue.endsWith('*') ? queue.slice(0, -1) : undefined;
-  const help = prefix?.endsWith('/') ? [`Append the key of a partition, percent-encoded: ${prefix}a%2Eb for a.b.`] : [];
+  const help = prefix?.endsWith('/') ? [`Append the key of a partition in quotes, as in ${prefix}"a.b".`] : [];
   /** The key of each job that the form has sent. As in the packages, it keeps a resend from adding a second job. */
   const keys = new Map();
   openForm(
@@ -106,7 +106,10 @@ export function addJob(queue, hasRc1Member, refresh) {
       { name: 'options', label: 'ADDJOB options', example: 'DELAY 10m ATTR user alice' },
     ],
     'Add',
-    async (values) => {
+    async (typed) => {
+      const isEdited = typeof typed.queue === 'string' && typed.queue !== queue;
+      /** @type {typeof typed} */
+      const values = isEdited ? { ...typed, queue: queueShownAs(String(typed.queue).trim()) } : typed;
       if (values.queue === prefix || shown(values.queue).endsWith('*'))
         throw new Error(`${shown(values.queue)} is a prefix of many queues. Enter the whole name of one.`);
       const [job, name, hasOwnKey] = [

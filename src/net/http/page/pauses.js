@@ -140,7 +140,7 @@ export function pauseButtons({ name, pause, paused_in, paused_out, may_resume },
     [
       'out',
       'Pause delivery',
-      `Pause the delivery of ${subject} Workers receive no jobs.${replaces('input', pause.in)}`,
+      `Pause the delivery of ${subject} Workers receive no jobs.${input ? replaces('input', pause.in) : ' New jobs are still accepted.'}`,
     ],
     ['all', 'Pause both', `Pause ${subject} New jobs are refused, and workers receive none from this queue.`],
   ].flatMap(([state, verb, text]) => {

@@ -17,16 +17,26 @@ export function cell(label, kind, ...content) {
 }
 
 /**
- * Returns a queue's name with the key of its partition decoded. A key stays encoded if it would be invisible, or make the
- * name look like a prefix.
+ * Returns a queue's name with the key of its partition decoded. A key that decoding changes is quoted, since another queue
+ * may have the decoded name. A key stays encoded if it would be invisible.
  * @param {Name} name
  * @returns {string}
  */
 export const queueName = (name) =>
   shown(name).replace(/(?<=\/)(?:[\w-]|%[0-9A-F]{2})+$/, (/** @type {string} */ encoded) => {
     const key = decoded(encoded);
-    return typeof key === 'string' && !/\p{C}|^\s|[\s*]$/u.test(key) ? key : encoded;
+    return typeof key === 'string' && key !== encoded && !/\p{C}/u.test(key) ? `“${key}”` : encoded;
   });
+
+/**
+ * Returns the name of the queue that `queueName` shows as `text`. Accepts straight quotes too.
+ * @param {string} text
+ * @returns {string}
+ */
+export const queueShownAs = (text) =>
+  text.replace(/(?<=\/)[“"](.+)[”"]$/, (_, /** @type {string} */ key) =>
+    encodeURIComponent(key).replace(/[!'()*.~]/g, (mark) => `%${mark.charCodeAt(0).toString(16).toUpperCase()}`),
+  );
 
 /**
  * Returns whether `name` is that of the queue, or a prefix of it followed by `*`.
