@@ -171,6 +171,12 @@ class Control(ServerTest):
             Mailbox("celery", type="fanout")(self.connect(*nodes)).multi_call("ping", timeout=0.01)
         self.assertEqual({address.port for address in opened}, {node.port for node in nodes[:2]})
 
+    def test_a_queue_is_declared_and_counted_while_a_node_is_silent(self):
+        first, _, silent = self.cluster()
+        self.client(first).add("celery", "waits")
+        silent.process.send_signal(signal.SIGSTOP)
+        self.assertEqual(self.connect(first).channel().queue_declare("celery").message_count, 1)
+
     def test_revocations_are_broadcast_first_and_then_all_recorded(self):
         server = self.server()
         connection = self.connect(server)

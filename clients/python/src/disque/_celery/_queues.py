@@ -17,7 +17,13 @@ GLOBAL_WAIT = 1.0
 
 def length(disque: Disque, queue: str) -> int:
     """How many messages wait on the nodes that answer."""
-    reply = disque._run(disque._core.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))
+    try:
+        reply = disque._run(disque._core.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))
+    except Refused as error:
+        # Kombu asks whenever it declares a queue, which must work while a node is down.
+        if error.code != "PARTIAL":
+            raise
+        return int(str(error).split()[1])
     return int(reply[0])
 
 
