@@ -1,4 +1,4 @@
-"""Producers and workers that keep going while nodes are killed and started, and check that no job is refused or lost."""
+"""Producers and workers that go on while nodes are killed and started, and check that no job is refused or lost."""
 
 import contextlib
 import itertools

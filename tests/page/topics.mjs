@@ -30,7 +30,8 @@ test('a queue names the paused topic that holds it back', async ({ page }) => {
 
 test('the policy of a topic marks the fields that do not act on it', async ({ page }) => {
   await run('QBIND news archive');
-  await run('QCONF SET news rate 1/h keep 1h');
+  await run('QCONF SET new* rate 1/h');
+  await run('QCONF SET news keep 1h');
   await open(page, `${nodes[0].url}#queue=news&policy`);
   await expect(page.locator('#policy [data-key=rate]')).toContainText('no effect on a topic');
   await expect(page.locator('#policy [data-key=keep]')).not.toContainText('no effect');

@@ -259,7 +259,7 @@ class Backend(CeleryTest):
         apps[0].backend.set_chord_size("g", size)
         with ThreadPoolExecutor(6) as threads:
             list(threads.map(finish, range(6)))
-        # QLEN GLOBAL would omit a node that is silent for a second.
+        # QLEN GLOBAL would fail if a node were silent for a second.
         self.assertEqual(sum(self.client(node).length("celery") for node in nodes), 1)
         with apps[0].connection() as connection:
             self.assertEqual(connection.SimpleQueue("celery").get(timeout=PATIENCE).payload[0], [list(range(size))])

@@ -270,7 +270,8 @@ class Kombu(Row):
         return name
 
     def has_run(self, name):
-        return self.cluster.second.ask("QLEN", name, "GLOBAL")[0] >= len(self.producers)
+        figures = self.cluster.second.ask("QSTAT", name, "GLOBAL")
+        return bool(figures) and figures[figures.index(b"len") + 1] >= len(self.producers)
 
 
 class Php(Row):
