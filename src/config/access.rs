@@ -213,7 +213,7 @@ mod tests {
             ("maxmemory-policy", "acks"),
             ("loglevel", "notice"),
             ("appendfsync", "everysec"),
-            ("appendonly", "no"),
+            ("appendonly", "yes"),
             ("dir", "."),
             ("client-output-buffer-limit", "normal 0 0 0"),
             ("unixsocketperm", "0"),

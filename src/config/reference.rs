@@ -59,7 +59,7 @@ mod tests {
     #[test]
     fn help_fits_a_screen_and_shows_defaults() {
         assert!(help().lines().all(|line| line.chars().count() <= 110));
-        for directive in ["--port 7711", "--appendonly no", "--http-port 0", "--cluster-seeds \"\""] {
+        for directive in ["--port 7711", "--appendonly yes", "--http-port 0", "--cluster-seeds \"\""] {
             assert!(help().lines().any(|line| line.trim() == directive), "{directive}");
         }
     }

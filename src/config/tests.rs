@@ -115,8 +115,8 @@ mod lines {
 
     #[test]
     fn a_file_of_the_reference_loads() {
-        // What the file that RC1 ships sets, with the values that operators must change left out. Only tcp-keepalive has
-        // another default here.
+        // What the file that RC1 ships sets, with the values that operators must change left out. The line for
+        // tcp-keepalive has the default of this server.
         let text = "daemonize no\npidfile /var/run/disque.pid\nport 7711\ntcp-backlog 511\ntimeout 0\n\
             tcp-keepalive 60\nloglevel notice\nlogfile \"\"\ndir ./\nappendonly no\n\
             appendfilename \"disque.aof\"\nappendfsync everysec\nauto-aof-rewrite-percentage 100\n\
@@ -125,7 +125,10 @@ mod lines {
             client-output-buffer-limit normal 0 0 0\nhz 10\naof-rewrite-incremental-fsync yes\n";
         let loaded = load_text(text).unwrap();
         let pidfile = Some("/var/run/disque.pid".into());
-        assert_eq!(loaded.config, Configuration { dir: start_dir(), pidfile, ..Configuration::default() });
+        assert_eq!(
+            loaded.config,
+            Configuration { dir: start_dir(), pidfile, appendonly: false, ..Configuration::default() }
+        );
         assert_eq!(loaded.warnings, []);
     }
 

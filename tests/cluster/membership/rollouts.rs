@@ -387,7 +387,7 @@ fn an_emptied_member_is_ready_only_when_it_has_joined_and_has_its_replicas() {
     let (mut net, empty) = with_an_emptied_member();
     net.stop(empty);
     let empty = net.restart(empty);
-    net.add_job(empty, "ADDJOB own x 0");
+    net.add_job(empty, "ADDJOB own x 0 REPLICATE 1");
     net.meet(0, empty);
     net.run_until(STEP_LIMIT, |net| is_ready(net, empty)).expect("it becomes ready");
     assert_eq!(net.nodes[empty].engine.job_count(), 11);

@@ -401,5 +401,5 @@ fn quotes_are_refused_unless_the_file_has_had_them_before() {
     node.run("ACL SAVE");
     node.write_users("user mailer on >\"secret\" >it's\" ~q +@all\n");
     node.restart();
-    node.run(r#"AUTH mailer '"secret"'"#);
+    node.run(r#"AUTH mailer "secret""#);
 }
