@@ -38,6 +38,14 @@ test('a partition that is typed as the lists show it gets the job', async ({ pag
   }
 });
 
+test('a queue that drops new jobs is not said to have one', async ({ page }) => {
+  await run(0, 'QCONF SET full max-length 1 overflow drop-newest');
+  await run(0, 'ADDJOB full first 0');
+  await open(page, nodes[0].url);
+  await addJob(page, 'full', '');
+  await expect(page.locator('#told')).toContainText('is in full, unless that was full and has dropped it.');
+});
+
 test('the key that the form gives a job goes with the other options', async ({ page }) => {
   const member = await run(0, 'ADDJOB members x 0');
   await open(page, nodes[0].url);

@@ -132,7 +132,7 @@ pub(super) fn id_of(request: &Request) -> Result<JobId, Response> {
 }
 
 pub(super) fn unknown_job() -> Response {
-    Response::text(404, "no node knows this job: it has ended, or never existed\n")
+    Response::text(404, "no node knows this job: it has ended, never existed, or is hidden from this user\n")
 }
 
 /// Runs SHOW as the caller.

@@ -124,9 +124,21 @@ export function addJob(queue, hasRc1Member, refresh) {
       if (known && !hasOwnKey) return `The earlier attempt has added job ${id} to ${name}. It was not added again.`;
       if (known) return `Nothing was added: job ${id} of ${name} has this key.`;
       if (bound === 0) return `Job ${id} matches no binding of the topic ${name}, so no queue gets it.`;
-      return bound ? `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.` : `Job ${id} is in ${name}.`;
+      if (bound) return `Job ${id} goes to ${counted(bound, 'queue')} of the topic ${name}.`;
+      return `Job ${id} is in ${name}${(await dropsNewJobs(values.queue)) ? ', unless that was full and has dropped it' : ''}.`;
     },
   );
+}
+
+/**
+ * Returns whether the queue confirms and drops a job while it is full. Returns false if its policy cannot be read.
+ * @param {Name} queue
+ * @returns {Promise<boolean>}
+ */
+async function dropsNewJobs(queue) {
+  /** @type {{ fields: import('./policy.js').PolicyField[] }} */
+  const { fields } = await ask(`api/policy?name=${coded(queue)}`).catch(() => ({ fields: [] }));
+  return fields.some((row) => row.field === 'overflow' && row.value === 'drop-newest');
 }
 
 /**
