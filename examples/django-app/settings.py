@@ -23,7 +23,6 @@ TASKS = {
         "OPTIONS": {
             "url": os.environ.get("DISQUE_URL", "localhost:7711"),
             "password": os.environ.get("DISQUE_PASSWORD"),
-            "enqueue_on_commit": True,
             "time_limit": 300,
         },
     }

@@ -11,7 +11,6 @@ from unittest import mock
 
 import disque.django
 import django
-from disque._tasks import _task_options
 from disque.testing import capture
 from django.conf import settings
 from django.db import transaction
@@ -86,7 +85,7 @@ class BackendTest(WorkerTest):
 class Transactions(BackendTest):
     def setUp(self):
         super().setUp()
-        self.configure(enqueue_on_commit=True)
+        self.configure()
 
     def test_a_task_is_enqueued_by_the_commit(self):
         announced, values = [], [1]
@@ -160,18 +159,18 @@ class Transactions(BackendTest):
             self.assertEqual([finished(each).return_value for each in results], [1, 2])
             self.assertEqual(len(tasks.enqueued), 2)
 
-    def test_without_the_option_a_task_is_enqueued_at_once_with_one_warning(self):
-        _task_options.warn.cache_clear()
+    def test_waiting_for_a_task_inside_its_transaction_raises(self):
+        self.start()
+        with transaction.atomic():
+            result = echo.enqueue(1)
+            self.assertRaisesRegex(RuntimeError, "after the atomic block", finished, result)
+        self.assertEqual(finished(result).return_value, 1)
+
+    def test_the_option_sends_a_task_at_once(self):
         self.configure(enqueue_on_commit=False)
-        with self.assertNoLogs("disque"), transaction.atomic():
+        with self.assertNoLogs("disque"), rolled_back():
             echo.enqueue(1)
-        self.configure()
-        with self.assertNoLogs("disque"):
-            echo.enqueue(1)
-        with self.assertLogs("disque") as logs, transaction.atomic():
-            echo.enqueue(1), echo.enqueue(1)
-            self.assertEqual(self.disque.length("default"), 4)
-        self.assertEqual(["enqueue_on_commit" in line for line in logs.output], [True])
+            self.assertEqual(self.disque.length("default"), 1)
 
 
 class Results(BackendTest):

@@ -56,7 +56,7 @@ class Drills(unittest.TestCase):
         eventually(lambda: all(b"reachable_nodes:2" in each.command("INFO") for each in clients), "the nodes have met")
         self.directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         # The web application and the workers use different nodes.
-        options = {"url": nodes[0].url, "enqueue_on_commit": True}
+        options = {"url": nodes[0].url}
         backend = {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": options}
         self.enterContext(override_settings(TASKS={"default": backend}))
         self.environment = {**os.environ, "DISQUE_URL": nodes[1].url, "BILLING_DATABASE": self.directory / "db"}

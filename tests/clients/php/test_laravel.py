@@ -203,3 +203,16 @@ def test_the_next_step_of_a_chain_replaces_the_finished_one(laravel, node):
         laravel.use(url_of(proxy))
         laravel.artisan("queue:work", "--max-jobs=2")
         assert (laravel.names(), 10 - proxy.count) == (["a", "b"], 1)
+
+
+def test_a_job_waits_for_the_commit_by_default(laravel):
+    laravel.php("DB::beginTransaction(); Job::dispatch('x'); Bus::batch([new Job('y')])->dispatch(); DB::rollBack()")
+    laravel.php("DB::beginTransaction(); Job::dispatch('b'); Bus::batch([new Job('c')])->dispatch()")
+    assert laravel.php("Job::dispatch('a')->beforeCommit(); return Queue::size()") == 1
+    laravel.php("DB::commit()")
+    assert laravel.finish(laravel.work()) == ["a", "b", "c"]
+
+
+def test_after_commit_can_be_turned_off(laravel):
+    laravel.php("config(['queue.connections.disque.after_commit' => false])")
+    assert laravel.php("DB::beginTransaction(); Job::dispatch('a'); return Queue::size()") == 1

@@ -160,6 +160,7 @@ def test_a_batch_with_a_job_that_cannot_be_encoded_adds_nothing(app, after_commi
 
 
 def test_bulk_keeps_the_order_raises_events_and_follows_the_transaction(app):
+    app.php("config(['queue.connections.' . config('queue.default') . '.after_commit' => false])")
     app.php(r"""
         $queued = new ArrayObject();
         $app['events']->listen(fn (Illuminate\Queue\Events\JobQueued $event) => $queued[] = $event->id);

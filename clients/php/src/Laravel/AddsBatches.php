@@ -11,6 +11,7 @@ use Disque\Refused;
 use Disque\Unavailable;
 use Illuminate\Bus\BatchRepository;
 use Illuminate\Bus\DatabaseBatchRepository;
+use Illuminate\Database\Connection;
 use Illuminate\Queue\Attributes\Delay;
 use Throwable;
 
@@ -41,6 +42,17 @@ trait AddsBatches
         if ($deferred) {
             $this->addBatchAfterCommit($deferred, $queue);
         }
+    }
+
+    /**
+     * Only a transaction of the application makes a job wait. That of `Bus::batch` itself must see a refusal, so that
+     * it rolls back the number of the batch's jobs.
+     */
+    protected function shouldDispatchAfterCommit(mixed $job): bool
+    {
+        $databases = $this->container->resolved('db') ? $this->container['db']->getConnections() : [];
+        $open = array_sum(array_map(fn (Connection $database): int => $database->transactionLevel(), $databases));
+        return $open > (int) self::isAddedByBatch($job) && parent::shouldDispatchAfterCommit($job);
     }
 
     /** @param non-empty-list<array{job: mixed, delay: mixed, body: string}> $members */
@@ -118,11 +130,16 @@ trait AddsBatches
      */
     private function isBatchLocked(mixed $job): bool
     {
-        if (!isset($job->batchId) || !CallStack::find(DatabaseBatchRepository::class)) {
+        if (!self::isAddedByBatch($job)) {
             return false;
         }
         $database = $this->container['db']->connection($this->container['config']['queue.batching.database']);
         return $database->getDriverName() === 'sqlite' && $database->transactionLevel() === 1;
+    }
+
+    private static function isAddedByBatch(mixed $job): bool
+    {
+        return isset($job->batchId) && CallStack::find(DatabaseBatchRepository::class);
     }
 
     /** Runs a step after the current database transaction, or now if there is none. */

@@ -33,7 +33,7 @@ final class DisqueConnector implements ConnectorInterface
         // Jobs have no delivery limit, because Laravel applies its own and records the failure.
         $jobs = new Jobs($settings, $settings->seconds('retry_after', 90, 1), 0, WorkerState::isStopping(...));
         $queue = ($config['queue'] ?? null) ?: 'default';
-        return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? false));
+        return new DisqueQueue($jobs, $queue, (bool) ($config['after_commit'] ?? true));
     }
 
     /** Whether an entry turns TLS on in a Redis connection of Laravel, or looks as if it did. */

@@ -29,7 +29,6 @@ from .._tasks import _batches, _capture
 from .._tasks._batches import Batch, Member
 from .._tasks._periodic import Periodic
 from .._tasks._producer import Producer, deadline
-from .._tasks._task_options import warn
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
@@ -37,11 +36,6 @@ from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options, hide_secrets
-
-IN_TRANSACTION = (
-    "a task was enqueued inside a transaction, so it may run before the commit, or despite a rollback. "
-    "Set enqueue_on_commit to True in the backend's OPTIONS, or to False to keep this behaviour"
-)
 
 #: An ID that no job has.
 NEVER_ADDED = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-0001"
@@ -92,6 +86,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
     def get_result(self, result_id: str) -> TaskResult:
         if not _ids.is_id(id := str(result_id)):
             raise TaskResultDoesNotExist(result_id)
+        _transactions.refuse_polling(id)
         with deadline(self._settings.enqueue_timeout):
             job = self._look(id)
             data = job.result or self._records.get(job.redriven_as or id) or job.body
@@ -111,6 +106,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def status(self, result_id: str) -> TaskStatus:
         """The state of the task's job, with its progress, which a `TaskResult` lacks."""
+        _transactions.refuse_polling(result_id)
         return self._handle(result_id).status()
 
     def cancel(self, result_id: str, *, discard: bool = False) -> Any:
@@ -149,10 +145,8 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
     def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: ResultBatch | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
         outbox = _Outbox(self, result, batch)
-        if self._settings.enqueue_on_commit is not False and _transactions.open_transactions():
-            if self._settings.enqueue_on_commit:
-                return _transactions.enqueue_on_commit(result, outbox, outbox.announce)
-            warn(f"backend {self.alias!r}", IN_TRANSACTION)
+        if self._settings.enqueue_on_commit and _transactions.open_transactions():
+            return _transactions.enqueue_on_commit(result, outbox, outbox.announce)
         _records.update(result, id=outbox.send())
         outbox.announce(result)
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result

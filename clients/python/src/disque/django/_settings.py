@@ -63,13 +63,13 @@ class Options:
     deploy_window: Duration = timedelta(hours=1)
     #: How long `enqueue` may take, and so may `get_result`, `status` and `cancel`.
     enqueue_timeout: Duration | None = None
-    #: Whether a task that is enqueued in a transaction waits for its commit. `None` is false, with a warning.
-    enqueue_on_commit: bool | None = None
+    #: Whether a task that is enqueued in a transaction waits for its commit.
+    enqueue_on_commit: bool = True
 
     def __post_init__(self) -> None:
         timeout = self.enqueue_timeout
         check_options(backoff=self.backoff, retry=self.lease, ttl=self.ttl, keep=self.result_ttl, timeout=timeout)
-        if not isinstance(self.enqueue_on_commit, bool | None):
+        if not isinstance(self.enqueue_on_commit, bool):
             raise TypeError("enqueue_on_commit must be True or False")
         if self.attempts < 1:
             raise ValueError("attempts must be at least 1")

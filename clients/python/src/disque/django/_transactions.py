@@ -17,6 +17,11 @@ from ..errors import DisqueError
 
 #: Seconds after which the prepared job of a process that died in its transaction gets a status check.
 CHECK_AFTER = UntilCommit(3600)
+#: A transaction that reads the state of its own task more often is waiting for it.
+MOST_READS = 5
+
+#: The jobs that were added before their commit, by their transaction's thread and their ID.
+_prepared: weakref.WeakValueDictionary[tuple[int, str], PendingJob] = weakref.WeakValueDictionary()
 
 
 class Outbox(Protocol):
@@ -58,6 +63,12 @@ def enqueue_on_commit(result: TaskResult, outbox: Outbox, on_enqueued: Callable[
     return pending
 
 
+def refuse_polling(id: str) -> None:
+    """Raise if this thread keeps reading the state of a task that waits for this thread's commit."""
+    if job := _prepared.get((threading.get_ident(), id)):
+        job.count_read()
+
+
 class PendingJob:
     """The job of a task whose transaction has not committed yet.
 
@@ -68,12 +79,23 @@ class PendingJob:
         self._outbox = outbox
         self._id: str | None = None
         self._is_open = True
+        self._thread = threading.get_ident()
+        self._reads = 0
 
     def id(self) -> str:
         """Empty if the transaction was rolled back before anything was sent."""
         if self._id is None and self._is_open:
             self._id = self._outbox.send(prepared=CHECK_AFTER)
+            _prepared[self._thread, self._id] = self
         return self._id or ""
+
+    def count_read(self) -> None:
+        self._reads += 1
+        if self._is_open and self._reads > MOST_READS:
+            raise RuntimeError(
+                f"task {self._id} starts only when this transaction commits. Wait for it after the atomic block, "
+                "or set enqueue_on_commit to False in the backend's OPTIONS"
+            )
 
     def commit(self) -> str:
         self._is_open = False
