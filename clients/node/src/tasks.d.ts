@@ -27,7 +27,8 @@ export interface ChunkOptions {
 export type ChunkOutcomes = readonly unknown[] | void | null;
 
 /** What one job gets of the outcomes, apart from errors. */
-export type ChunkResult<Outcomes> = Outcomes extends readonly (infer Each)[] ? Exclude<Awaited<Each>, Error> : void;
+export type ChunkResult<Outcomes> = Outcomes extends readonly (infer Each)[] ? Exclude<Fulfilled<Awaited<Each>>, Error> : void;
+type Fulfilled<Each> = 0 extends 1 & Each ? any : Each extends PromiseFulfilledResult<infer Value> ? Value : Exclude<Each, PromiseRejectedResult>;
 
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */

@@ -195,16 +195,29 @@ describe('a worker', { concurrency: 4 }, () => {
     assert.equal((await disque.deadLetters('index')).length, 2);
   });
 
-  test('another length or type fails all', async (t) => {
-    const { worker, task, ends } = await setUp(t);
-    const handles = [];
-    for (const [queue, returned] of Object.entries({ short: [1], empty: [], text: 'ab' }))
-      handles.push(
-        ...(await task({ chunk: 2, chunkWait: NEVER, maxAttempts: 1 }, () => returned, queue).enqueueMany(docs(2))),
-      );
+  for (const [state, values] of Object.entries({
+    succeeded: [2, 'ab', { rowCount: 2, rows: [], error: null }],
+    failed: [[1], [], { errors: [new Error()] }, new Map([[0, sleep(0)]]), [1, 2].values()],
+  })) {
+    test(`after a value that is no list of outcomes, all jobs have ${state} without a retry`, async (t) => {
+      const { worker, task, ends, sizes } = await setUp(t);
+      const handles = [];
+      for (const [at, value] of values.entries())
+        handles.push(...(await task({ chunk: 2, chunkWait: NEVER }, () => value, `q${at}`).enqueueMany(docs(2))));
+      serve(t, worker);
+      assert.deepEqual([await ends(handles), sizes()], [handles.map(() => state), values.map(() => 2)]);
+      await assert.rejects(handles[1].result(), state === 'failed' ? /or 2 outcomes, not 1/ : /one value for all/);
+    });
+  }
+
+  test('the list of Promise.allSettled retries only what was rejected', async (t) => {
+    const { worker, task, calls } = await setUp(t);
+    const store = async ({ id }, { failures }) => (id === 1 && failures === 0 ? fail('busy') : id);
+    const outcomes = (items, jobs) => Promise.allSettled(items.map((item, at) => store(item, jobs[at])));
+    const handles = await task({ chunk: 3, chunkWait: NEVER }, outcomes).enqueueMany(docs(3));
     serve(t, worker);
-    assert.deepEqual(await ends(handles), Array(6).fill('failed'));
-    assert.match((await handles[1].status()).error, /must return nothing, or 2 outcomes, not 1/);
+    assert.deepEqual(await results(handles), [0, 1, 2]);
+    assert.deepEqual(calls.slice(1), [[1]]);
   });
 
   for (const Thrown of [Error, GiveUp, RangeError]) {

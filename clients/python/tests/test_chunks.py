@@ -1,11 +1,13 @@
 """Tasks that get many jobs at once, with each feature of tasks. tests/clients/chunks has those of the supervisor."""
 
 import asyncio
+import concurrent.futures
 import contextlib
 import contextvars
 import dataclasses
 import datetime
 import re
+import sqlite3
 import tempfile
 import threading
 import typing
@@ -268,14 +270,35 @@ class Threads(ChunkTest):
         self.assertCountEqual(finals, [1, (2, disque.GiveUp), (3, KeyError)])
         self.assertEqual(len(self.disque.dead_letters("index")), 2)
 
-    def test_another_length_or_type_fails_all(self):
-        handles = []
-        for queue, returned in (("short", [1]), ("empty", []), ("text", "ab")):
-            task = self.task(lambda _, returned=returned: returned, queue, chunk=2, chunk_wait=NEVER, max_attempts=1)
-            handles += task.enqueue_many(docs(2))
+    def run_returning(self, values):
+        """Return the handles of two jobs for each value, and the sizes of all calls."""
+        handles, sizes = [], []
+        for at, value in enumerate(values):
+            function = lambda docs, value=value: (sizes.append(len(docs)), value)[1]  # noqa: E731
+            handles += self.task(function, f"q{at}", chunk=2, chunk_wait=NEVER, backoff=0).enqueue_many(docs(2))
         self.start()
-        self.assertEqual(self.await_ends(handles), ["failed"] * 6)
+        return handles, sizes
+
+    def test_one_value_for_all_jobs_repeats_no_work(self):
+        database = self.enter(contextlib.closing(sqlite3.connect(":memory:")))
+        handles, sizes = self.run_returning([2, "ab", {"inserted": 2, "errors": []}, database.execute("select 1")])
+        self.assertEqual((self.await_ends(handles), sizes), (["succeeded"] * 8, [2] * 4))
+        self.assertRaisesRegex(disque.NoResult, "one int for all jobs", handles[0].result)
+
+    def test_a_value_that_may_hide_lost_work_dead_letters_all_at_once(self):
+        running = [concurrent.futures.Future()] * 2
+        handles, sizes = self.run_returning([[1], [], {"errors": [OSError()]}, map(print, "ab"), running])
+        self.assertEqual((self.await_ends(handles), sizes), (["failed"] * 10, [2] * 5))
         self.assertIn("must return nothing, or 2 outcomes, not 1", handles[1].status().error)
+
+    def test_a_finished_future_stands_for_its_outcome(self):
+        def outcomes(docs):
+            with concurrent.futures.ThreadPoolExecutor() as pool:
+                return [pool.submit(divmod, 1, doc.id) for doc in docs]
+
+        handles = self.task(outcomes, chunk=2, chunk_wait=NEVER, max_attempts=1).enqueue_many(docs(2))
+        self.start()
+        self.assertEqual((self.await_ends(handles), handles[1].result()), (["failed", "succeeded"], [1, 0]))
 
     def test_one_bad_job_makes_one_dead_letter_and_retries_shrink(self):
         def outcomes(docs):

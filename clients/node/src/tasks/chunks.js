@@ -2,8 +2,6 @@
 
 'use strict';
 
-const { types } = require('node:util');
-
 const { isAtLeastOnce } = require('../ids.js');
 
 const LARGEST = 1000;
@@ -84,29 +82,4 @@ class ChunkCall {
   }
 }
 
-/**
- * Resolves to what a task's function has returned for each job, with its promises settled. Throws if that is no list
- * of the right length.
- *
- * @param {string} task
- * @param {unknown} returned
- * @param {number} count
- * @returns {Promise<Ending[]>}
- */
-async function readEndings(task, returned, count) {
-  const values = returned ?? Array(count).fill(null);
-  if (!Array.isArray(values) || values.length !== count) {
-    const what = Array.isArray(values) ? values.length : `a value of type ${typeof values}`;
-    throw new TypeError(`the task ${task} must return nothing, or ${count} outcomes, not ${what}`);
-  }
-  /** @type {(value: unknown) => Ending} */
-  const read = (value) =>
-    value instanceof Error || types.isNativeError(value)
-      ? { failed: true, error: value }
-      : { failed: false, result: value };
-  if (!values.some((value) => typeof value?.then === 'function')) return Array.from(values, read);
-  const settled = await Promise.allSettled(values);
-  return settled.map((each) => (each.status === 'fulfilled' ? read(each.value) : { failed: true, error: each.reason }));
-}
-
-module.exports = { ChunkCall, checkLease, declareChunking, readEndings, sizeFor };
+module.exports = { ChunkCall, checkLease, declareChunking, sizeFor };

@@ -15,10 +15,10 @@ const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
 const { decodeBody, isMarkedAsTyped } = require('./body.js');
-const { readEndings } = require('./chunks.js');
 const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { hasOwnOptions, showJob } = require('./limits.js');
+const { readEndings } = require('./outcomes.js');
 const { applySchema, describeLoss } = require('./schema.js');
 
 /**
@@ -124,6 +124,8 @@ class TaskRunner {
       jobs[0][STATE].isHopeless = this.#isHopeless(error);
       throw error;
     }
+    const result = `${NO_RESULT}its chunk has returned one value for all jobs`;
+    if (!endings) return jobs.map(() => ({ failed: false, result }));
     return endings.map((ending, at) => {
       const job = jobs[at];
       const report = (/** @type {Error} */ error) =>

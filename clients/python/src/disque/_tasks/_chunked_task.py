@@ -5,14 +5,14 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 from uuid import UUID
 
+from .._markers import NO_RESULT
 from ..handles import TaskHandle
 from ..jobs import Job
 from ..tasks import _NOT_GIVEN, Task, _running_tasks
-from . import _chunks, _handlers
+from . import _chunks, _handlers, _outcomes
 from ._conversion import Direction, UnknownField
 from ._items import ItemConversion, fields_of
 from ._producer import Producer
@@ -134,17 +134,12 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):
 
     def _results(self, stand_in: Job, returned: object) -> list[object]:
         jobs = _chunks.call_of(stand_in).included
-        if returned is None:
-            return ["null"] * len(jobs)
-        if not isinstance(returned, (list, tuple)) or len(returned) != len(jobs):
-            what = f"{len(returned)}" if isinstance(returned, (list, tuple)) else f"a {type(returned).__name__}"
-            raise TypeError(f"the task {self._own_queue} must return nothing, or {len(jobs)} outcomes, not {what}")
-        return [self._outcome(job, each) for job, each in zip(jobs, returned, strict=True)]
-
-    def _outcome(self, job: Job, returned: object) -> object:
-        if isinstance(returned, (CoroutineType, GeneratorType, AsyncGeneratorType)):
-            return TypeError(f"the outcome of a job must not be a {type(returned).__name__}, whose code has not run")
-        return returned if isinstance(returned, BaseException) else self._encode(job, returned)
+        if (outcomes := _outcomes.read(self._own_queue, returned, len(jobs))) is None:
+            return [f"{NO_RESULT.decode()}its chunk has returned one {type(returned).__name__} for all jobs"] * len(
+                jobs
+            )
+        pairs = zip(jobs, outcomes, strict=True)
+        return [each if isinstance(each, BaseException) else self._encode(job, each) for job, each in pairs]
 
 
 class ChunkedTaskDecorator(Protocol):

@@ -1,0 +1,81 @@
+// Reads what the function of a chunked task has returned. No value makes finished work repeat, or hides a failure.
+
+'use strict';
+
+const { types } = require('node:util');
+
+const { GiveUp } = require('../errors.js');
+const { Then } = require('../then.js');
+
+/** @typedef {import('./chunks.js').Ending} Ending */
+
+/** How deep a value that is no list of outcomes is searched for unfinished work. */
+const DEPTH = 3;
+
+/**
+ * Resolves to the ending of each job, or to undefined if all have succeeded without a result of their own.
+ *
+ * @param {string} task
+ * @param {unknown} returned
+ * @param {number} count
+ * @returns {Promise<Ending[] | undefined>}
+ */
+async function readEndings(task, returned, count) {
+  if (isError(returned)) throw returned;
+  const values = returned ?? Array(count).fill(null);
+  if (!Array.isArray(values)) {
+    if (!hasUnfinishedWork(values, DEPTH)) return undefined;
+    return inDoubt(task, count, `a value of the class ${Object(values).constructor?.name || 'Object'}`);
+  }
+  const settled = values.length > 0 && values.every(isSettlement) ? values : await Promise.allSettled(values);
+  if (settled.length !== count) return inDoubt(task, count, String(settled.length));
+  return settled.map((each) => {
+    if (each.status === 'rejected') return { failed: true, error: each.reason };
+    return isError(each.value) ? { failed: true, error: each.value } : { failed: false, result: each.value };
+  });
+}
+
+/**
+ * Dead-letters all jobs, since a retry could repeat their work, and an acknowledgement could lose it.
+ *
+ * @param {string} task
+ * @param {number} count
+ * @param {string} what
+ * @returns {Ending[]}
+ */
+function inDoubt(task, count, what) {
+  const text = `the task ${task} must return nothing, or ${count} outcomes, not ${what}, so this job may be done or not`;
+  return Array.from({ length: count }, () => ({ failed: true, error: new GiveUp(text) }));
+}
+
+/** @type {(value: unknown) => value is Error} */
+const isError = (value) => value instanceof Error || types.isNativeError(value);
+
+/**
+ * Whether it is an element of what `Promise.allSettled` resolves to.
+ *
+ * @param {unknown} value
+ * @returns {value is PromiseSettledResult<unknown>}
+ */
+function isSettlement(value) {
+  const { status } = Object(value);
+  if (status !== 'fulfilled' && status !== 'rejected') return false;
+  return Object.keys(Object(value)).join() === (status === 'fulfilled' ? 'status,value' : 'status,reason');
+}
+
+/**
+ * @param {unknown} value
+ * @param {number} depth
+ * @returns {boolean}
+ */
+function hasUnfinishedWork(value, depth) {
+  if (typeof value !== 'object' || value === null || ArrayBuffer.isView(value)) return false;
+  if (isError(value) || value instanceof Then || types.isPromise(value)) return true;
+  if (isSettlement(value) && value.status === 'rejected') return true;
+  if ('next' in value && typeof value.next === 'function') return true;
+  const isCollection = types.isMap(value) || types.isSet(value);
+  const parts = isCollection ? [...value.values()] : Object.values(value);
+  return depth > 0 && parts.some((part) => hasUnfinishedWork(part, depth - 1));
+}
+
+module.exports = { readEndings };

@@ -1,0 +1,62 @@
+"""Reads what the function of a chunked task has returned. No value makes finished work repeat, or hides a failure."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+from collections.abc import Awaitable, Collection, Iterator, Mapping
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any
+
+from .._results import Then
+from .._work import GiveUp
+
+#: How deep a value that is no list of outcomes is searched for unfinished work.
+DEPTH = 3
+_FUTURES = (asyncio.Future, concurrent.futures.Future)
+_UNFINISHED = (BaseException, Then, Awaitable, Iterator, AsyncGeneratorType, *_FUTURES)
+
+
+def read(task: str, returned: object, count: int) -> list[object] | None:
+    """Return the result or the error of each job, or `None` if all have succeeded without a result of their own."""
+    if isinstance(returned, BaseException):
+        raise returned
+    if returned is None:
+        return [None] * count
+    is_list = isinstance(returned, (list, tuple))
+    if isinstance(returned, (list, tuple)) and len(returned) == count:
+        return [_outcome(each) for each in returned]
+    if not is_list and not _has_unfinished_work(returned, DEPTH):
+        return None
+    what = len(returned) if isinstance(returned, (list, tuple)) else f"a {type(returned).__name__}"
+    text = f"the task {task} must return nothing, or {count} outcomes, not {what}, so this job may be done or not"
+    return [GiveUp(text) for _ in range(count)]
+
+
+def _outcome(value: object) -> object:
+    if isinstance(value, (CoroutineType, GeneratorType, AsyncGeneratorType)):
+        return TypeError(f"the outcome of a job must not be a {type(value).__name__}, whose code has not run")
+    if not isinstance(value, _FUTURES):
+        return value
+    if value.cancelled():
+        return concurrent.futures.CancelledError()
+    if not value.done():
+        return GiveUp("the outcome of a job must not be a future that is still running: wait for it")
+    return value.exception() or value.result()
+
+
+def _has_unfinished_work(value: Any, depth: int) -> bool:
+    """A database cursor is an iterator too, but one that `execute` returns has done its work."""
+    if hasattr(type(value), "rowcount"):
+        return False
+    if isinstance(value, _UNFINISHED):
+        return True
+    return depth > 0 and any(_has_unfinished_work(each, depth - 1) for each in _parts(value))
+
+
+def _parts(value: Any) -> Collection[object]:
+    if isinstance(value, Mapping):
+        return value.values()
+    if isinstance(value, (list, tuple, set, frozenset)):
+        return value
+    return [each for name, each in getattr(value, "__dict__", {}).items() if not name.startswith("_")]
