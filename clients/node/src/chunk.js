@@ -98,7 +98,7 @@ class Chunk {
     try {
       const verdict = deliveryNumber(job) === 1 ? {} : await this.#host.screen(job);
       if (verdict.finalError) throw new NoAttemptLeft(verdict.finalError);
-      if (!(await this.#host.task.open(job))) return this.#end(member, { failed: false, result: 'null' });
+      if (!(await this.#host.task.open(job))) return void this.#end(member, { failed: false, result: 'null' });
       // A crash counts no failure, so it halves the size by itself.
       if (verdict.wasInCrash) member.size = Math.max(1, Math.floor(member.size / 2 ** job.additionalDeliveries));
       if (verdict.isMarked || (verdict.isLastChance && job.failures > 0)) member.size = 1;
@@ -117,7 +117,7 @@ class Chunk {
     const members = planned.filter(({ hasEnded }) => !hasEnded);
     try {
       const place = members.length === 1 && !this.#isShuttingDown ? await this.#host.place(members[0]) : undefined;
-      if (place === 'elsewhere') return this.#end(members[0], { failed: false, result: undefined });
+      if (place === 'elsewhere') return void this.#end(members[0], { failed: false, result: undefined });
       if (this.#isShuttingDown || members.length === 0) return this.#giveBack(members);
       const call = (this.#call = new Call(members, this.#host, (member, outcome) => this.#end(member, outcome)));
       const hasSucceeded = await call.run(place === 'alone');
@@ -143,7 +143,9 @@ class Chunk {
     if (member.hasEnded) return;
     member.hasEnded = true;
     this.#host.onEnd(member);
-    this.#settlements.push(member.delivery.settle(outcome));
+    const settled = member.delivery.settle(outcome);
+    this.#settlements.push(settled);
+    return settled;
   }
 }
 
@@ -157,11 +159,14 @@ class Call {
   #isHung = false;
   /** @type {(hasSucceeded: boolean) => void} */
   #freeSlot = () => {};
+  /** @type {unknown[]} */
+  #settlements = [];
+  #giveBackHung = () => (this.abandon('time-limit'), Promise.all(this.#settlements));
 
   /**
    * @param {Member[]} members
    * @param {Host} host
-   * @param {(member: Member, outcome: Outcome) => void} end
+   * @param {(member: Member, outcome: Outcome) => Promise<unknown> | undefined} end
    */
   constructor(members, host, end) {
     this.members = members;
@@ -200,13 +205,14 @@ class Call {
 
   /** The leases are kept until the code stops or the process ends. */
   onHung() {
-    const { supervisor, showToHooks, report } = this.#host.context;
+    const { supervisor, showToHooks, report, hung } = this.#host.context;
     const [error, { job }] = [new JobAborted('time-limit'), this.members[0]];
     showToHooks(error, job);
-    if (!supervisor || this.#hasEnded) return;
+    if (this.#hasEnded) return;
     this.#isHung = true;
     report(error, job);
-    for (const { id } of this.#call.jobs) supervisor.send({ type: 'hung', id });
+    if (supervisor) for (const { id } of this.#call.jobs) supervisor.send({ type: 'hung', id });
+    else hung.add(this.#giveBackHung);
     this.#freeSlot(false);
   }
 
@@ -229,14 +235,15 @@ class Call {
     if (this.#hasEnded) return;
     this.#hasEnded = true;
     this.#running.cancel();
+    this.#host.context.hung.delete(this.#giveBackHung);
     const error = outcome.failed ? outcome.error : undefined;
     const text = outcome.failed && !(error instanceof TryAgain) ? failureText(error) : '';
     let isReported = this.#isHung;
     for (const [at, ending] of this.#call.endings(outcome).entries()) {
       if (ending.failed && (ending.isShared || (this.#isHung && ending.error === error))) {
-        this.#end(this.members[at], { ...ending, shared: { text, isReported } });
+        this.#settlements.push(this.#end(this.members[at], { ...ending, shared: { text, isReported } }));
         isReported = true;
-      } else this.#end(this.members[at], ending);
+      } else this.#settlements.push(this.#end(this.members[at], ending));
     }
     this.#freeSlot(!outcome.failed);
   }

@@ -39,6 +39,7 @@ const { textOrBytes } = require('./words.js');
  * @property {AbortSignal} closing Ends the attempts to acknowledge or give back.
  * @property {number} renewInterval
  * @property {import('./lease-keeper.js').LeaseKeeper} keeper
+ * @property {Set<() => Promise<unknown>>} hung Without a supervisor, these give back the hung jobs when the worker stops.
  * @property {import('./processes/link.js').SupervisorLink} [supervisor]
  */
 
@@ -93,7 +94,7 @@ class Delivery {
   #running;
   /** @type {Ending | undefined} */
   #ending;
-  /** Whether its code has not stopped at the time limit, under a supervisor. */
+  /** Whether its code has not stopped at the time limit. */
   #isHung = false;
   /** @type {(hasSucceeded: boolean) => void} */
   #freeSlot = () => {};
@@ -103,6 +104,8 @@ class Delivery {
   #loss;
   /** @type {Outcome | undefined} */
   #outcome;
+  /** @type {Promise<boolean> | undefined} Resolves when the job is settled. */
+  #delivered;
   /** @type {(outcome: Outcome) => void} */
   #finish = () => {};
   /** @type {AbortController | undefined} Ends the wait for room for a successor. */
@@ -148,7 +151,8 @@ class Delivery {
   run(prepare) {
     return new Promise((resolve) => {
       this.#freeSlot = resolve;
-      this.#deliver(prepare).then(resolve);
+      this.#delivered = this.#deliver(prepare);
+      this.#delivered.then(resolve);
     });
   }
 
@@ -194,13 +198,18 @@ class Delivery {
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
   onHung() {
-    const { supervisor, showToHooks } = this.#context;
+    const { supervisor, showToHooks, hung } = this.#context;
     const error = new JobAborted('time-limit');
     showToHooks(error, this.#job);
-    if (!supervisor || this.#outcome) return;
+    if (this.#outcome) return;
     this.#isHung = true;
     this.report(error);
-    supervisor.send({ type: 'hung', id: this.id });
+    if (supervisor) supervisor.send({ type: 'hung', id: this.id });
+    else {
+      const giveBack = async () => (this.abandon('time-limit'), this.#delivered);
+      hung.add(giveBack);
+      this.#delivered?.then(() => hung.delete(giveBack));
+    }
     this.#freeSlot(false);
   }
 

@@ -496,7 +496,7 @@ export class Worker extends EventEmitter {
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
     options?: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data>,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
-  /** Surrounds each job, for logging, tracing and reports: call and await `next`. */
+  /** Surrounds each job, for logging, tracing and reports. The job ends when both the hook and `next` have. */
   around(hook: Hook): this;
   around(hook: (job: Job, next: () => Promise<unknown>) => unknown): this;
   /** Makes a task of this worker periodic. While it runs, the newest version of the application keeps the cluster's schedules as it declares them. */

@@ -15,7 +15,6 @@ const LONG_RUN = 300_000;
  * @typedef {import('./client.js').Job} Job
  * @typedef {object} Owner
  * @property {(reason: 'time-limit') => void} abort
- * @property {(reason: 'time-limit') => void} abandon
  * @property {() => void} onHung
  */
 
@@ -31,12 +30,11 @@ class Running {
    * @param {Owner} owner
    * @param {object} holder What the lease keeper knows the code by.
    */
-  run({ handler, timeLimit }, { keeper, supervisor }, owner, holder) {
+  run({ handler, timeLimit }, { keeper }, owner, holder) {
     if (timeLimit === undefined) return keeper.run(holder, timeLimit, () => inOwnContext(handler));
     const limit = new TimeLimit(timeLimit, {
       extraTime: () => keeper.extraTime(holder),
-      // Only the end of its process stops a handler that ignores the signal, and that needs a supervisor.
-      onOverdue: () => (supervisor ? owner.abort('time-limit') : owner.abandon('time-limit')),
+      onOverdue: () => owner.abort('time-limit'),
       onHung: () => owner.onHung(),
       hasSubprocess: (since) => keeper.hasSubprocess(holder, since),
     });

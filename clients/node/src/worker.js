@@ -4,6 +4,7 @@
 
 const { EventEmitter, setMaxListeners } = require('node:events');
 
+const { callHook } = require('./around.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Callers } = require('./callers.js');
 const { Capacity } = require('./capacity.js');
@@ -121,7 +122,7 @@ class Worker extends EventEmitter {
     if (!(deployWindow >= 0)) throw new TypeError(`deployWindow must be a number of milliseconds, not ${deployWindow}`);
     const keeper = new LeaseKeeper(this.#connection, this.disque[CLUSTER]);
     const showToHooks = (error, job) => void this.#showToHooks(error, job);
-    this.#context = { disque: this.disque, report, showToHooks, closing, keeper, deployWindow, renewInterval: positive('renewInterval', renewInterval) };
+    this.#context = { disque: this.disque, report, showToHooks, closing, keeper, hung: new Set(), deployWindow, renewInterval: positive('renewInterval', renewInterval) };
     setMaxListeners(Infinity, closing);
   }
 
@@ -334,7 +335,8 @@ class Worker extends EventEmitter {
     for (const delivery of this.#slots.deliveries()) delivery.abort('shutdown');
     await atMost(this.#slots.freed(), CLEANUP);
     for (const delivery of this.#slots.deliveries()) delivery.abandon('shutdown');
-    await atMost(this.#slots.freed(), this.disque[CLUSTER].replyTimeout);
+    const hung = [...this.#context.hung].map((giveBack) => giveBack());
+    await atMost(Promise.all([this.#slots.freed(), ...hung]), this.disque[CLUSTER].replyTimeout);
   }
 
   async #loop(signal) {
@@ -623,7 +625,7 @@ class Worker extends EventEmitter {
     if (this.#around.length === 0) return refuseGenerator(await this.#callers.run(() => handler(job)));
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
-    await this.#callers.run(this.#around.reduceRight((next, hook) => async () => refuseGenerator(await hook(job, next)), innermost));
+    await this.#callers.run(this.#around.reduceRight((next, hook) => () => callHook(hook, job, next), innermost));
     return result;
   }
 

@@ -8,7 +8,7 @@ import { z } from 'zod';
 import { GiveUp, Worker } from '../src/index.js';
 import { capture } from '../src/testing.js';
 import { eventually } from './servers.js';
-import { single } from './setup.js';
+import { aborted, single } from './setup.js';
 import { serve } from './workers.js';
 
 const throwing = (error) => () => Promise.reject(error);
@@ -26,7 +26,7 @@ test('it is called once for each way to a dead letter, and for no other end', as
   await disque.add('foreign', data);
   await task('gives-up', throwing(new GiveUp())).enqueue(data);
   await task('type', throwing(new RangeError()), { giveUpOn: RangeError }).enqueue(data);
-  await task('slow', () => new Promise(() => {}), { timeLimit: 20, maxAttempts: 2 }).enqueue(data);
+  await task('slow', (_, job) => aborted(job), { timeLimit: 20, maxAttempts: 2 }).enqueue(data);
   await task('callback', () => {}).enqueue(data, { after: [last], onlyIfSucceeded: true });
   const recovers = await task('recovers', (_, job) => assert.equal(job.failures, 4)).enqueue(data);
   serve(t, worker);

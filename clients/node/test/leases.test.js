@@ -7,6 +7,7 @@ import { connect, createServer } from 'node:net';
 import { describe, test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
+import { Worker } from '../src/index.js';
 import { cluster, eventually, renewals } from './servers.js';
 import { aborted, allDone, client, latch, single, work } from './setup.js';
 
@@ -260,7 +261,7 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     assert.equal(runs, 1);
   });
 
-  test('the time limit fails the job and frees its slot', async (t) => {
+  test('a hung job frees its slot, and fails when the worker stops', async (t) => {
     const { address, disque } = await single(t);
     await disque.command('QCONF', 'SET', 'q', 'max-deliveries', 1);
     await disque.add('q', 'hangs');
@@ -281,6 +282,26 @@ describe('leases', { concurrency: true, timeout: 60_000 }, () => {
     );
     assert.match((await disque.deadLetters('q'))[0].lastError, /time limit/);
   });
+
+  for (const chunking of [{}, { chunk: 2 }]) {
+    test(`a hung ${chunking.chunk ? 'chunk' : 'task'} is retried only when its code or its worker stops`, async (t) => {
+      const { address, disque } = await single(t);
+      const [releases, errors] = [[], []];
+      const worker = new Worker(address, { renewInterval: 100 }).on('error', (error) => errors.push(error));
+      const hang = () => new Promise((resolve) => releases.push(resolve));
+      const { id } = await worker.task('q', hang, { timeLimit: 10, backoff: 0, ...chunking }).enqueue();
+      const running = worker.run();
+      t.after(() => worker.stop());
+      for (const attempt of [1, 2]) {
+        await eventually(() => errors.length >= attempt, 'the job is hung');
+        const before = await renewals(disque);
+        await eventually(async () => releases.length > attempt || (await renewals(disque)) > before, 'it is renewed');
+        assert.deepEqual([releases.length, (await disque.show(id)).nacks], [attempt, attempt - 1]);
+        await (attempt === 1 ? releases[0]() : Promise.all([worker.stop(), running]));
+      }
+      assert.equal((await disque.show(id)).nacks, 2);
+    });
+  }
 
   test('a job that was given back is not renewed or acknowledged', async (t) => {
     const { address, disque } = await single(t);

@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { test } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 import { Worker } from '../src/index.js';
 import { eventually } from './servers.js';
@@ -71,15 +72,30 @@ test('hooks see a time limit once, whether or not the task stops', async (t) => 
     await worker.task('hangs', () => release, options).enqueue(),
   ];
   serve(t, worker);
-  for (const handle of handles) await assert.rejects(handle.result(), /time limit/);
   await eventually(() => seen.length === 2, 'the hooks have seen both');
   release.resolve();
+  for (const handle of handles) await assert.rejects(handle.result(), /time limit/);
   await worker.stop();
   assert.deepEqual(seen, [
     ['obeys', 'time-limit'],
     ['hangs', 'time-limit'],
   ]);
 });
+
+for (const [name, hook] of Object.entries({
+  'returns at once': (_, next) => void next(),
+  'drops a derived promise': (_, next) => void next().catch(() => {}),
+  'ends after the task': async (_, next) => (next(), await sleep(100)),
+})) {
+  test(`a task has its own outcome under a hook that ${name}, without awaiting next`, async (t) => {
+    const worker = new Worker((await single(t)).address).around(hook);
+    const run = async (fails) => (await sleep(10), fails ? Promise.reject(new RangeError('no')) : 'done');
+    const task = worker.task('q', run, { maxAttempts: 1 });
+    serve(t, worker);
+    await assert.rejects((await task.enqueue(true)).result(), /RangeError: no/);
+    assert.equal(await (await task.enqueue(false)).result(), 'done');
+  });
+}
 
 test('a job that is given back at a shutdown leaves no timer of its limit', async (t) => {
   const { address, disque } = await single(t);

@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 
 import { TryAgain, Worker } from '../src/index.js';
 import { eventually } from './servers.js';
-import { infoNumber, latch, single } from './setup.js';
+import { aborted, infoNumber, latch, single } from './setup.js';
 import { serve } from './workers.js';
 
 describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
@@ -56,7 +56,7 @@ describe('task options', { concurrency: 4, timeout: 120_000 }, () => {
       [{ retryOn: Outage, giveUpOn: Banned }, () => Promise.reject(new Banned('no')), 1],
       [{ giveUpOn: [Banned] }, () => Promise.reject(new Outage('no')), 3],
       [{ giveUpOn: Error }, () => Promise.reject(new TryAgain('busy')), 3],
-      [{ retryOn: [], timeLimit: 10 }, () => latch(), 3],
+      [{ retryOn: [], timeLimit: 10 }, (_, job) => aborted(job), 3],
     ];
     const handles = await Promise.all(
       cases.map(([options, run], n) => worker.task(`q${n}`, run, { maxAttempts: 3, backoff: 1, ...options }).enqueue()),

@@ -56,13 +56,14 @@ class AsynchronousHooks(WorkerTest):
         async def slow(hangs: bool):
             with contextlib.suppress(*[asyncio.CancelledError] * hangs):
                 await asyncio.Event().wait()
-            await asyncio.Event().wait()
+            while len(self.events) < 2:
+                await asyncio.sleep(0.01)
 
         self.worker.around(self.transaction)
         self.start()
         for count, hangs in enumerate([False, True], 1):
             self.assertRaisesRegex(disque.JobFailed, "time-limit", slow.enqueue(hangs).result, PATIENCE)
-            eventually(lambda count=count: self.events == ["rollback JobAborted"] * count, "the hook has seen it")
+            eventually(lambda count=count: self.events.count("rollback JobAborted") == count, "the hook has seen it")
 
     def test_a_worker_that_cannot_use_a_hook_refuses_to_start_but_still_enqueues(self):
         class Session(contextlib.AbstractAsyncContextManager):

@@ -26,7 +26,6 @@ if not settings.configured:
     django.setup()
 
 release = threading.Event()
-returned = threading.Event()
 ID = uuid.UUID(int=7)
 
 
@@ -49,8 +48,7 @@ def wait():
 @task
 @disque.django.options(time_limit=0.05)
 def slow():
-    release.wait()
-    returned.set()
+    disque.current_job().cancellation.wait(PATIENCE)
 
 
 @disque.django.options(attempts=2, backoff=0.01)
@@ -220,8 +218,6 @@ class Backend(WorkerTest):
     def test_a_time_limit_is_an_attempt_and_its_failure_is_final(self):
         stop = self.start()
         result = finished(slow.enqueue())
-        release.set()
-        self.assertTrue(returned.wait(PATIENCE))
         stop()
         self.assertEqual((finished(result).status, result.attempts), ("FAILED", 1))
         self.assertEqual([error.exception_class for error in result.errors], [disque.JobAborted])

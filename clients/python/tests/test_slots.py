@@ -186,18 +186,24 @@ class Threads(ServerTest):
         id = self.check_signal("shutdown", lambda worker, id: worker.stop(), grace=0)
         self.assertEqual([job.id for job in self.disque.fetch("q", timeout=PATIENCE)], [id])
 
-    def test_time_limit_fails_the_job_and_frees_its_slot(self):
+    def test_a_hung_job_frees_its_slot_and_fails_only_when_its_code_stops(self):
         self.disque.set_policy("slow", max_deliveries=1)
         worker = self.make_worker(time_limit=600)
         worker.on("slow", time_limit=0.1)(self.hang)
         worker.on("q")(lambda job: "free")
         self.start(worker)
-        self.assertRaises(disque.JobFailed, self.disque.call, "slow", "x", timeout=PATIENCE)
+        id = self.disque.add("slow", "x")
         job = self.next_event()
+        self.assertEqual(self.disque.call("q", "x", timeout=PATIENCE), b"free")
         self.assertEqual(pickle.loads(pickle.dumps(job)).cancellation.reason, "time-limit")
         self.assertNotIn("cancellation", str(dataclasses.asdict(job)))
+        self.disque.command("CONFIG", "RESETSTAT")
+        is_renewed = lambda: b"cmdstat_working" in self.disque.command("INFO", "commandstats")  # noqa: E731
+        eventually(lambda: self.disque.dead_letters("slow") or is_renewed(), "its lease is renewed")
+        self.assertEqual(self.disque.dead_letters("slow"), [])
+        self.release.set()
+        eventually(lambda: self.disque.dead_letters("slow"), f"{id} is dead-lettered")
         self.assertIn("time-limit", self.disque.dead_letters("slow")[0].last_error)
-        self.assertEqual(self.disque.call("q", "x", timeout=PATIENCE), b"free")
 
     def test_invalid_settings_are_refused(self):
         self.assertRaises(ValueError, self.make_worker, time_limit=0)

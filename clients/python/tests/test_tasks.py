@@ -83,7 +83,7 @@ class Threads(WorkerTest):
         stop = self.start()
         for _ in range(3):
             self.assertTrue(started.acquire(timeout=PATIENCE))
-        eventually(lambda: self.has_logged("aborted: time-limit"), "the limit has passed")
+        eventually(lambda: self.has_logged("aborted: time-limit") or self.has_logged("runs on"), "the limit has passed")
         stop()
         for reason, handle in handles.items():
             self.assertRaisesRegex(disque.JobFailed, "dead", handle.result, 0)

@@ -209,6 +209,8 @@ class AsyncSlots:
             outcome = await self._observed(delivery, self._invoke(delivery.job))
             if delivery.aborted == "time-limit" and outcome.error:
                 await self._run(self._process.await_background(delivery))
+            elif delivery.aborted == "time-limit" and self._process.is_hung(delivery):
+                return Outcome(error=JobAborted("time-limit"))  # The hooks have seen this failure already.
             return outcome
         finally:
             if delivery.timer:
@@ -270,5 +272,5 @@ class AsyncSlots:
         self._unsettled.discard(delivery)
 
     def _should_abandon(self, delivery: TaskDelivery) -> bool:
-        """Under a supervisor, a job keeps its lease until its code has stopped, if need be with the process."""
-        return time.monotonic() >= delivery.abandon_at and (self._is_closed or not self._process.is_supervised)
+        """A job keeps its lease until its code has stopped, if need be with the process."""
+        return self._is_closed and time.monotonic() >= delivery.abandon_at

@@ -101,6 +101,8 @@ class Slots:
                 self._on_time_limit(delivery)
             if self._process.is_hung(delivery):
                 self._threads.discard(delivery.thread)
+                if not self._process.is_supervised:
+                    self._overdue.add(delivery.thread)
         for chore in self._process.poll(self._core, size):
             self._start("disque-chore", partial(self._run_chore, chore))
         self._threads = {thread for thread in self._threads if thread.is_alive()}
@@ -162,13 +164,10 @@ class Slots:
             self._stopping.set()
 
     def _on_time_limit(self, delivery: LockedDelivery) -> None:
-        """Under a supervisor the job keeps its lease until its code has stopped, if need be with the process."""
+        """The job keeps its lease until its code has stopped, if need be with the process."""
         delivery.is_overdue = True
         delivery.hung_at = stack_of(delivery.thread)
-        if self._process.is_supervised:
-            delivery.job.cancellation.set("time-limit")
-        else:
-            self._abandon(delivery, "time-limit")
+        delivery.job.cancellation.set("time-limit")
 
     def _abandon(self, delivery: LockedDelivery, reason: Reason) -> None:
         """A thread cannot be killed, so it is left to its handler."""
