@@ -95,6 +95,17 @@ class CeleryBroker(unittest.TestCase):
         eventually(lambda: self.counts()["killed"] == 1, "another worker does it")
         self.assertEqual(self.counts()["begin-killed"], 2)
 
+    def test_a_task_that_the_worker_cannot_run_becomes_a_dead_letter(self) -> None:
+        self.app.app.send_task("newer", ["secret"], ignore_result=True)
+        self.app.work.apply_async(("secret",), serializer="pickle", ignore_result=True)
+        self.assertEqual(self.app.work.delay("known").get(timeout=20), "known")
+        with Disque(self.server.address) as client:
+            eventually(lambda: len(client.dead_letters("celery")) == 2, "both are dead letters")
+            letters = client.dead_letters("celery")
+            client.ack(*(letter.id for letter in letters))
+        expected = ["ContentDisallowed: the task's message is invalid", "NotRegistered: 'newer'"]
+        self.assertEqual(sorted(letter.last_error for letter in letters), expected)
+
     def test_a_cancelled_message_does_not_end_the_renewal_of_other_leases(self) -> None:
         with self.app.app.connection_for_write() as connection:
             client, leases = connection.default_channel.disque, connection.transport.leases

@@ -116,6 +116,7 @@ class Channel(virtual.Channel):
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
         self.revocations = Revocations(self.disque, self.prefix, self.ttl)
         self.unacked_queues: set[str] = set()
+        self._refusals: dict[str, str] = {}
         self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
 
     @property
@@ -313,8 +314,7 @@ class Channel(virtual.Channel):
                 self.Message(message, channel=self)
         except Exception as error:
             log.error("job %s of %s is dead-lettered: %s", job.id, job.queue, error)
-            self.leases.release([job.id])
-            self.disque.nack(job.id, dead=True, reason=str(error))
+            self._dead_letter(job.id, str(error))
             return None
         if no_ack:
             self.end(job.id)
@@ -363,14 +363,24 @@ class Channel(virtual.Channel):
         self.leases.held.pop(id, None)
         self.disque.ack(id)
 
+    def note_refusal(self, id: str, reason: str) -> None:
+        """The worker cannot run this message, so `finish` is to dead-letter it."""
+        self._refusals[id] = reason
+
     def finish(self, id: str) -> None:
         """`end` for a message that its consumer has got. After an outage it would run again, so a thread keeps trying."""
         survivors.release(id)
+        if reason := self._refusals.pop(id, None):
+            return self._dead_letter(id, reason)
         try:
             self.end(id)
         except OUTAGES:
             survivors.acknowledge(id, self.disque)
             raise
+
+    def _dead_letter(self, id: str, reason: str) -> None:
+        self.leases.release([id])
+        self.disque.nack(id, dead=True, reason=reason)
 
     def give_back(self, *ids: str, failed: bool) -> None:
         """Messages are for somebody else. One that did not fail does not count as a try."""
@@ -623,8 +633,9 @@ _extend_producer()
 def _extend_worker() -> None:
     """Does nothing in a process that has not loaded Celery's worker."""
     if mingle := getattr(sys.modules.get("celery.worker.consumer.mingle"), "Mingle", None):
-        from ._celery import _scheduled as _celery_scheduled
+        from ._celery import _refusals as _celery_refusals, _scheduled as _celery_scheduled
 
+        _celery_refusals.install()
         _celery_scheduled.install()
         # With mingle, a starting worker learns the revoked tasks from the others. Celery allows it by the name of the driver.
         mingle.compatible_transports = {*mingle.compatible_transports, Transport.driver_type}
