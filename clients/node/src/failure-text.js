@@ -1,11 +1,12 @@
-// What a handler has thrown, as the text that is stored with its job or logged. Only types, messages and stacks are
-// read: other properties may be secrets, such as the headers in the error of an HTTP client.
+// What a handler has thrown, as the text that is stored with its job or logged. Only types, messages, codes and stacks
+// are read: other properties may be secrets, such as the headers in the error of an HTTP client.
 
 'use strict';
 
 const { types } = require('node:util');
 
 const { GiveUp, JobAborted } = require('./errors.js');
+const { isPlain } = require('./json.js');
 const { fitTrace } = require('./traces.js');
 
 /** The limit of NACK REASON. */
@@ -17,6 +18,8 @@ const MIN_WRAPPER = 256;
 const MAX_WORDS_BEFORE_CAUSE = 12;
 /** How many causes, and how many members of an `AggregateError`, are described. */
 const MAX_NESTED = 4;
+/** The properties that describe a thrown object without a message. */
+const CODES = ['code', 'status', 'statusCode'];
 const UNDESCRIBED = 'Error: a value that cannot be described';
 
 /**
@@ -89,21 +92,30 @@ function headline(error, depth = 0) {
 }
 
 /**
- * Stored `ERROR` filters rely on this name, also for a subclass that has only inherited it.
+ * A name that is only inherited from a base class would put the failures of different classes into one group.
  *
  * @param {any} error
  * @returns {string}
  */
-const nameOf = (error) => (typeof error?.name === 'string' ? error.name : 'Error');
+function nameOf(error) {
+  const name = typeof error?.name === 'string' ? error.name : 'Error';
+  if (Object(error) !== error || isPlain(error)) return name;
+  const isStated = [error, Object.getPrototypeOf(error)].some((each) => Object.hasOwn(each, 'name'));
+  return isStated || !hasMessage(error) ? name : error.constructor?.name || name;
+}
 
 /** A primitive value is its own message. @param {any} error */
 const hasMessage = (error) =>
   Object(error) !== error || error instanceof Error || types.isNativeError(error) || typeof error.message === 'string';
 
+/** @param {unknown} value */
+const isCode = (value) => typeof value === 'number' || (typeof value === 'string' && /^[\w ./-]{1,64}$/.test(value));
+
 /** @param {any} error */
 function messageOf(error) {
-  if (!hasMessage(error)) return `a thrown ${error.constructor?.name || 'Object'} without a message`;
-  return String(Object(error) === error ? error.message : error);
+  if (hasMessage(error)) return String(Object(error) === error ? error.message : error);
+  const codes = CODES.filter((name) => isCode(error[name])).map((name) => `${name} ${error[name]}`);
+  return `a thrown ${error.constructor?.name || 'Object'} ${codes.length > 0 ? `with ${codes.join(', ')}` : 'without a message'}`;
 }
 
 /**

@@ -4,6 +4,8 @@
 
 const { types } = require('node:util');
 
+const { stringifyExactly } = require('./integers.js');
+
 /** The limit of ACKJOB RESULT. */
 const MAX_RESULT_BYTES = 64 * 1024;
 
@@ -36,11 +38,10 @@ function refuseOpaque(value) {
 /** JSON in which nothing is dropped but undefined properties. Undefined itself becomes null. @param {unknown} value */
 function exactJson(value) {
   if (value === undefined || value === null) return 'null';
-  return JSON.stringify(value, (_, each) => {
+  return stringifyExactly(value, (_, each) => {
     refuseOpaque(each);
     const isLost = ['function', 'symbol'].includes(typeof each) || (typeof each === 'number' && !Number.isFinite(each));
     if (isLost) throw new TypeError(`${typeof each === 'number' ? each : `a ${typeof each}`} cannot be sent as JSON`);
-    return each;
   });
 }
 

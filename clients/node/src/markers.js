@@ -2,6 +2,8 @@
 
 'use strict';
 
+const { parseExactly } = require('./integers.js');
+
 /** In the JSON object of a Python model, this key lists the fields that have a value although they were never set. */
 const UNSET = '$disque.unset';
 /** Follows the data of a typed job that has no generated key, by which a worker could tell it from a plain job. */
@@ -14,8 +16,8 @@ const unsetFields = new WeakMap();
 
 /** Parses JSON, and leaves out the markers. @param {string} text */
 function parseData(text) {
-  if (!text.includes(UNSET)) return JSON.parse(text);
-  return JSON.parse(text, (_, value) => {
+  if (!text.includes(UNSET)) return parseExactly(text);
+  return parseExactly(text, (_, /** @type {any} */ value) => {
     const names = value?.[UNSET];
     if (Array.isArray(names) && names.length > 0 && names.every((name) => Object.hasOwn(value, name))) {
       Reflect.deleteProperty(value, UNSET);

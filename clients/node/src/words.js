@@ -4,6 +4,7 @@
 
 const { types } = require('node:util');
 
+const { stringifyExactly } = require('./integers.js');
 const { refuseOpaque } = require('./json.js');
 const { given } = require('./options.js');
 
@@ -48,7 +49,7 @@ function textOrBytes(value) {
 /** @param {unknown} value */
 function encodeBody(value) {
   refuseOpaque(value);
-  const body = textOrBytes(value) ?? JSON.stringify(value);
+  const body = textOrBytes(value) ?? stringifyExactly(value);
   if (body === undefined) throw new TypeError(`a body must be text, bytes or a JSON value, not ${typeof value}`);
   return body;
 }

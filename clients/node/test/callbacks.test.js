@@ -129,7 +129,7 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     ]) {
       await assert.rejects(callback.result(), { name: 'JobFailed' });
       const { attempt, error } = await callback.status();
-      assert.deepEqual([attempt, error.split('\n')[0]], [1, `Error: ${text}`]);
+      assert.deepEqual([attempt, error.split('\n')[0]], [1, `GiveUp: ${text}`]);
     }
     await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
   });

@@ -7,7 +7,6 @@ import { inspect } from 'node:util';
 import { z } from 'zod';
 
 import { Worker } from '../src/index.js';
-import { decodeBody } from '../src/tasks/body.js';
 import { capture } from '../src/testing.js';
 import { eventually } from './servers.js';
 import { single } from './setup.js';
@@ -299,10 +298,18 @@ test('a field that a worker does not know leaves the job of a task for a newer w
   assert.deepEqual(await handle.result(), data);
 });
 
-test('an integer from another language that JavaScript rounds causes a warning', (t) => {
-  const warn = t.mock.method(process, 'emitWarning', () => {});
-  decodeBody('{"text":"1234567890123456789","fraction":0.12345678901234567,"exact":1234567890123456800}');
-  assert.equal(warn.mock.callCount(), 0);
-  decodeBody('{"ids":[1234567890123456789]}');
-  assert.match(warn.mock.calls[0].arguments[0], /send it as a string/);
+test('an integer that a number would round arrives as a BigInt, and is passed on exactly', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address);
+  const body = '{"ids":[1234567890123456789,-9007199254740993],"text":"\\"1234567890123456789","numbers":[0.12345678901234566,1700000000000000000,9007199254740991]}';
+  const expected = { ...JSON.parse(body), ids: [1234567890123456789n, -9007199254740993n] };
+  const echo = worker.task('echo', (data) => data);
+  const checked = worker.task('checked', ({ ids }) => ids, { schema: z.object({ ids: z.array(z.bigint()) }) });
+  serve(t, worker);
+  assert.equal(String(await disque.call('echo', body)), body);
+  assert.deepEqual(await disque.call('echo', expected, { json: true }), expected);
+  const first = await checked.enqueue(expected);
+  assert.deepEqual(await first.result(), expected.ids);
+  assert.deepEqual(await (await echo.enqueue(expected, { after: [first] })).result(), expected);
+  await assert.rejects(echo.enqueue({ id: 7n }), /id is a BigInt that would arrive as a number/);
 });

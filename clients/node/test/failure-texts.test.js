@@ -61,7 +61,7 @@ test('the first line names the root cause, unless the message does', async (t) =
     [new Error('no sync', { cause: 'busy' }), 'Error: no sync (caused by Error: busy)'],
     [new Error('no sync', { cause: new Error('502', { cause: {} }) }), 'Error: no sync (caused by Error: 502)'],
     [new Error('no sync: refused', { cause: refused }), 'Error: no sync: refused'],
-    [new GiveUp('no address', { cause: refused }), 'Error: no address'],
+    [new GiveUp('no address', { cause: refused }), 'GiveUp: no address'],
     [new Error(query, { cause: refused }), `Error: ${query} (caused by Error: refused)`],
   ];
   const statuses = await failures(
@@ -82,14 +82,14 @@ test('the first line has the name of an error, and the reason and the cause of a
   class NoAddress extends GiveUp {}
   const cause = new CardDeclined('no');
   const cases = [
-    [cause, 'Error: no'],
-    [new NoAddress('no'), 'Error: no'],
+    [cause, 'CardDeclined: no'],
+    [new NoAddress('no'), 'NoAddress: no'],
     [new Named('no'), 'Chosen: no'],
     [new (class extends RangeError {})('no'), 'RangeError: no'],
     [new DOMException('no', 'TimeoutError'), 'TimeoutError: no'],
     [new TryAgain('busy'), 'busy'],
-    [new TryAgain('busy', { cause }), 'busy (caused by Error: no)'],
-    [new GiveUp('', { cause }), 'Error: (caused by Error: no)'],
+    [new TryAgain('busy', { cause }), 'busy (caused by CardDeclined: no)'],
+    [new GiveUp('', { cause }), 'GiveUp: (caused by CardDeclined: no)'],
     [new Error("no 'to'", { cause: new TypeError("'to'") }), "Error: no 'to' (caused by TypeError: 'to')"],
   ];
   const statuses = await failures(

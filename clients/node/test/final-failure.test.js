@@ -48,7 +48,7 @@ test('an error in it is reported and changes nothing', async (t) => {
   const worker = new Worker((await single(t)).address, { concurrency: 1 });
   const task = worker.task('q', throwing(new GiveUp('no')), { onFinalFailure: throwing(new Error('hook')) });
   const errors = serve(t, worker);
-  for (let n = 0; n < 2; n++) await assert.rejects((await task.enqueue()).result(), /dead: Error: no/);
+  for (let n = 0; n < 2; n++) await assert.rejects((await task.enqueue()).result(), /dead: GiveUp: no/);
   await eventually(() => errors.length === 4, 'the errors are reported');
   assert.equal(errors.map(({ message }) => message).join(), 'no,hook,no,hook');
   assert.throws(() => worker.task('other', () => {}, { onFinalFailure: 'mark' }), /must be a function/);

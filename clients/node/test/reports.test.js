@@ -14,10 +14,19 @@ import { serve } from './workers.js';
 test('any thrown value is described by its type and message', async (t) => {
   const worker = new Worker((await single(t)).address);
   const cases = [
-    [{ status: 502, body: { code: 'busy' } }, /^Error: a thrown Object without a message$/],
+    [{ status: 502, body: { code: 'busy' } }, /^Error: a thrown Object with status 502$/],
+    [
+      { code: 'ECONNRESET', statusCode: 503, token: 'x' },
+      /^Error: a thrown Object with code ECONNRESET, statusCode 503$/,
+    ],
+    [{ code: { secret: 1 } }, /^Error: a thrown Object without a message$/],
+    [new (class CardDeclined extends Error {})('no'), /^CardDeclined: no\n/],
+    [new (class BadAmount extends RangeError {})('no'), /^BadAmount: no\n/],
+    [Object.assign(new (class Minified extends Error {})('no'), { name: 'Stated' }), /^Stated: no\n/],
+    [new DOMException('no', 'TimeoutError'), /^TimeoutError: no\n/],
     [{ message: 'declined', code: 51 }, /^Error: declined$/],
     [{ name: 'CardError', message: 'declined' }, /^CardError: declined$/],
-    [new Response(), /^Error: a thrown Response without a message$/],
+    [new Response(), /^Error: a thrown Response with status 200$/],
     [404, /^Error: 404$/],
     [null, /^Error: null$/],
     [
@@ -34,7 +43,15 @@ test('any thrown value is described by its type and message', async (t) => {
   serve(t, worker);
   for (const [index, [, error]] of cases.entries())
     await assert.rejects((await task.enqueue(index)).result(), { error });
-  await assert.rejects((await task.enqueue(1, { lease: 0 })).result(), /declined/);
+  await assert.rejects(
+    (
+      await task.enqueue(
+        cases.findIndex(([{ message }]) => message === 'declined'),
+        { lease: 0 },
+      )
+    ).result(),
+    /declined/,
+  );
 });
 
 test('a task is prepared until it is committed', async (t) => {

@@ -19,7 +19,7 @@ PYTHON_NAMES = {"UTC": UTC, "datetime": datetime, "timedelta": timedelta, "b64en
 NODE_WORKER = """
 const { Worker } = await import(`${process.env.DISQUE_NODE_PACKAGE}/src/index.mjs`);
 const worker = new Worker(process.argv[1]);
-worker.task('node', ({ value }) => JSON.stringify(value));
+worker.task('node', ({ value }) => (typeof value === 'bigint' ? `${value}n` : JSON.stringify(value)));
 await worker.run();
 """
 PYTHON_WORKER = """

@@ -8,9 +8,9 @@
 'use strict';
 
 const { isJobId } = require('../ids.js');
+const { parseExactly } = require('../integers.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
-const { warnOnce } = require('../options.js');
 
 /** @typedef {[queue: string, id: string]} Member */
 /** @typedef {{ members: Member[], onlyIfSucceeded?: boolean }} Batch What a callback waits for. */
@@ -37,25 +37,11 @@ function encodeBody(json, batch) {
  */
 function decodeBody(text) {
   const onlyIfSucceeded = text.startsWith('{"$after":') && text.endsWith(ONLY_IF_SUCCEEDED);
-  const data = JSON.parse(onlyIfSucceeded ? text.slice(0, -ONLY_IF_SUCCEEDED.length) : text);
-  warnOfRoundedInteger(text);
+  const data = parseExactly(onlyIfSucceeded ? text.slice(0, -ONLY_IF_SUCCEEDED.length) : text);
   if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
   const isEnvelope =
     Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
   return isEnvelope ? { data: data.$body, batch: { members: data.$after, onlyIfSucceeded } } : { data };
-}
-
-/**
- * Other languages send integers that a number cannot hold. An error would stop the tasks that do not need them exact.
- *
- * @param {string} json
- */
-function warnOfRoundedInteger(json) {
-  if (!/\d{16}/.test(json)) return;
-  const numbers = json.replace(/"[^"\\]*(?:\\.[^"\\]*)*"/g, '').match(/[\d.eE+-]+/g) ?? [];
-  if (numbers.some((text) => /^-?\d+$/.test(text) && String(Number(text)) !== text)) {
-    warnOnce('DISQUE_ROUNDED_INTEGER', "a task's data has an integer that JavaScript rounds; send it as a string");
-  }
 }
 
 /** @param {string} body */

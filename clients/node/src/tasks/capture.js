@@ -12,6 +12,7 @@ const { given, refuseUnknown } = require('../options.js');
 const { rerunKeys, secondKey } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
+const { parseExactly } = require('../integers.js');
 const { decodeBody } = require('./body.js');
 const { ChunkCall } = require('./chunks.js');
 const { taskOf } = require('./partitions.js');
@@ -291,7 +292,7 @@ class CapturedHandle {
       );
     const result = this.#find()?.result;
     if (result === undefined) throw new NoResult(`job ${this.id} is done, but has no result`);
-    return JSON.parse(String(result));
+    return parseExactly(String(result));
   }
 
   /** @returns {Promise<TaskStatus>} */

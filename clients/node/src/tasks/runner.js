@@ -7,6 +7,7 @@ const { DisqueError, GiveUp, ResultDiscarded, Snooze, TryAgain } = require('../e
 const { headline, headlineWithCause, membersOf } = require('../failure-text.js');
 const { inOwnContext, refuseGenerator } = require('../handlers.js');
 const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
+const { stringifyExactly } = require('../integers.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
 const { NO_RESULT } = require('../markers.js');
@@ -343,7 +344,7 @@ function errorClasses(name, option) {
 function unwrap(job) {
   try {
     const { data, batch, isBarrier } = job.body.includes('"$') ? decodeBody(String(job.body)) : {};
-    if (batch) job.body = Buffer.from(JSON.stringify(data));
+    if (batch) job.body = Buffer.from(stringifyExactly(data));
     return { batch: batch ?? { members: [] }, isBarrier };
   } catch {
     // The handler reports a body that is not JSON.

@@ -4,6 +4,7 @@
 
 const { isDeepStrictEqual, types } = require('node:util');
 
+const { parseExactly, stringifyExactly } = require('../integers.js');
 const { isPlain } = require('../json.js');
 const { parseData } = require('../markers.js');
 const { describePath, isInvalidTime, valueAt } = require('./data.js');
@@ -229,7 +230,8 @@ const describeLoss = (unknown) =>
  * @param {Path[]} paths
  */
 function withoutFields(json, paths) {
-  return paths.length === 0 ? json : JSON.stringify(replaceAt(JSON.parse(json), [...paths].reverse(), () => undefined));
+  if (paths.length === 0) return json;
+  return stringifyExactly(replaceAt(parseExactly(json), [...paths].reverse(), () => undefined));
 }
 
 module.exports = { checkSchema, applySchema, describeLoss, withoutFields };

@@ -6,6 +6,7 @@ const { isDeepStrictEqual } = require('node:util');
 
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
+const { parseExactly } = require('../integers.js');
 const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
@@ -250,7 +251,7 @@ class Task {
     // The worker's schema, or a Python task, may restore the type.
     if (!this.#schema && this.#origin === 'producer') return json;
     /** @type {import('./schema.js').Reading} */
-    const reading = this.#schema ? yield applySchema(this.#schema, json, 'producer') : { value: JSON.parse(json) };
+    const reading = this.#schema ? yield applySchema(this.#schema, json, 'producer') : { value: parseExactly(json) };
     const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
     if (reading.problem) throw misfit(reading.problem);
     const misread = changes.length > 0 && (yield reading.findMisread?.(changes));
@@ -262,7 +263,7 @@ class Task {
     const sentDates = new Set(changes.map(({ path }) => describePath(path)));
     const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
     if (text) warn(`${text} is text, and arrives as a Date`);
-    const parsed = changes.length > 0 ? JSON.parse(json) : undefined;
+    const parsed = changes.length > 0 ? parseExactly(json) : undefined;
     for (const { path, kind } of changes) {
       if (kind === 'undefined' && path.length === 0) continue; // The task has no data.
       const arrived = valueAt(reading.value, path);
