@@ -18,7 +18,7 @@ const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./i
 const { exactJson } = require('./json.js');
 const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
-const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown, warnOfUnknown } = require('./options.js');
+const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
 const { end, fields, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
@@ -195,7 +195,7 @@ class Disque {
   }
 
   async prepared(queue, body, transaction, all) {
-    const { prepared = 30_000, ...options } = given(all);
+    const { prepared = 30_000, ...options } = checked(all, ADD_OPTIONS);
     if (typeof transaction !== 'function') throw new TypeError('the third argument must be the function that runs the transaction');
     // The job of another transaction must not be cancelled, and ENQUEUE ends any delay.
     const conflict = ['key', 'delay', 'at'].find((name) => options[name] !== undefined);
@@ -261,7 +261,7 @@ class Disque {
 
   async complete(id, result, options) {
     // A worker calls this for every job, so it avoids the proxy of `checked` and the extra promise of `#send`.
-    warnOfUnknown(options, ['token']);
+    refuseUnknown(options, ['token']);
     const { token, [ROUTE]: route } = options ?? {};
     const words = ['ACKJOB', id, ...fence(token), ...resultOption(result)];
     return Number((await this.#cluster.exchange(() => words, { repeatable: true, ...route })).reply);
@@ -299,7 +299,7 @@ class Disque {
   }
 
   async call(queue, body, all) {
-    const { timeout = 30_000, signal, json, ...options } = given(all);
+    const { timeout = 30_000, signal, json, ...options } = checked(all, [...ADD_OPTIONS, 'signal', 'json']);
     signal?.throwIfAborted();
     // Nobody waits for the result longer than this.
     const { keep = timeout + 60_000 } = options;
@@ -316,7 +316,8 @@ class Disque {
   }
 
   async nack(ids, all) {
-    const options = checked(all, ['delay', 'reason', 'dead', 'count', 'token']);
+    refuseUnknown(all, ['delay', 'reason', 'dead', 'count', 'token'], { count: 'boolean' });
+    const options = given(all);
     const names = [ids].flat();
     return names.length === 0 ? 0 : Number(await this.#send(nackWords(names, options), options[ROUTE]));
   }
@@ -438,7 +439,6 @@ class Disque {
 
   redrive(queue, options) {
     // Ignoring a selection would redrive every dead letter.
-    if (['contains', 'where'].some((name) => options?.[name] !== undefined)) refuseUnknown(options, ['find']);
     const { find } = checked(options, ['find']);
     const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
     return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });

@@ -21,7 +21,7 @@ export interface TlsOptions extends Omit<ConnectionOptions, 'ca' | 'cert' | 'key
   key?: Pem;
 }
 
-/** All durations are milliseconds. In all options, null counts as not given. An unknown one causes a warning, and in a task an error. */
+/** All durations are milliseconds. In all options, null counts as not given. An unknown one, or a value of the wrong type, is a `TypeError`. */
 export interface DisqueOptions {
   /** Encrypts all connections, as `disques://` does. */
   tls?: boolean | TlsOptions;

@@ -3,6 +3,7 @@
 'use strict';
 
 const { CALL } = require('./internal.js');
+const { refuseWrongType } = require('./option-types.js');
 
 /**
  * A view of `options` in which null reads as undefined, so that defaults apply. Inherited properties stay readable.
@@ -33,63 +34,59 @@ const JOB_OPTIONS =
 const ADD_OPTIONS = [...JOB_OPTIONS, 'after'];
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 
-/** @type {Record<string, string>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */
+/** @type {Record<string, string[]>} Ours for the options of BullMQ and the Python package, in lower case without underscores. */
 const EQUIVALENTS = {
-  attempts: 'maxDeliveries',
-  jobid: 'key',
-  lockduration: 'retry',
-  maxlen: 'maxLength',
-  threads: 'concurrency',
+  attempts: ['maxAttempts', 'maxDeliveries'],
+  jobid: ['key'],
+  lockduration: ['lease', 'retry'],
+  maxlen: ['maxLength'],
+  threads: ['concurrency'],
 };
 
 /** @type {Set<string>} */
 const warned = new Set();
 
 /**
- * @param {object | null | undefined} options
- * @param {string[]} known
- */
-function unknownOptions(options, known) {
-  const problems = [];
-  for (const name of typeof options === 'object' && options ? Object.keys(options) : []) {
-    if (known.includes(name) || Reflect.get(/** @type {object} */ (options), name) == null) continue;
-    const plain = name.toLowerCase().replaceAll('_', '');
-    const meant = known.find((each) => each.toLowerCase() === plain || each === EQUIVALENTS[plain]);
-    problems.push(`unknown option '${name}'; ${meant ? `use '${meant}'` : `the options are ${known.join(', ')}`}`);
-  }
-  return problems;
-}
-
-/** @type {(options: object | null | undefined, known: string[]) => void} */
-function refuseUnknown(options, known) {
-  const [problem] = unknownOptions(options, known);
-  if (problem) throw new TypeError(problem);
-}
-
-/**
- * An error would break programs that pass objects with other properties.
+ * Throws for an option that is not among `known`, and for a value of the wrong type.
  *
- * @type {(options: object | null | undefined, known: string[]) => void}
+ * @param {any} options
+ * @param {string[]} known
+ * @param {Record<string, import('./option-types.js').OptionType>} [types] For options whose type differs in this call.
  */
-function warnOfUnknown(options, known) {
-  for (const problem of unknownOptions(options, known)) warnOnce('DISQUE_UNKNOWN_OPTION', `ignoring the ${problem}`);
+function refuseUnknown(options, known, types) {
+  if (options === null || options === undefined) return;
+  if (typeof options !== 'object' || Array.isArray(options))
+    throw new TypeError(`the options must be an object with any of ${known.join(', ')}`);
+  for (const name of Object.keys(options)) {
+    if (options[name] == null) continue;
+    if (!known.includes(name)) throw new TypeError(`unknown option '${name}'; ${advise(name, known)}`);
+    refuseWrongType(name, options[name], types?.[name]);
+  }
+}
+
+/** @type {(name: string, known: string[]) => string} */
+function advise(name, known) {
+  const plain = name.toLowerCase().replaceAll('_', '');
+  const meant = [...(EQUIVALENTS[plain] ?? []), ...known.filter((each) => each.toLowerCase() === plain)];
+  const found = meant.find((each) => known.includes(each));
+  return found ? `use '${found}'` : `the options are ${known.join(', ')}`;
 }
 
 /**
- * Like `given`, and warns of unknown options.
+ * Like `given`, after `refuseUnknown`.
  *
  * @template {object} T
  * @param {T | null | undefined} options
  * @param {string[]} known
  */
 function checked(options, known) {
-  warnOfUnknown(options, known);
+  refuseUnknown(options, known);
   return given(options);
 }
 
 /**
- * Like `checked`, for options that configure connections. Ignoring another library's option for TLS, such as `ssl` or
- * `socket.tls`, would send the password in the clear.
+ * Like `checked`, for options that configure connections. It knows other libraries' options for TLS, such as `ssl` or
+ * `socket.tls`, and names ours.
  *
  * @template {object} T
  * @param {T | null | undefined} options
@@ -119,6 +116,5 @@ module.exports = {
   checked,
   checkedForConnection,
   refuseUnknown,
-  warnOfUnknown,
   warnOnce,
 };

@@ -1,12 +1,12 @@
 import type { AddOptions, RunningJob, Then } from './index.js';
 
 /** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
-export type TaskOptions = { [Name in keyof AddOptions]?: AddOptions[Name] | null } & {
+export type TaskOptions = { [Name in Exclude<keyof AddOptions, 'retry' | 'timeout'>]?: AddOptions[Name] | null } & {
   /** How often a job may fail before it is dead-lettered; 5 by default, and 0 is no limit. The same as `maxDeliveries`. */
   maxAttempts?: number | null;
-  /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. The same as `retry`. */
+  /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. */
   lease?: number | null;
-  /** The deadline of an enqueue, with connecting, failover and replication; 5 seconds by default, and 0 is none. The same as `timeout`. */
+  /** The deadline of an enqueue, with connecting, failover and replication; 5 seconds by default, and 0 is none. */
   enqueueTimeout?: number | null;
 };
 
@@ -27,8 +27,14 @@ export interface ChunkOptions {
 export type ChunkOutcomes = readonly unknown[] | void | null;
 
 /** What one job gets of the outcomes, apart from errors. */
-export type ChunkResult<Outcomes> = Outcomes extends readonly (infer Each)[] ? Exclude<Fulfilled<Awaited<Each>>, Error> : void;
-type Fulfilled<Each> = 0 extends 1 & Each ? any : Each extends PromiseFulfilledResult<infer Value> ? Value : Exclude<Each, PromiseRejectedResult>;
+export type ChunkResult<Outcomes> = Outcomes extends readonly (infer Each)[]
+  ? Exclude<Fulfilled<Awaited<Each>>, Error>
+  : void;
+type Fulfilled<Each> = 0 extends 1 & Each
+  ? Each
+  : Each extends PromiseFulfilledResult<infer Value>
+    ? Value
+    : Exclude<Each, PromiseRejectedResult>;
 
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */

@@ -9,7 +9,7 @@ const { createServer } = require('node:net');
 const { tmpdir } = require('node:os');
 const { join } = require('node:path');
 
-const { given } = require('./options.js');
+const { checked } = require('./options.js');
 const { Capture } = require('./tasks/capture.js');
 const { atMost } = require('./timing.js');
 
@@ -68,7 +68,11 @@ async function startupFailure(child, timeout) {
 
 /** @type {typeof import('./testing.d.ts').startServer} */
 async function startServer(options) {
-  const { program = process.env.DISQUE_SERVER || 'disque-server', args = [], timeout = 30_000 } = given(options);
+  const {
+    program = process.env.DISQUE_SERVER || 'disque-server',
+    args = [],
+    timeout = 30_000,
+  } = checked(options, ['program', 'args', 'timeout']);
   for (let attempt = 1; ; attempt++) {
     const port = await freePort();
     const dir = mkdtempSync(join(tmpdir(), 'disque-'));

@@ -121,7 +121,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     assert.equal((await disque.wait(id, { timeout: 20_000 }))[0].reason, 'dead');
   });
 
-  test('a value that would be sent as something else is refused, and an unknown option causes a warning', async (t) => {
+  test('a value that would be sent as something else is refused, and so is an unknown or mistyped option', async (t) => {
     const { disque } = await single(t);
     for (const body of [Promise.resolve(1), new Map([[1, 2]]), new Set([1])]) {
       await assert.rejects(disque.add('q', body), TypeError);
@@ -129,14 +129,20 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     }
     for (const queue of [undefined, {}, Promise.resolve('q')]) await assert.rejects(disque.add(queue, 'x'), TypeError);
     assert.equal(await infoNumber(disque, 'registered_jobs'), 0);
-    const warnings = [];
-    process.on('warning', ({ message }) => warnings.push(message));
-    await disque.add('q', 'x', { attempts: 3 });
-    new Worker('unused', { threads: 3 });
-    await eventually(
-      () => /'attempts'; use 'maxDeliveries'.*'threads'; use 'concurrency'/.test(warnings),
-      'both are reported',
-    );
+    await assert.rejects(disque.add('q', 'x', { attempts: 3 }), /'attempts'; use 'maxDeliveries'/);
+    assert.throws(() => new Worker('unused', { threads: 3 }), /'threads'; use 'concurrency'/);
+    assert.throws(() => new Worker('unused', { queue_prefix: 'staging:' }), /use 'queuePrefix'/);
+    assert.throws(() => new Worker('unused', { grace: '30s' }), /'grace' must be a number/);
+    assert.throws(() => disque.task('q', { attempts: 3 }), /use 'maxAttempts'/);
+    for (const options of [5000, { replace: 'false' }, { delay: new Date() }, { key: {} }, { attributes: 'ab' }]) {
+      await assert.rejects(disque.add('q', 'x', options), /must be/);
+      await assert.rejects(disque.task('q').enqueue('x', options), /must be/);
+    }
+    assert.equal(await infoNumber(disque, 'registered_jobs'), 0);
+    const key = { toString: () => 'ObjectId' };
+    const id = await disque.add('q', 'x', { key, group: 7, backoff: [1, 2], ttl: null, other: undefined });
+    await disque.nack(id, { count: false });
+    assert.equal((await disque.show(id)).key, 'ObjectId');
   });
 
   test('returned data is a JSON result', async (t) => {
@@ -202,7 +208,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const echo = worker.task('echo', (data) => data);
     const opaque = worker.task('opaque', () => new Map());
     const failing = worker.task('failing', () => Promise.reject(new Error('no')), { backoff: 1 });
-    const unretried = worker.task('once', () => Promise.reject(new Error('no')), { retry: 0 });
+    const unretried = worker.task('once', () => Promise.reject(new Error('no')), { lease: 0 });
     void run(t, worker);
     await assert.rejects((await unretried.enqueue()).result({ timeout: 20_000 }), JobFailed);
     for (const data of ['text', { a: [1] }, 0, null]) assert.deepEqual(await (await echo.enqueue(data)).result(), data);
@@ -216,7 +222,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(later.result({ timeout: 1 }), TimedOut);
     await echo.handle(later.id).cancel();
     await assert.rejects(later.result(), { reason: 'cancelled' });
-    await assert.rejects(echo.enqueue(1, { attempts: 3 }), /use 'maxDeliveries'/);
+    await assert.rejects(echo.enqueue(1, { attempts: 3 }), /use 'maxAttempts'/);
     await assert.rejects(echo.enqueue({ user: Promise.resolve() }), /await/);
   });
 
@@ -225,8 +231,8 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const worker = new Worker(address, { grace: 0 });
     let started = 0;
     const hang = () => (started++, latch());
-    const limited = await worker.task('time limit', hang, { retry: 0, timeLimit: 50 }).enqueue();
-    const stopped = await worker.task('stopped', hang, { retry: 0 }).enqueue();
+    const limited = await worker.task('time limit', hang, { lease: 0, timeLimit: 50 }).enqueue();
+    const stopped = await worker.task('stopped', hang, { lease: 0 }).enqueue();
     await worker.task('retried', hang).enqueue();
     const overdue = once(worker, 'error');
     const running = run(t, worker);

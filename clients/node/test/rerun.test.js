@@ -82,13 +82,14 @@ test('what cannot work is refused before any job is added', async (t) => {
     [{ prepared: 60_000 }, /with prepared/],
     [{ barrier: true }, /with barrier/],
     [{ asynchronous: true }, /with asynchronous/],
-    [{ retry: 0 }, /lease of 0/],
     [{ key: null }, /needs a key/],
     [{ key: 'é'.repeat(505) }, /1008 bytes/],
   ]) {
     await assert.rejects(disque.add('q', 'x', { ...RERUN, ...options }), { name: 'TypeError', message });
     await assert.rejects(task.enqueue(null, options), { name: 'TypeError', message });
   }
+  await assert.rejects(disque.add('q', 'x', { ...RERUN, retry: 0 }), /lease of 0/);
+  await assert.rejects(task.enqueue(null, { lease: 0 }), /lease of 0/);
   await assert.rejects(disque.add('q', 'x', { ...RERUN, after: [member.id] }), /with after/);
   await assert.rejects(task.enqueue(null, { after: [member] }), /with after/);
   for (const call of [

@@ -45,9 +45,10 @@ test('the TLS options of other libraries are refused', () => {
     assert.throws(() => new Disque(`disque://:${SECRET}@node`, options), isRefusal);
     assert.throws(() => new Worker(`disque://:${SECRET}@node`, options), isRefusal);
   }
-  for (const options of [{ ssl: false }, { ca: undefined }, { socket: { tls: false } }, { tls: true }, null]) {
+  for (const options of [{ ca: undefined }, { tls: false }, { tls: true }, null]) {
     assert.doesNotThrow(() => new Worker('node', options));
   }
+  assert.throws(() => new Worker('node', { ssl: false }), /unknown option 'ssl'/);
 });
 
 test('a malformed URL is not quoted', () => {

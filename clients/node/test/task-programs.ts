@@ -90,7 +90,7 @@ await worker.task('parsed', (data: ReturnType<typeof JSON.parse>) => data).enque
 export const literal: { state: 'ok' } = await (
   await worker.task<number, { state: 'ok' }>('literal', () => ({ state: 'ok' }), {}).enqueue(1)
 ).result();
-await worker.task<number>('explicit', (number, job: Job) => void [number.toFixed(), job], { retry: null }).enqueue(1);
+await worker.task<number>('explicit', (number, job: Job) => void [number.toFixed(), job], { lease: null }).enqueue(1);
 const handle: TaskHandle<number> = { id: 'D-1', result: async () => 1, cancel: async () => {} };
 export const double: Task<string, number> = {
   queue: 'q',

@@ -68,18 +68,15 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     assert.deepEqual([await handle.result(), errors], ['done', []]);
   });
 
-  test('options have clear names, and the misleading ones cause a warning', async (t) => {
+  test('options have clear names, and the misleading ones are refused', async (t) => {
     const { disque } = await single(t);
-    const warnings = [];
-    process.on('warning', ({ message }) => warnings.push(message));
     const { id } = await disque
       .task('clear', { maxDeliveries: 9 })
       .enqueue(1, { maxAttempts: 2, lease: 900, enqueueTimeout: 9000 });
     assert.equal((await disque.show(id))['max-deliveries'], 2);
-    assert.throws(() => disque.task('q', { lease: 1, retry: 1 }), /lease and retry are two names/);
-    disque.task('trap', { timeout: 5000, retry: 3 });
-    await eventually(() => /trap: timeout.*timeLimit.*trap: retry.*maxAttempts/.test(warnings), 'both are reported');
-    assert.doesNotMatch(String(warnings), /task clear/);
+    assert.throws(() => disque.task('q', { maxAttempts: 1, maxDeliveries: 1 }), /are two names/);
+    assert.throws(() => new Worker().task('q', () => {}, { timeout: 5000 }), /'timeLimit'.*'enqueueTimeout'/);
+    await assert.rejects(disque.task('q').enqueue(1, { retry: 3 }), /'maxAttempts'.*'lease'/);
   });
 
   test('a handle has the ID of its job as the server writes it', async (t) => {

@@ -28,7 +28,7 @@ TASKS = {
     },
     "once": {
         "BACKEND": "disque.django.DisqueBackend",
-        "OPTIONS": {"url": URL, "attempts": 3, "retry": 0, "queue_prefix": "once:"},
+        "OPTIONS": {"url": URL, "attempts": 3, "lease": 0, "queue_prefix": "once:"},
     },
     "mistaken": {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": {"retries": 3}},
 }

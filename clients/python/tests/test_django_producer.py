@@ -13,6 +13,7 @@ import disque.django
 import django
 from disque.testing import capture
 from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.tasks import TaskResult, task, task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
@@ -177,6 +178,9 @@ class Results(BackendTest):
     def setUp(self):
         super().setUp()
         self.configure()
+
+    def test_the_option_retry_is_refused_with_the_right_names(self):
+        self.assertRaisesRegex(ImproperlyConfigured, "use attempts.*lease", self.configure, retry=3)
 
     def test_a_result_whose_value_is_lost_raises(self):
         result = echo.enqueue(1)

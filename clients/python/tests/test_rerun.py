@@ -76,10 +76,12 @@ class Rerun(WorkerTest):
         member = task.handle("D-00000000-000000000000000000000000-0001")
         conflicts = {"window": 60, "prepared": 60, "after": [member.id], "barrier": True, "asynchronous": True}
         refusals = [({name: value}, f"combined with {name}") for name, value in conflicts.items()]
-        refusals += [({"retry": 0}, "lease of 0"), ({"key": None}, "needs a key"), ({"key": "é" * 505}, "1008 bytes")]
+        refusals += [({"key": None}, "needs a key"), ({"key": "é" * 505}, "1008 bytes")]
         for options, text in refusals:
             self.assertRaisesRegex(ValueError, text, self.add, "x", **options)
             self.assertRaisesRegex(ValueError, text, task.using(**options).enqueue)
+        self.assertRaisesRegex(ValueError, "lease of 0", self.add, "x", retry=0)
+        self.assertRaisesRegex(ValueError, "lease of 0", task.using(lease=0).enqueue)
         self.assertRaisesRegex(ValueError, "combined with after", task.after([member]).enqueue)
         for call in (
             lambda: task.enqueue_many([()]),

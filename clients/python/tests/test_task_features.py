@@ -112,16 +112,14 @@ class WithoutAServer(ServerTest):
         with capture(eager=True):
             self.assertEqual(asyncio.run(main()), [2, 4])
 
-    def test_options_that_mislead_are_named_in_a_warning(self):
-        with self.assertLogs("disque") as logs:
-            task = self.worker.task(queue=str(uuid.uuid4()), timeout=30, retry=3)(lambda: None)
-            task.using(retry=3)
-            task.using(lease=3, enqueue_timeout=30, max_attempts=2).enqueue()
-        self.assertEqual(
-            ["time_limit" in logs.output[0], "max_attempts" in logs.output[1], len(logs.output)], [1, 1, 2]
-        )
+    def test_options_that_mislead_are_refused_with_the_right_names(self):
+        task = self.worker.task(queue=str(uuid.uuid4()))(lambda: None)
+        for declare in (task.using, lambda **options: self.worker.task(queue="other", **options)(lambda: None)):
+            self.assertRaisesRegex(TypeError, "time_limit.*enqueue_timeout", declare, timeout=30)
+            self.assertRaisesRegex(TypeError, "max_attempts.*lease", declare, retry=3)
+        task.using(lease=3, enqueue_timeout=30, max_attempts=2).enqueue()
         self.assertEqual(self.tasks.enqueued[0].options, {"retry": 3, "timeout": 30, "max_deliveries": 2, "keep": 3600})
-        self.assertRaisesRegex(TypeError, "same option", task.using, lease=30, retry=30)
+        self.assertRaisesRegex(TypeError, "same option", task.using, max_attempts=3, max_deliveries=3)
 
 
 class Producers(WorkerTest):

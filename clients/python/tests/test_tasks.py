@@ -55,7 +55,7 @@ class Threads(WorkerTest):
         self.assertEqual({letter.deliveries for letter in self.disque.dead_letters("sums")}, {1})
 
     def test_a_task_without_retries_ends_at_its_first_failure(self):
-        @self.worker.task(retry=0)
+        @self.worker.task(lease=0)
         def divide(a):
             return 1 / a
 
@@ -74,8 +74,8 @@ class Threads(WorkerTest):
             while not release.is_set():
                 await asyncio.sleep(0.01)
 
-        limited = self.worker.task(queue="time-limit", retry=0, time_limit=0.05)(hang)
-        stopped = self.worker.task(queue="shutdown", retry=0)(hang)
+        limited = self.worker.task(queue="time-limit", lease=0, time_limit=0.05)(hang)
+        stopped = self.worker.task(queue="shutdown", lease=0)(hang)
         retried = self.worker.task(queue="retried")(hang)
         handles = {task.queue: task.enqueue() for task in (limited, stopped)}
         retried.enqueue()
@@ -94,7 +94,7 @@ class Threads(WorkerTest):
         self.enter(mock.patch("disque._worker._slots.WAIT", PATIENCE))
         self.enter(mock.patch("disque._worker._async_slots.WAIT", PATIENCE))
         self.worker.threads = self.worker.tasks = 1
-        task = self.worker.task(queue="q", retry=0)(lambda: 7)
+        task = self.worker.task(queue="q", lease=0)(lambda: 7)
         self.start()
         eventually(lambda: (self.disque.queue("q") or {}).get("blocked"), "GETJOB is open")
         self.worker.stop()
@@ -195,7 +195,7 @@ class Asyncio(Threads):
 
 class Producers(WorkerTest):
     def test_times_and_cancellation(self):
-        task = self.worker.task(queue="q", retry=HOUR)(lambda: None)
+        task = self.worker.task(queue="q", lease=HOUR)(lambda: None)
         later = task.using(delay=HOUR).enqueue()
         self.assertEqual([self.disque.show(later.id)[name] for name in ("delay", "retry")], [3600, 3600])
         at = datetime.datetime.now(datetime.timezone(-5 * HOUR)) + 48 * HOUR
@@ -206,7 +206,7 @@ class Producers(WorkerTest):
 
     def test_timeout_is_an_option_as_for_add(self):
         plain = self.worker.task(queue="q")(lambda: None)
-        slow = self.worker.task(queue="slow", timeout=20)(lambda: None)
+        slow = self.worker.task(queue="slow", enqueue_timeout=20)(lambda: None)
 
         def prepare():
             with self.disque.prepared("q", "x", timeout=8):
@@ -214,8 +214,8 @@ class Producers(WorkerTest):
 
         for send, milliseconds in (
             (slow.enqueue, 20_000),
-            (plain.using(timeout=HOUR).enqueue, 3_600_000),
-            (slow.using(timeout=None).enqueue, 5000),
+            (plain.using(enqueue_timeout=HOUR).enqueue, 3_600_000),
+            (slow.using(enqueue_timeout=None).enqueue, 5000),
             (lambda: asyncio.run(slow.aenqueue()), 20_000),
             (lambda: self.disque.chain(plain.enqueue().id, slow.successor()), 20_000),
             (lambda: self.disque.chain(plain.enqueue().id, disque.Then("q", "x", timeout=7)), 7000),
@@ -226,8 +226,8 @@ class Producers(WorkerTest):
                 send()
             *_, words = (call.args[0] for call in requests.call_args_list if "ADDJOB" in call.args[0])
             self.assertEqual(words[words.index("ADDJOB") + 3], milliseconds)
-        self.assertRaises(ValueError, plain.using, timeout=-1)
-        self.assertRaises(TypeError, plain.using, timeout="soon")
+        self.assertRaises(ValueError, plain.using, enqueue_timeout=-1)
+        self.assertRaises(TypeError, plain.using, enqueue_timeout="soon")
 
     def test_a_task_that_is_sent_to_a_topic_succeeds_without_a_result(self):
         self.disque.bind("topic", "q")

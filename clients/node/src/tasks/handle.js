@@ -114,6 +114,7 @@ class TaskHandle {
    * @returns {Promise<TaskStatus>}
    */
   async status(options) {
+    refuseUnknown(options, ['signal']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     // An ID from a URL can be any text.
     const job =
@@ -135,6 +136,7 @@ class TaskHandle {
 
   /** @param {{ signal?: AbortSignal, discard?: boolean }} [options] */
   async cancel(options) {
+    refuseUnknown(options, ['signal', 'discard']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
     const latest = await this.#cancelLatest(deadline);
     if (isCancelled(latest)) return true;

@@ -1,4 +1,4 @@
-// The options of a task's jobs: their names, their defaults, and warnings about those that are easily misread.
+// The options of a task's jobs: their names and their defaults.
 
 'use strict';
 
@@ -10,6 +10,13 @@ const { jobOptions, milliseconds } = require('../words.js');
 
 /** @type {Record<string, string>} Clearer names for options of `add`. */
 const ALIASES = { lease: 'retry', enqueueTimeout: 'timeout', maxAttempts: 'maxDeliveries' };
+
+/** @type {Record<string, string>} Options of `add` that a task refuses, since they mean something else in other task queues. */
+const MISLEADING = {
+  timeout: "use 'timeLimit' to limit an attempt, or 'enqueueTimeout' to limit enqueueing",
+  retry: "use 'maxAttempts' for the number of attempts, or 'lease' for how long a dead worker's job waits",
+};
+const TASK_OPTIONS = [...JOB_OPTIONS.filter((name) => !(name in MISLEADING)), ...Object.keys(ALIASES)];
 
 /** A delivery limit makes a job that keeps failing a dead letter. */
 const DEFAULT_ATTEMPTS = 5;
@@ -34,7 +41,9 @@ const OWN_OPTIONS = 'disque-options';
  */
 function readOptions(queue, options, others) {
   if (options === undefined || options === null) return {};
-  refuseUnknown(options, [...JOB_OPTIONS, ...Object.keys(ALIASES), ...others]);
+  for (const [name, advice] of Object.entries(MISLEADING))
+    if (options[name] !== undefined) throw new TypeError(`the task ${queue} has no option '${name}'; ${advice}`);
+  refuseUnknown(options, [...TASK_OPTIONS, ...others]);
   /** @type {Options} */
   const read = {};
   for (const [name, value] of Object.entries(options)) {
@@ -46,26 +55,9 @@ function readOptions(queue, options, others) {
     }
     read[plainName] = value;
   }
-  warnOfTraps(queue, options);
   // What `rerun` needs may come with the call.
   jobOptions(given({ ...read, rerun: false }));
   return read;
-}
-
-/**
- * @param {string} queue
- * @param {Options} options
- */
-function warnOfTraps(queue, { timeout, retry }) {
-  /** @type {(name: string, text: string) => void} */
-  const warn = (name, text) => warnOnce('DISQUE_MISLEADING_OPTION', `task ${queue}: ${text}`, `${name} ${queue}`);
-  if (timeout != null)
-    warn(
-      'timeout',
-      'timeout limits how long enqueueing takes. Write enqueueTimeout for that, or timeLimit to limit the task',
-    );
-  if (retry > 0 && retry < 1000)
-    warn('retry', `retry is a lease of ${retry} ms. Write lease for that, or maxAttempts for the number of attempts`);
 }
 
 /**

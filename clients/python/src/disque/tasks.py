@@ -412,7 +412,7 @@ class TaskDecorator(Protocol):
 
 @contextlib.contextmanager
 def _final_if_not_retried(job: Job) -> Iterator[None]:
-    """A job with `retry=0` never runs again, so hooks and the log see its failure as final."""
+    """A job with `lease=0` never runs again, so hooks and the log see its failure as final."""
     try:
         yield
     except Exception as error:

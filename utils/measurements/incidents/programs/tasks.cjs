@@ -57,8 +57,8 @@ const FUNCTIONS = {
   },
 };
 
-/** @type {Record<string, { timeLimit?: number, retry?: number }>} */
-const OPTIONS = { hang: { timeLimit: 1000 }, crash: { retry: 3000 }, slow: { retry: 3000 } };
+/** @type {Record<string, { timeLimit?: number, lease?: number }>} */
+const OPTIONS = { hang: { timeLimit: 1000 }, crash: { lease: 3000 }, slow: { lease: 3000 } };
 
 const tasks = new Map(
   DRILL_QUEUES.split(',').map((queue) => [queue, worker.task(queue, FUNCTIONS[queue] ?? record, OPTIONS[queue])]),

@@ -81,7 +81,7 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "crash": crash,
 }
 # A lease of three seconds stands in for the default, for which a crashed worker's tasks would wait at each attempt.
-OPTIONS: dict[str, dict[str, Any]] = {"hang": {"time_limit": 1}, "crash": {"retry": 3}, "slow": {"retry": 3}}
+OPTIONS: dict[str, dict[str, Any]] = {"hang": {"time_limit": 1}, "crash": {"lease": 3}, "slow": {"lease": 3}}
 
 TASKS: dict[str, Task[..., Any]] = {
     queue: worker.task(queue=queue, **OPTIONS.get(queue, {}))(FUNCTIONS.get(queue, record))

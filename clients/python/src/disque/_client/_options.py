@@ -18,12 +18,11 @@ _UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 Duration = float | timedelta
 
 
-class AddOptions(TypedDict, total=False):
-    """What may be said about a job when it is added. `Disque.add` explains it."""
+class CommonOptions(TypedDict, total=False):
+    """The options that plain jobs and tasks have under the same names."""
 
     delay: Duration | None
     at: datetime | None
-    retry: Duration | None
     ttl: Duration | None
     replicate: int | None
     max_len: int | None
@@ -42,6 +41,12 @@ class AddOptions(TypedDict, total=False):
     backoff: tuple[Duration, Duration] | Duration | str | None
     prepared: Duration | None
     after: Collection[str] | None
+
+
+class AddOptions(CommonOptions, total=False):
+    """What may be said about a job when it is added. `Disque.add` explains it."""
+
+    retry: Duration | None
 
 
 class JobOptions(AddOptions, total=False):

@@ -7,7 +7,7 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
-from .._client._options import Duration, JobOptions, add_timeout, check_options, seconds
+from .._client._options import CommonOptions, Duration, JobOptions, add_timeout, check_options, seconds
 from .._defaults import Default, Fallback
 
 log = logging.getLogger("disque")
@@ -26,8 +26,8 @@ OWN_OPTIONS = "disque-options"
 _ALIASES = {"max_attempts": "max_deliveries", "lease": "retry", "enqueue_timeout": "timeout"}
 
 
-class TaskOptions(JobOptions, total=False):
-    """The options of `Disque.add`, and clearer names for three of them."""
+class TaskOptions(CommonOptions, total=False):
+    """The options of `Disque.add`, with clearer names for three of them."""
 
     #: `max_deliveries`: how often the task is tried before it is dead-lettered.
     max_attempts: int | None
@@ -39,14 +39,15 @@ class TaskOptions(JobOptions, total=False):
 
 def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
     """Check the options that a user has given, and return them under the names of `Disque.add`."""
+    if "timeout" in options:
+        advice = "use time_limit to limit an attempt, or enqueue_timeout to limit enqueueing"
+        raise TypeError(f"the task {queue} has no option timeout: {advice}")
+    refuse_retry(f"the task {queue}", options, "max_attempts")
     for clear, name in _ALIASES.items():
         if clear in options and name in options:
             raise TypeError(f"{clear} and {name} are the same option")
     renamed = {_ALIASES.get(name, name): value for name, value in options.items()}
     check_options(**{**renamed, "rerun": False})  # What `rerun` needs may come with a later `using`.
-    if options.get("timeout") is not None:
-        warn(queue, "timeout= does not stop the task. Use time_limit= for that, or else write enqueue_timeout=")
-    warn_of_retry(queue, options.get("retry"), "max_attempts")
     return cast(JobOptions, renamed)
 
 
@@ -55,9 +56,10 @@ def check_concurrency(concurrency: object) -> None:
         raise ValueError(f"concurrency must be a whole number of at least 1, not {concurrency!r}")
 
 
-def warn_of_retry(queue: str, retry: object, attempts_option: str) -> None:
-    if isinstance(retry, int) and 1 <= retry <= 20:
-        warn(queue, f"retry={retry} is a lease in seconds. For retries use {attempts_option}, or else write lease")
+def refuse_retry(owner: str, options: Mapping[str, Any], attempts: str) -> None:
+    if "retry" in options:
+        advice = f"use {attempts} for the number of attempts, or lease for how long a dead worker's job waits"
+        raise TypeError(f"{owner} has no option retry: {advice}")
 
 
 def warn_of_short_ttl(queue: str, options: JobOptions) -> None:

@@ -15,7 +15,7 @@ from .._connection import _urls
 from .._defaults import Default
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
-from .._tasks._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, warn_of_retry
+from .._tasks._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, refuse_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
@@ -55,7 +55,7 @@ class Options:
     attempts: int = Default(1)
     backoff: Backoff | None = None
     time_limit: Duration | None = None
-    #: After this time, the tasks of a dead worker go to another. `retry` is its older name.
+    #: After this time, the tasks of a dead worker go to another.
     lease: Duration = Default(DEFAULT_LEASE)
     ttl: Duration = Default(DEFAULT_TTL)
     result_ttl: Duration = Default(86_400)
@@ -79,11 +79,7 @@ class Options:
     @classmethod
     def parse(cls, alias: str, settings: Mapping[str, Any]) -> Options:
         given = {name: value for name, value in settings.items() if value is not None}
-        if "retry" in given:
-            if "lease" in given:
-                raise ValueError("lease and retry are the same option")
-            warn_of_retry(f"backend {alias!r}", given["retry"], "attempts")
-            given["lease"] = given.pop("retry")
+        refuse_retry(f"the backend {alias!r}", given, "attempts")
         return cls(**given)
 
     def nodes(self) -> str | tuple[str, ...]:
