@@ -12,7 +12,7 @@ import (
 func TestACaptureRecordsWhatAWorkerWouldGet(t *testing.T) {
 	type order struct {
 		Number int
-		secret string
+		Secret string `json:"-"`
 	}
 	ctx, task := t.Context(), NewTask[order, int]("order", Partitioned(), Priority(2))
 	capture := must(NewCapture(QueuePrefix("shop:"), WrapEnqueue(func(ctx context.Context, call *EnqueueCall, next func(context.Context) error) error {

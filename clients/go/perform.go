@@ -23,9 +23,9 @@ func (t *Task[Data, Result]) Perform(ctx context.Context, worker *Worker, data D
 	if err := cmp.Or(err, require(task != nil, "disque: the worker has no function for %s", name)); err != nil {
 		return result, err
 	}
-	encoded, err := encodeJSON(data)
+	encoded, err := encodeData(t.name, data)
 	if err != nil {
-		return result, fmt.Errorf("disque: the data of %s: %w", t.name, err)
+		return result, err
 	}
 	if job, err = completeJob(cmp.Or(job, &Job{}), task, encoded); err != nil {
 		return result, err

@@ -103,9 +103,9 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	if (declared.timing.cron == "") == (declared.timing.every == 0) {
 		return nil, errors.New("disque: a schedule needs either Cron or Every")
 	}
-	encoded, err := encodeJSON(data)
+	encoded, err := encodeData(t.name, data)
 	if err != nil {
-		return nil, fmt.Errorf("disque: the data of %s: %w", t.name, err)
+		return nil, err
 	}
 	declared.body = encodeBody(encoded, typedMark)
 	if declared.timing.name != "" {

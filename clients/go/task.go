@@ -8,7 +8,8 @@ import (
 
 // A Task is a kind of job with a queue of its own. Use struct{} for a task without data or without a result.
 //
-// Data and Result are encoded with [encoding/json]. Other languages see the names in a struct's json tags.
+// Data and Result are encoded with [encoding/json]. Other languages see the names in a struct's json tags. Data is
+// refused if it has a [time.Duration], or a value in an unexported field.
 type Task[Data, Result any] struct {
 	name     string
 	settings settings
@@ -87,9 +88,9 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		Attribute(ownOptions, "own").apply(chosen)
 	}
 	for _, each := range data {
-		encoded, err := encodeJSON(each)
+		encoded, err := encodeData(t.name, each)
 		if err != nil {
-			return nil, fmt.Errorf("disque: the data of %s: %w", t.name, err)
+			return nil, err
 		}
 		add.data = append(add.data, encoded)
 	}

@@ -31,6 +31,12 @@ async function deliver(t, schema, data) {
   }
 }
 
+function withNullForHoles(value) {
+  if (Array.isArray(value)) return value.map((each) => withNullForHoles(each ?? null));
+  if (value?.constructor !== Object) return value;
+  return Object.fromEntries(Object.entries(value).map(([key, each]) => [key, withNullForHoles(each)]));
+}
+
 /** Returns a seeded function that makes a schema, and a value which the schema accepts. */
 function generator(seed) {
   const below = (limit) => (seed = (seed * 48_271) % 2_147_483_647) % limit;
@@ -75,24 +81,26 @@ function generator(seed) {
   return () => object(below(3));
 }
 
-test('generated data arrives as its schema parses it, or its enqueue throws or warns', async (t) => {
+test('generated data arrives as its schema parses it, or its enqueue throws', async (t) => {
   const next = generator(11);
-  const counts = { equal: 0, refused: 0, warned: 0 };
+  const counts = { equal: 0, refused: 0 };
   for (let round = 0; round < 600; round++) {
     const [schema, data] = next();
     const checked = round % 4 === 0 ? undefined : schema;
     const { received, warnings, error } = await deliver(t, checked, data).catch((error) => ({ error }));
     if (error) assert.equal(error.name, 'TypeError');
-    else if (warnings.length === 0)
-      assert.deepEqual(received, checked?.safeParse(data).data ?? data, inspect(data, { depth: null }));
+    else {
+      const expected = withNullForHoles(checked?.safeParse(data).data ?? data);
+      assert.deepEqual({ received, warnings }, { received: expected, warnings: [] }, inspect(data, { depth: null }));
+    }
     if (!error && checked) assert.deepEqual(Object.keys(received).sort(), Object.keys(checked.parse(data)).sort());
-    if (error && checked) assert.match(error.message, /member of the union|Invalid input/);
-    counts[error ? 'refused' : warnings.length > 0 ? 'warned' : 'equal']++;
+    if (error && checked) assert.match(error.message, /member of the union|Invalid input|would arrive as/);
+    counts[error ? 'refused' : 'equal']++;
   }
-  assert.ok(counts.equal > 100 && counts.warned > 100 && counts.refused > 0, inspect(counts));
+  assert.ok(counts.equal > 100 && counts.refused > 100, inspect(counts));
 });
 
-test('a value whose content JSON drops is refused, and one whose type it changes causes a warning', async (t) => {
+test('a value whose content JSON drops, or whose type it changes, is refused', async (t) => {
   class Money {
     #cents = 5;
     get cents() {
@@ -110,10 +118,17 @@ test('a value whose content JSON drops is refused, and one whose type it changes
     await assert.rejects(deliver(t, undefined, { list: [value] }), { name: 'TypeError', message: /^list\.0 is / });
   }
   for (const schema of [undefined, z.object({ at: z.union([z.date(), z.string()]) })]) {
-    const { received, warnings } = await deliver(t, schema, { at: AT });
-    assert.deepEqual(received, { at: AT.toISOString() });
-    assert.match(String(warnings), /: at \(Date\) arrives as text/);
+    await assert.rejects(deliver(t, schema, { at: AT }), /: at \(Date\) would arrive as plain JSON\. Convert it/);
   }
+  for (const value of [Buffer.of(1), new URL('a:b')])
+    await assert.rejects(deliver(t, undefined, { list: [value] }), /list\.0 \(\w+\) would arrive as/);
+  const instance = Object.assign(new (class Dto {})(), { id: 1 });
+  for (const [schema, data, received] of [
+    [undefined, { instance, row: { toJSON: () => ({ id: 2 }) } }, { instance: { id: 1 }, row: { id: 2 } }],
+    [z.object({ at: z.string(), on: z.date() }), { at: AT, on: AT }, { at: AT.toJSON(), on: AT }],
+    [z.object({ at: z.coerce.string() }), { at: AT, dropped: AT }, { at: AT.toJSON() }],
+  ])
+    assert.deepEqual(await deliver(t, schema, data), { received, warnings: [] });
 });
 
 test('a value whose content JSON drops is refused only if the schema rejects it', async (t) => {
@@ -126,7 +141,6 @@ test('a value whose content JSON drops is refused only if the schema rejects it'
   const accepted = [
     [z.object({ id: z.number() }), { id: 1, headers }, { id: 1 }],
     [z.object({ code: z.number() }), Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
-    [z.object({ at: z.string(), any: z.any() }), { at: AT, any: headers }, { at: AT.toJSON(), any: {} }],
     [record, new Headers(), {}],
     [record, Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
     [z.json(), { error: Object.assign(new Error('no'), { code: 7 }) }, { error: { code: 7 } }],
@@ -301,7 +315,8 @@ test('a field that a worker does not know leaves the job of a task for a newer w
 test('an integer that a number would round arrives as a BigInt, and is passed on exactly', async (t) => {
   const { address, disque } = await single(t);
   const worker = new Worker(address);
-  const body = '{"ids":[1234567890123456789,-9007199254740993],"text":"\\"1234567890123456789","numbers":[0.12345678901234566,1700000000000000000,9007199254740991]}';
+  const body =
+    '{"ids":[1234567890123456789,-9007199254740993],"text":"\\"1234567890123456789","numbers":[0.12345678901234566,1700000000000000000,9007199254740991]}';
   const expected = { ...JSON.parse(body), ids: [1234567890123456789n, -9007199254740993n] };
   const echo = worker.task('echo', (data) => data);
   const checked = worker.task('checked', ({ ids }) => ids, { schema: z.object({ ids: z.array(z.bigint()) }) });

@@ -126,12 +126,24 @@ class Examples(ConversionTest):
 
         self.assertEqual(self.send(Traced, Traced(name="a")).model_fields_set, {"name"})
 
-    def test_a_change_of_representation_is_logged_once(self):
-        task = self.task(dict[int, typing.Any])
+    def test_what_an_untyped_part_would_flatten_is_refused(self):
+        record = dataclasses.make_dataclass("Record", [("details", dict)])
+        model = pydantic.create_model("Model", __config__={"extra": "allow"}, id=(int, 1))
+        for value in (decimal.Decimal(1), Colour.RED, datetime.date.min, {1}, Charge(cents=1), {1: 2}):
+            for annotation, sent in ((dict[int, typing.Any], {1: value}), (record, record({"a": value}))):
+                self.assertRaisesRegex(TypeError, "an item of .* would arrive.*annotate", self.send, annotation, sent)
+        self.assertRaisesRegex(TypeError, "sum would arrive as str", self.send, model, model(sum=decimal.Decimal(1)))
+        self.assertEqual(self.send(record, record({"a": (1, None, {"b": 0.5})})), record({"a": [1, None, {"b": 0.5}]}))
+
+    def test_a_flattened_result_is_stored_and_logged_once(self):
+        @disque.Worker("disque://nowhere.invalid").task
+        def total() -> dict[int, typing.Any]:
+            return {1: decimal.Decimal(1)}
+
+        handles = [total.enqueue(), total.enqueue()]
         with self.assertLogs("disque.worker") as logs:
-            handles = [task.enqueue({1: each}) for each in (decimal.Decimal(1), Colour.RED)]
             self.tasks.run()
-        self.assertEqual(([each.result() for each in handles], len(logs.output)), ([{1: "1"}, {1: "red"}], 1))
+        self.assertEqual(([each.result() for each in handles], len(logs.output)), ([{1: "1"}] * 2, 1))
 
     def test_a_task_without_the_annotation_sees_no_marker(self):
         self.send(Event, event := Event())

@@ -1,8 +1,9 @@
-"""A `None` for a JSON annotation that excludes it is sent, with a warning."""
+"""A `None` for an annotation that excludes it is refused."""
 
 import unittest
 from collections.abc import Sequence
 from typing import Annotated, Any, Literal, NewType
+from uuid import UUID
 
 from disque import Worker
 from disque.testing import capture
@@ -18,8 +19,8 @@ def task_for(annotation):
     return Worker().task(ship)
 
 
-class Warnings(unittest.TestCase):
-    def test_an_excluded_none_is_sent_with_one_warning(self):
+class ExcludedNone(unittest.TestCase):
+    def test_an_excluded_none_is_refused(self):
         scalars = [
             int,
             str,
@@ -32,30 +33,30 @@ class Warnings(unittest.TestCase):
             Literal[1],
             list,
             dict[str, Any],
+            UUID,
+            list[UUID],
         ]
         nested = [(list[int], [1, None]), (Sequence[OrderId], [None]), (dict[str, list[str]], {"a": [None]})]
         for annotation, value in [*((each, None) for each in scalars), *nested]:
-            with self.subTest(annotation), capture() as tasks, self.assertLogs("disque", "WARNING") as logs:
+            with self.subTest(annotation), capture() as tasks:
                 task = task_for(annotation)
-                task.enqueue(value)
-                task.using(delay=1).enqueue(order=value)
-            self.assertEqual(tasks.calls(task), [{"order": value}] * 2)
-            self.assertEqual(len(logs.output), 1)
-            self.assertIn("task ship: the argument 'order' has a None", logs.output[0])
+                self.assertRaisesRegex(TypeError, "'order' has a None.*flush", task.enqueue, value)
+                self.assertRaisesRegex(TypeError, "'order' has a None", task.using(delay=1).enqueue, order=value)
+                self.assertEqual(tasks.enqueued, [])
 
     def test_so_is_one_among_variadic_arguments(self):
         def ship(*orders: int, **parcels: int):
             pass
 
         for args, kwargs in (((1, None), {}), ((), {"first": None})):
-            with capture(), self.assertLogs("disque", "WARNING"):
+            with capture(), self.assertRaisesRegex(TypeError, "has a None"):
                 Worker().task(ship).enqueue(*args, **kwargs)
 
     def test_an_allowed_none_is_no_mistake(self):
         def with_default(order: int = None):
             pass
 
-        optional = [int | None, Any, object, None, Literal[1, None], "OnlyForTypeCheckers", OrderId | None]
+        optional = [int | None, Any, object, None, Literal[1, None], "OnlyForTypeCheckers", OrderId | None, UUID | None]
         others = [(int, 0), (str, ""), (list[int], []), (list[int | None], [None]), (dict[str, Any], {"a": None})]
         with capture(), self.assertNoLogs("disque", "WARNING"):
             for annotation, value in [*((each, None) for each in optional), *others]:

@@ -16,7 +16,7 @@ options = {"url": url, "deploy_window": int(deploy_window)}
 settings.configure(TASKS={"default": {"BACKEND": "disque.django.DisqueBackend", "OPTIONS": options}})
 django.setup()
 
-from python_values import RESULT_ROWS, ROWS  # noqa: E402
+from python_values import NOT_SENT, RESULT_ROWS, ROWS  # noqa: E402
 
 worker = disque.Worker(url, deploy_window=int(deploy_window))
 
@@ -68,7 +68,13 @@ def cases_of(name, annotation, *values):
     yield f"result: {name}", lambda: grade(result_of(gives.enqueue()), expected)
     if name in ROWS:
         takes = declare(f"argument: {name}", lambda value: grade(value, expected), {"value": annotation})
-        yield f"argument: {name}", lambda: result_of(takes.enqueue(sent))
+        send = lambda: result_of(takes.enqueue(sent))  # noqa: E731
+        yield f"argument: {name}", (lambda: grade_refusal(send)) if name in NOT_SENT else send
+
+
+def grade_refusal(case):
+    outcome = attempt(case)
+    return "exact" if outcome.startswith("TypeError: the argument 'value' cannot be sent") else f"sent: {outcome}"
 
 
 def attempt(case):

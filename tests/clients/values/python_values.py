@@ -148,6 +148,9 @@ ROWS = of_own_class(
     "django row by attributes": (t.Public, t.Author(id=1, name="a"), t.Public(id=1, name="a")),
 }
 
+#: `enqueue` refuses these rows, but workers run the jobs that earlier releases have queued with them.
+NOT_SENT = {"date in any", "model in any", "set in any", "decimal in a dict", "unset field in any"}
+
 #: As arguments, these are refused.
 RESULT_ROWS = {
     "serialization alias": (t.WrittenAlias, {"user_id": 1}, t.WrittenAlias(user_id=1)),

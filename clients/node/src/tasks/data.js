@@ -11,6 +11,7 @@ const { isPlain } = require('../json.js');
  * @typedef {object} Change A value whose type JSON changes.
  * @property {Path} path
  * @property {string} kind
+ * @property {object} [flattened] The value, if its JSON is no object with the same fields.
  * @property {string} [loss] Set if its content is dropped too.
  * @property {object} [invalid] The value, if it is an invalid time.
  * @property {object} [opaque] The value, if it has content although its JSON is `{}`.
@@ -46,7 +47,14 @@ function findChanges(value, path = [], changes = []) {
     let loss;
     if (!hasOwnJson && hasHiddenContent(value))
       loss = `is of the class ${kind}, whose content JSON would drop; convert it to text, an array or a plain object`;
-    changes.push({ path: [...path], kind, loss, opaque: loss && isOpaque(value) ? value : undefined });
+    const isFlattened = loss || ArrayBuffer.isView(value) || (hasOwnJson && typeof value.toJSON('') !== 'object');
+    changes.push({
+      path: [...path],
+      kind,
+      loss,
+      flattened: isFlattened ? value : undefined,
+      opaque: loss && isOpaque(value) ? value : undefined,
+    });
     if (hasOwnJson) findInvalidTimesInJson(value, path, changes);
     if (hasOwnJson || loss) return changes;
   }

@@ -22,6 +22,7 @@ const { findShadowedField, findUnknownFields, readDeeply } = require('./unknown-
  * @property {Path[]} [unknown] The fields that the schema drops, because it does not know them.
  * @property {() => Path | undefined | Promise<Path | undefined>} [findShadowed] Finds one of those that a later member of a union would keep.
  * @property {(changes: Change[]) => Change | undefined | Promise<Change | undefined>} [findMisread] Finds a value that the schema accepts only as its JSON, which means something else.
+ * @property {(changes: Change[]) => Change | undefined | Promise<Change | undefined>} [findUnrestored] Finds a value that the schema would pass as it is, but gets as its JSON.
  * @property {Path[]} [guessedDates] Where text became a `Date` although the schema did not ask for one at that very path.
  */
 
@@ -79,6 +80,7 @@ function* read(schema, json, side) {
         guessedDates,
         unknown,
         findShadowed: () => runSteps(findShadowedField(schema, parse, unknown)),
+        findUnrestored: (changes) => runSteps(findUnrestored(schema, parse, value, changes)),
         findMisread: (changes) => runSteps(findMisread(schema, parse, value, changes)),
       };
     }
@@ -173,6 +175,38 @@ function* findRejectedOpaque(schema, parse, changes) {
     if (yield* rejects(half)) suspects = half;
   }
   return suspects[0];
+}
+
+/**
+ * Returns a value such as a `Date` that reaches the function as its JSON, although the schema allows the value itself.
+ * A schema that asks for the JSON form, or drops the value, has stated what arrives.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {unknown} output
+ * @param {Change[]} changes
+ */
+function* findUnrestored(schema, parse, output, changes) {
+  const parsed = parse();
+  const isJson = (/** @type {Path} */ path) =>
+    !types.isDate(valueAt(parsed, path)) && isDeepStrictEqual(valueAt(output, path), valueAt(parsed, path));
+  const suspects = changes.filter(({ path }) => isJson(path));
+  if (suspects.length === 0) return undefined;
+  /** @type {Map<string, Change[]>} The elements of a list are tried together, since a union may demand one type of all. */
+  const places = new Map();
+  for (const change of suspects) {
+    const place = describePath(change.path.filter((key) => typeof key !== 'number'));
+    if (!places.get(place)?.push(change)) places.set(place, [change]);
+  }
+  for (const some of [changes, ...places.values()]) {
+    const data = some.reduce((all, { path, flattened }) => replaceAt(all, [path], () => flattened), parse());
+    const meant = yield* outputOf(schema, data);
+    const kept = some.find(
+      ({ path, flattened }) => isDeepStrictEqual(valueAt(meant?.value, path), flattened) && isJson(path),
+    );
+    if (kept) return kept;
+  }
+  return undefined;
 }
 
 /** Whether it is what `Number`, `String` or `Date` makes of null. @param {unknown} value */

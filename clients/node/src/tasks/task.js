@@ -2,8 +2,6 @@
 
 'use strict';
 
-const { isDeepStrictEqual } = require('node:util');
-
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
@@ -17,7 +15,7 @@ const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
-const { describePath, findChanges, refuseLoss, valueAt } = require('./data.js');
+const { describePath, findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
 const { declarePartitioned, queueOf } = require('./partitions.js');
@@ -240,7 +238,7 @@ class Task {
   }
 
   /**
-   * Reads the data as a worker will. Returns its JSON without the fields that the schema drops, and warns if a value
+   * Reads the data as a worker will. Returns its JSON without the fields that the schema drops, and throws if a value
    * would arrive as another type.
    *
    * @param {string} json
@@ -258,20 +256,14 @@ class Task {
     if (misread) refuseLoss({ loss: 'is undefined, and would arrive as a coerced null', ...misread });
     const shadowed = yield reading.findShadowed?.();
     if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
-    const warn = (/** @type {string} */ text) =>
-      warnOnce('DISQUE_TYPE_CHANGED', `task ${this.queue}: ${text}`, `changed ${this.queue}`);
     const sentDates = new Set(changes.map(({ path }) => describePath(path)));
     const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
-    if (text) warn(`${text} is text, and arrives as a Date`);
-    const parsed = changes.length > 0 ? parseExactly(json) : undefined;
-    for (const { path, kind } of changes) {
-      if (kind === 'undefined' && path.length === 0) continue; // The task has no data.
-      const arrived = valueAt(reading.value, path);
-      if (!isDeepStrictEqual(arrived, valueAt(parsed, path))) continue;
-      const form = typeof arrived === 'string' ? 'text' : 'plain JSON';
-      warn(
-        `${describePath(path)} (${kind}) arrives as ${form}. Convert it, or give the task a schema that restores it`,
-      );
+    if (text) throw misfit(`${text} is text, and would arrive as a Date. Send a Date, or declare it as a string`);
+    const flattened = changes.filter((change) => change.flattened);
+    const changed = this.#schema && flattened.length > 0 ? yield reading.findUnrestored?.(flattened) : flattened[0];
+    if (changed) {
+      const advice = 'Convert it, as with toJSON(), or give the task a schema that restores it';
+      throw misfit(`${describePath(changed.path)} (${changed.kind}) would arrive as plain JSON. ${advice}`);
     }
     return withoutFields(json, reading.unknown ?? []);
   }

@@ -47,7 +47,8 @@ type (
 		Kind  string `json:"kind"`
 		Cents int    `json:"cents"`
 	}
-	embedding struct {
+	nanoseconds time.Duration
+	embedding   struct {
 		user
 		Name string `json:"name"`
 	}
@@ -116,7 +117,7 @@ func declareRows() {
 	row("embedded struct", embedding{user{1}, "a"})
 	row("bytes in base64", []byte{0, 255})
 	row("nil slice", []int(nil))
-	row("nanoseconds", 1500*time.Millisecond)
+	row("nanoseconds", nanoseconds(1500*time.Millisecond))
 	row[any]("large integer in any", json.Number("9007199254740993"))
 }
 

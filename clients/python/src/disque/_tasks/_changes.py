@@ -8,6 +8,8 @@ from collections.abc import Iterator, Mapping, Set
 from enum import Enum
 from typing import Any, NamedTuple
 
+_JSON = (bool, int, float, str, list, dict)
+
 
 class MeaningChanged(ValueError):
     """A value fits its annotation, but would mean something else to its receiver."""
@@ -32,6 +34,12 @@ class Change(NamedTuple):
             return False
         skipped = set(type(self.sent).__mro__) - set(type(self.copy).__mro__)
         return not issubclass(sent, copy) or not skipped.isdisjoint(annotated)
+
+    def is_flattened(self) -> bool:
+        """Whether it arrives as plain JSON although it is none, as it does where no annotation restores it."""
+        if isinstance(self.sent, Mapping) and isinstance(self.copy, Mapping):
+            return len(self.sent) == len(self.copy) and not all(isinstance(key, str) for key in self.sent)
+        return type(self.copy) in _JSON and not isinstance(self.sent, (*_JSON, tuple, type(None)))
 
     def is_upcast(self) -> bool:
         return is_record(self.copy) and class_of(self.copy) in class_of(self.sent).__mro__[1:]

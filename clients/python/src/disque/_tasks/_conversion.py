@@ -1,6 +1,6 @@
 """Converts the arguments and results of tasks to plain JSON and back, by their annotations.
 
-A value whose annotation is missing, unknown or a JSON type is neither converted nor refused. Pydantic does the rest.
+A value whose annotation is missing, unknown or a JSON type is not converted. Pydantic does the rest.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class Conversion:
         #: Whether a decorator stands before the function, and may supply some of its arguments.
         self.is_decorated = hasattr(function, "__wrapped__")
         self._function = function
-        self._has_warned = self._has_warned_of_none = False
+        self._has_warned = False
 
     def parse(self, text: bytes) -> Any:
         """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
@@ -75,8 +75,8 @@ class Conversion:
 
     def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
         """Convert `BoundArguments.arguments`, or raise `TypeError`."""
-        if direction == "dump" and not self._has_warned_of_none:
-            self._warn_of_none(named)
+        if direction == "dump":
+            self._refuse_none(named)
         converted = dict(named)
         for name in self._converters.keys() & named.keys():
             kind, value = self.signature.parameters[name].kind, named[name]
@@ -111,15 +111,11 @@ class Conversion:
                 return converter.load(data)
         return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
 
-    def _warn_of_none(self, named: Mapping[str, Any]) -> None:
-        """An error would break the programs that rely on a `None` passing."""
+    def _refuse_none(self, named: Mapping[str, Any]) -> None:
         for name, finds_none in self._none_checks.items():
             if name in named and finds_none(named[name]):
-                self._has_warned_of_none = True
-                task = getattr(self._function, "__name__", self._function)
-                advice = "If it is the ID of a new row, flush the session first"
-                log.warning("task %s: the argument %r has a None that its annotation excludes. %s", task, name, advice)
-                return
+                advice = "if it is the ID of a new row, save or flush that first; otherwise annotate it with | None"
+                raise TypeError(f"the argument {name!r} has a None that its annotation excludes: {advice}")
 
     def _convert(self, direction: Direction, name: str, value: Any) -> Any:
         try:
@@ -135,12 +131,15 @@ class Conversion:
         return loaded
 
     def _dump(self, name: str, value: Any) -> Any:
-        data, changes = self._converters[name].dump(value, is_result=name == "return")
-        if changes and not self._has_warned:
+        converter = self._converters[name]
+        data, changes = converter.dump(value, is_result=name == "return")
+        change = next((each for each in changes if each.is_flattened() and converter.has_untyped_part), None)
+        if change and name != "return":
+            raise MeaningChanged(f"{change}: annotate that part with its type, or convert it to JSON yourself")
+        if change and not self._has_warned:  # The work is done, so a changed result is better than none.
             self._has_warned = True
             task = getattr(self._function, "__name__", self._function)
-            what = "the result" if name == "return" else f"the argument {name!r}"
-            log.warning("task %s: %s is sent as pydantic converts it, although %s", task, what, changes[0])
+            log.warning("task %s: the result is sent as pydantic converts it, although %s", task, change)
         return data
 
     @functools.cached_property
@@ -149,12 +148,13 @@ class Conversion:
 
     @functools.cached_property
     def _none_checks(self) -> dict[str, NoneCheck]:
-        """Those of the parameters that pydantic does not validate. A default of `None` allows that value."""
+        """A default of `None` allows that value."""
         checks = {}
         for name, parameter in self.signature.parameters.items():
-            if name in self._converters or parameter.default is None:
+            converter = self._converters.get(name)
+            if parameter.default is None or (converter and converter.allows_none):
                 continue
-            if check := _none_check(self._annotations[name]):
+            if check := _is_none if converter else _none_check(self._annotations[name]):
                 is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
                 checks[name] = functools.partial(_any_item, check) if is_variadic else check
         return checks

@@ -112,6 +112,19 @@ class Converter:
         return any(each.get("type") in ("model", "dataclass", "typed-dict") for each in self._schemas)
 
     @functools.cached_property
+    def has_untyped_part(self) -> bool:
+        """Whether the annotation leaves the type of some part open, so that only JSON can arrive there."""
+        return any(map(_is_untyped, self._schemas))
+
+    @functools.cached_property
+    def allows_none(self) -> bool:
+        try:
+            self._adapter.validate_python(None)
+        except (AttributeError, TypeError, ValueError):  # A validator may not expect it.
+            return False
+        return True
+
+    @functools.cached_property
     def _schemas(self) -> list[dict[str, Any]]:
         return list(nested_dicts(self._adapter.core_schema))
 
@@ -145,6 +158,12 @@ class Converter:
         if changes and _unordered(json.loads(self._to_json(self.load(data), "none"))) != _unordered(json.loads(text)):
             change = next((each for each in changes if type(each.sent) is type(each.copy)), changes[0])
             raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
+
+
+def _is_untyped(schema: dict[str, Any]) -> bool:
+    kind = schema.get("type")
+    is_bare = kind in ("dict", "list", "set", "frozenset") and {"values_schema", "items_schema"}.isdisjoint(schema)
+    return is_bare or kind == "any" or schema.get("extra_fields_behavior") == "allow"
 
 
 def _mark_unset(model: Any, fields: dict[str, Any], omits: Omission) -> None:

@@ -37,7 +37,10 @@ def convert(direction: Direction, task: Task, args: Sequence[Any], kwargs: Mappi
     """Each argument stays positional or named, as it was given."""
     if (bound := bind(task, args, kwargs)) is None:
         return _convert_named(direction, task, args, kwargs)
-    bound.arguments.update(conversion(task.func).arguments(direction, bound.arguments))
+    given = dict(bound.arguments)
+    if task.takes_context:
+        given.pop("context", None)  # It only holds the place, and Django demands this name.
+    bound.arguments.update(conversion(task.func).arguments(direction, given))
     named = {**bound.arguments, **bound.kwargs}
     return list(bound.args[task.takes_context :][: len(args)]), {name: named[name] for name in kwargs}
 
