@@ -101,3 +101,18 @@ func TestPerformRunsAnAttemptAsAWorkerWould(t *testing.T) {
 	_, err := echo.Perform(t.Context(), worker, "a", nil)
 	checkContains(t, err, "no function for echo")
 }
+
+func TestACaptureRefusesMoreJobsThanAServerTakes(t *testing.T) {
+	client := must(NewCapture()).Client()
+	check(t, "count", len(must(echo.EnqueueMany(t.Context(), client, make([]string, 10_000)))), 10_000)
+	_, err := echo.EnqueueMany(t.Context(), client, make([]string, 10_001))
+	checkContains(t, err, "at most 10000 jobs")
+}
+
+func TestPerformReturnsThePanicOfAMiddleware(t *testing.T) {
+	worker := NewWorker(must(NewCapture()).Client())
+	worker.Use(func(context.Context, *Job, func(context.Context) error) error { panic("boom") })
+	echo.Handle(worker, repeat)
+	_, err := echo.Perform(t.Context(), worker, "a", nil)
+	checkContains(t, err, "panic: boom")
+}

@@ -77,7 +77,7 @@ func (d *delivery) run() {
 	var result []byte
 	var failed *failure
 	hasReturned := false
-	// This is deferred so that it also follows runtime.Goexit, and a panic outside the job's function.
+	// This is deferred so that it also follows runtime.Goexit.
 	defer func() {
 		if !hasReturned {
 			failed = failureOf(panicOf(recover()), context.Cause(ctx))
@@ -102,16 +102,16 @@ func (q *queue) timeLimit(worker *settings) time.Duration {
 	return worker.timeLimit
 }
 
-// run runs the job's function inside these middlewares.
+// run runs the job's function inside these middlewares. A panic becomes an error for the next outer one.
 func (q *queue) run(ctx context.Context, job *Job, middleware []Middleware, result *[]byte) (err error) {
-	if len(middleware) > 0 {
-		return middleware[0](ctx, job, func(ctx context.Context) error { return q.run(ctx, job, middleware[1:], result) })
-	}
 	defer func() {
 		if value := recover(); value != nil {
 			err = panicOf(value)
 		}
 	}()
+	if len(middleware) > 0 {
+		return middleware[0](ctx, job, func(ctx context.Context) error { return q.run(ctx, job, middleware[1:], result) })
+	}
 	*result, err = q.perform(ctx, job)
 	return err
 }

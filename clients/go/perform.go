@@ -9,8 +9,8 @@ import (
 )
 
 // Perform runs one attempt of the task in a test, without a server, and returns what the function has returned. As in
-// [Worker.Run], the data and the result go through JSON, the middlewares and the time limit apply, and a panic of the
-// function becomes an error. If the failure would dead-letter the job, the hook of [Task.OnFinalFailure] runs too.
+// [Worker.Run], the data and the result go through JSON, the middlewares and the time limit apply, and a panic
+// becomes an error. If the failure would dead-letter the job, the hook of [Task.OnFinalFailure] runs too.
 //
 // job chooses what [JobFrom] returns: the ID, the Attempt, the Token, the Partition and the Attributes. It may be nil.
 // The default is the first attempt of a new ID. [Job.MaxAttempts] goes by the task's options.

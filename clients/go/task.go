@@ -6,6 +6,9 @@ import (
 	"fmt"
 )
 
+// maxBodies is the limit of ADDJOBS.
+const maxBodies = 10_000
+
 // A Task is a kind of job with a queue of its own. Use struct{} for a task without data or without a result.
 //
 // Data and Result are encoded with [encoding/json]. Other languages see the names in a struct's json tags. Data is
@@ -43,7 +46,7 @@ func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data D
 	return handles[0], nil
 }
 
-// EnqueueMany adds a job for each element, all of them or none. It takes no [Key], and does not resend.
+// EnqueueMany adds a job for each element, all of up to 10,000 or none. It takes no [Key], and does not resend.
 func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, data []Data, options ...Option) ([]*Handle[Result], error) {
 	add, err := t.prepare(client, data, options)
 	switch {
@@ -51,6 +54,8 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 		return nil, err
 	case add.key != "":
 		return nil, errors.New("disque: EnqueueMany takes no Key, because a key names one job")
+	case len(data) > maxBodies:
+		return nil, fmt.Errorf("disque: EnqueueMany takes at most %d jobs, not %d", maxBodies, len(data))
 	case len(data) == 0:
 		return nil, nil
 	}

@@ -160,6 +160,7 @@ class Disque {
   }
 
   async add(queue, body, options) {
+    CAPTURE.current?.refusePlainJob(queue);
     options = checked(options, ADD_OPTIONS);
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const rerun = options.rerun ? options : undefined;
@@ -176,6 +177,7 @@ class Disque {
   }
 
   async addMany(queue, bodies, options) {
+    CAPTURE.current?.refusePlainJob(queue);
     options = checked(options, ADD_OPTIONS);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);

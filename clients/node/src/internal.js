@@ -33,6 +33,7 @@ const REPORT = Symbol('report');
  * @property {(queue: string, id: string) => { id: string, queue: string }} handle
  * @property {(id: string) => boolean} has
  * @property {(command: 'ENQUEUE' | 'CANCEL', id: string) => boolean} apply Returns whether the command counts the job.
+ * @property {(queue: string) => void} refusePlainJob
  * @property {object} owner
  */
 

@@ -113,3 +113,9 @@ test('a failed task is not cancelled, but can be discarded', async (t) => {
   const outcomes = await Promise.all([false, true, true].map((discard) => handle.cancel({ discard })));
   assert.deepEqual(outcomes, [false, true, false]);
 });
+
+test('a plain job is refused instead of reaching a server', async (t) => {
+  const { disque } = setUp(t).worker;
+  for (const call of [() => disque.add('q', 'x'), () => disque.addMany('q', ['x']), () => disque.call('q', 'x')])
+    await assert.rejects(call, /refuses a plain job for q/);
+});

@@ -208,9 +208,11 @@ class Captures(ServerTest):
     def test_a_prepared_task_needs_no_server_and_other_jobs_reach_theirs(self):
         ran, client = [], disque.Disque(NOWHERE)
         task = disque.Worker(NOWHERE).task(queue="q", prepared=30)(lambda n: ran.append(n))
-        with capture() as tasks, TemporaryServer() as server, disque.Disque(server.address) as real:
+        real = self.enter(disque.Disque(self.enter(TemporaryServer()).address))
+        plain = real.add("q", "x")
+        with capture() as tasks:
             committed, dropped = (task.enqueue(n) for n in range(2))
-            self.assertEqual(real.cancel(dropped.id, real.add("q", "x")), 2)
+            self.assertEqual(real.cancel(dropped.id, plain), 2)
             self.assertEqual(client.enqueue(committed.id, dropped.id), 1)
             tasks.run()
             self.assertEqual(ran, [0])
@@ -311,3 +313,16 @@ class Fixtures(ServerTest):
         result = subprocess.run([sys.executable, "-m", "pytest"], cwd=directory, capture_output=True, text=True)
         self.assertIn("3 passed", result.stdout)
         self.assertEqual([self.client(node).length(queue) for queue in ("early", "late1")], [2, 0])
+
+
+class PlainJobs(ServerTest):
+    def test_a_capture_keeps_them_from_the_server(self):
+        node = self.server()
+        client = self.client(node)
+        with capture():
+            for call in (client.add, client.call, lambda *job: client.prepared(*job).__enter__()):
+                self.assertRaisesRegex(RuntimeError, "refuses a plain job for q", call, "q", "x")
+            self.assertRaisesRegex(RuntimeError, "plain job", client.add_many, "q", ["x"])
+            self.assertRaisesRegex(RuntimeError, "plain job", asyncio.run, aio.Disque(node.address).add("q", "x"))
+        client.add("q", "x")
+        self.assertEqual(client.length("q"), 1)

@@ -155,7 +155,7 @@ def test_a_silent_holder_fails_no_call_at_another_node(language, ask, cleanup):
     url = cleanup.enter_context(Balancer([node.port for node in others])).address
     id = holder.ask("ADDJOB", "q", "null", 0, "REPLICATE", 1, "KEEP", 600).decode()
     holder.process.send_signal(signal.SIGSTOP)
-    status = ["waiting" if language == "python" else "unknown", 0, None]
+    status = ["unknown", 0, None]
     assert [ask(url, method, id) for method in ("status", "status", "cancel")] == [status, status, False]
     holder.process.send_signal(signal.SIGCONT)
     wait_until(lambda: all(node.sees(2) for node in nodes), "the node is back")

@@ -39,6 +39,12 @@ const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancell
 /** @param {Entry | undefined} entry */
 const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
 
+/** @param {string} queue */
+function refusePlainJob(queue) {
+  const advice = 'use a task, mock this call, or test with startServer instead';
+  throw new Error(`capture records only tasks, so it refuses a plain job for ${queue}: ${advice}`);
+}
+
 class Capture {
   #workers;
   #isEager;
@@ -57,6 +63,7 @@ class Capture {
       handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id)),
       has: (id) => this.#entries.has(id),
       apply: (command, id) => this.#apply(command, id),
+      refusePlainJob,
       owner: this,
     };
   }

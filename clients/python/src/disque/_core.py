@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Literal
 
-from ._client import _rerun, _resending, _tracing
+from ._client import _captured, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._defaults import QueuePolicies
@@ -133,6 +133,7 @@ class Core:
 
     def add(self, queue: str, body: str | bytes, timeout: Duration | None, options: AddOptions, label: str | None = None) -> Call[str]:
         """With a `label`, the job gets a generated key that contains it, and is sent again if its reply is lost."""
+        _captured.refuse_plain_job(queue)
         with self.deadline_of_add(timeout := add_timeout(timeout)):
             others = (yield from self.policies.apply(queue, options)).copy()
             attributes = others.pop("attributes", None)

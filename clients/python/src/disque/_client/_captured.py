@@ -1,4 +1,7 @@
-"""Diverts a client's `enqueue` and `cancel` to the active capture, for the jobs that the capture has."""
+"""Diverts a client's `enqueue` and `cancel` to the active capture, for the jobs that the capture has.
+
+It also keeps plain jobs from reaching a server meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -14,6 +17,12 @@ class Recorder(Protocol):
 
 
 active: Recorder | None = None
+
+
+def refuse_plain_job(queue: str) -> None:
+    if active:
+        advice = "use a task, mock this call, or test with the fixture disque_server instead"
+        raise RuntimeError(f"capture records only tasks, so it refuses a plain job for {queue}: {advice}")
 
 
 def divert(command: str, ids: Sequence[str]) -> tuple[int, Sequence[str]]:

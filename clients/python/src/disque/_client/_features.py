@@ -28,6 +28,7 @@ def add_many(
         raise TypeError("bodies must be a list of bodies, not one body")
     if not (bodies := list(bodies)):
         return []
+    _captured.refuse_plain_job(queue)
     timeout = add_timeout(timeout)
 
     def send(options: AddOptions) -> Call[Any]:

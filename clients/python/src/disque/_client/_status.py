@@ -61,14 +61,17 @@ class Latest(NamedTuple):
     dead_since: int | None = None
 
 
-def look(core: Core, id: str) -> Call[Snapshot]:
-    """Where a job stands, or the job that a redrive has made of it."""
+def look(core: Core, id: str, *, if_unanswered: State = "unknown") -> Call[Snapshot]:
+    """Where a job stands, or the job that a redrive has made of it.
+
+    A caller that would take an unknown job for a forgotten one gives `if_unanswered`: a silent node may have the job.
+    """
     if not _ids.is_id(id):
         return Snapshot("unknown")
     try:
         job = yield from _lookup.latest(core, id, needs_state=True)
     except _lookup.Unanswered:
-        return Snapshot("waiting")
+        return Snapshot(if_unanswered)
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
     return replace(snapshot, redriven_as=None if found == id else found)
@@ -113,7 +116,7 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
             # A short WAITJOB also calls a forgotten job open. The user may not run SHOW, or a node may be too old.
             with suppress(Refused, Unsupported):
                 if timeout < UNKNOWN_AFTER:
-                    return (yield from look(core, id))
+                    return (yield from look(core, id, if_unanswered="waiting"))
             return Snapshot("waiting")
         ended = Snapshot(_end_state(end.reason), end.reason, end.result)
         if end.reason == "acknowledged" and end.result is None:

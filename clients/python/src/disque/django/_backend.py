@@ -192,7 +192,10 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         }
 
     def _look(self, id: str) -> Snapshot:
-        return _capture.active._look(id) if _capture.active else self.disque._run(_status.look(self.disque._core, id))
+        if _capture.active:
+            return _capture.active._look(id)
+        # Django has no status for a task that may exist, and `TaskResultDoesNotExist` would say that it is gone.
+        return self.disque._run(_status.look(self.disque._core, id, if_unanswered="waiting"))
 
 
 class _Outbox:
