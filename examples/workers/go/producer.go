@@ -3,6 +3,8 @@ package main
 
 import (
 	"bufio"
+	"crypto/rand"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"log"
@@ -14,8 +16,10 @@ func main() {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		to := lines.Text()
 		body, _ := json.Marshal(map[string]string{"to": to})
-		// The key makes a resend return the first job's ID. The window keeps the key after that job has finished.
-		id, err := disque.call("ADDJOB", "emails", body, 2000, "DEDUP", "welcome:"+to, "WINDOW", "2m")
+		// The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
+		key := make([]byte, 16)
+		rand.Read(key)
+		id, err := disque.call("ADDJOB", "emails", body, 2000, "DEDUP", hex.EncodeToString(key), "WINDOW", "2m")
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -1,6 +1,7 @@
 import com.google.gson.Gson;
 import java.util.Map;
 import java.util.Scanner;
+import java.util.UUID;
 
 /** Adds a job for each address on standard input. */
 public final class Producer {
@@ -9,8 +10,8 @@ public final class Producer {
             while (lines.hasNextLine()) {
                 var to = lines.nextLine();
                 var body = new Gson().toJson(Map.of("to", to));
-                // The key makes a resend return the first job's ID. The window keeps the key after that job has finished.
-                var id = disque.call("ADDJOB", "emails", body, 2000, "DEDUP", "welcome:" + to, "WINDOW", "2m");
+                // The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
+                var id = disque.call("ADDJOB", "emails", body, 2000, "DEDUP", UUID.randomUUID(), "WINDOW", "2m");
                 System.out.println("added " + id + " for " + to);
             }
         }

@@ -2,10 +2,10 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { call, close, stopping, Unavailable } from './connection.mjs';
 
-const LEASE = process.env.DISQUE_LEASE ?? 60;
+const LEASE = Number(process.env.DISQUE_LEASE ?? 60);
 
 /**
- * Runs one job. It must be safe to repeat, and end within the lease. An exception retries it.
+ * Runs one job. It must be safe to repeat, and not block the event loop for long. An exception retries it.
  * @param {string} id
  * @param {string} body
  */
@@ -17,18 +17,39 @@ async function perform(id, body) {
 }
 
 /**
+ * Renews a job's lease until `signal` is aborted.
+ * @param {string} id
+ * @param {number} token
+ * @param {AbortSignal} signal
+ */
+async function keepLease(id, token, signal) {
+  while (await sleep((LEASE * 1000) / 3, true, { signal }).catch(() => false)) {
+    await call('WORKING', id, 'FOR', LEASE, 'TOKEN', token).catch((error) =>
+      console.warn(`cannot renew ${id}: ${error}`),
+    );
+  }
+}
+
+/**
  * Resolves to the command that reports the job, and its options.
  * @param {string} id
  * @param {string} body
+ * @param {number} token
  */
-async function run(id, body) {
+async function run(id, body, token) {
   // Our packages write these two bodies, which `perform` would misread.
   if (body.startsWith('{"$after":')) return ['NACK', 'DEAD', 'REASON', 'only a package can run this body'];
   if (body === '{"$barrier":true}') return ['ACKJOB'];
-  return perform(id, body).then(
+  const ended = new AbortController();
+  const renewing = keepLease(id, token, ended.signal);
+  const report = await perform(id, body).then(
     () => ['ACKJOB'],
     (error) => ['NACK', 'REASON', error?.stack ?? error],
   );
+  // A renewal that came after a NACK would take the job out of its queue again.
+  ended.abort();
+  await renewing;
+  return report;
 }
 
 for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => stopping.abort());
@@ -38,7 +59,7 @@ while (!stopping.signal.aborted) {
     const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     if (!Array.isArray(jobs)) continue;
     const [[, id, body, , token]] = jobs;
-    const [command, ...options] = await run(id, body);
+    const [command, ...options] = await run(id, body, token);
     await call(command, id, 'TOKEN', token, ...options).catch((error) => console.warn(`cannot report ${id}: ${error}`));
   } catch (error) {
     if (!(error instanceof Unavailable)) throw error;

@@ -7,7 +7,8 @@ require __DIR__ . '/connection.php';
 $disque = new Connection();
 while (($line = fgets(STDIN)) !== false) {
     $to = trim($line);
-    // The key makes a resend return the first job's ID. The window keeps the key after that job has finished.
-    $id = $disque->call('ADDJOB', 'emails', json_encode(['to' => $to]), 2000, 'DEDUP', "welcome:$to", 'WINDOW', '2m');
+    // The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
+    $key = bin2hex(random_bytes(16));
+    $id = $disque->call('ADDJOB', 'emails', json_encode(['to' => $to]), 2000, 'DEDUP', $key, 'WINDOW', '2m');
     echo "added $id for $to\n";
 }

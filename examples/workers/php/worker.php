@@ -1,10 +1,12 @@
 <?php
-// A worker on Predis or phpredis, with the extension pcntl. Replace perform() with your own code.
+// A worker on Predis or phpredis, with the extensions pcntl and posix. Replace perform() with your own code.
 declare(strict_types=1);
 
 require __DIR__ . '/connection.php';
 
-/** Runs one job. It must be safe to repeat, and end within the lease. An exception retries it. */
+define('LEASE', (int) (getenv('DISQUE_LEASE') ?: 60));
+
+/** Runs one job. It must be safe to repeat. An exception retries it. */
 function perform(string $id, string $body): void
 {
     $mail = json_decode($body, true, flags: JSON_THROW_ON_ERROR);
@@ -15,6 +17,28 @@ function perform(string $id, string $body): void
     }
 }
 
+/** Forks a process that renews a job's lease for as long as this process lives, and returns its PID. */
+function startHeartbeat(string $id, int $token): int
+{
+    $worker = posix_getpid();
+    if (($pid = pcntl_fork()) !== 0) {
+        return $pid > 0 ? $pid : throw new RuntimeException('cannot fork the heartbeat');
+    }
+    try {
+        $disque = new Connection();
+        for (usleep(LEASE * 333_333); posix_getppid() === $worker; usleep(LEASE * 333_333)) {
+            try {
+                $disque->call('WORKING', $id, 'FOR', LEASE, 'TOKEN', $token);
+            } catch (Unavailable | Refused $error) {
+                error_log("cannot renew $id: {$error->getMessage()}");
+            }
+        }
+    } finally {
+        // An ordinary exit would close the connections that it shares with the worker.
+        posix_kill(posix_getpid(), SIGKILL);
+    }
+}
+
 /** Returns the command that reports the job. */
 function run(string $id, string $body, int $token): array
 {
@@ -22,13 +46,18 @@ function run(string $id, string $body, int $token): array
     if (str_starts_with($body, '{"$after":')) {
         return ['NACK', $id, 'TOKEN', $token, 'DEAD', 'REASON', 'only a package can run this body'];
     }
+    if ($body === '{"$barrier":true}') {
+        return ['ACKJOB', $id, 'TOKEN', $token];
+    }
+    $heartbeat = startHeartbeat($id, $token);
     try {
-        if ($body !== '{"$barrier":true}') {
-            perform($id, $body);
-        }
+        perform($id, $body);
         return ['ACKJOB', $id, 'TOKEN', $token];
     } catch (Throwable $error) {
         return ['NACK', $id, 'TOKEN', $token, 'REASON', (string) $error];
+    } finally {
+        posix_kill($heartbeat, SIGKILL);
+        pcntl_waitpid($heartbeat, $status);
     }
 }
 
@@ -42,7 +71,7 @@ $isStopping = function (): bool {
 $disque = new Connection($isStopping);
 while (!$isStopping()) {
     try {
-        $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', getenv('DISQUE_LEASE') ?: 60, 'WITHTOKEN', 'FROM', 'emails');
+        $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     } catch (Unavailable) {
         continue;
     }

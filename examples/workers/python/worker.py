@@ -6,15 +6,17 @@ import logging
 import os
 import signal
 import time
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import redis
 from connection import Unavailable, call, stopping
 
-LEASE = os.getenv("DISQUE_LEASE", "60")
+LEASE = int(os.getenv("DISQUE_LEASE", "60"))
+thread = ThreadPoolExecutor(1)
 
 
 def perform(job: str, body: str) -> None:
-    """Runs one job. It must be safe to repeat, and end within the lease. An exception retries it."""
+    """Runs one job. It must be safe to repeat. An exception retries it."""
     mail = json.loads(body)
     print("sending", job, "to", mail["to"], flush=True)
     time.sleep(mail.get("seconds", 0))
@@ -22,17 +24,21 @@ def perform(job: str, body: str) -> None:
         raise RuntimeError("the mail server is down")
 
 
-def run(job: str, body: str) -> list[str]:
-    """Returns the command that reports the job, and its options."""
+def run(job: str, body: str, token: int) -> list[str]:
+    """Calls `perform` in a thread, and renews the lease meanwhile. Returns the command that reports the job."""
     # Our packages write these two bodies, which `perform` would misread.
     if body.startswith('{"$after":'):
         return ["NACK", "DEAD", "REASON", "only a package can run this body"]
-    try:
-        if body != '{"$barrier":true}':
-            perform(job, body)
-    except Exception as error:
-        return ["NACK", "REASON", repr(error)]
-    return ["ACKJOB"]
+    if body == '{"$barrier":true}':
+        return ["ACKJOB"]
+    running = thread.submit(perform, job, body)
+    while not wait([running], timeout=LEASE / 3).done:
+        try:
+            call("WORKING", job, "FOR", LEASE, "TOKEN", token)
+        except (Unavailable, redis.ResponseError) as error:
+            logging.warning("cannot renew %s: %s", job, error)
+    failure = running.exception()
+    return ["NACK", "REASON", repr(failure)] if failure else ["ACKJOB"]
 
 
 for number in (signal.SIGTERM, signal.SIGINT):
@@ -44,7 +50,7 @@ while not stopping.is_set():
         if not jobs:
             continue
         [(_, job, body, _, token)] = jobs
-        command, *options = run(job, body)
+        command, *options = run(job, body, token)
         try:
             call(command, job, "TOKEN", token, *options)
         except redis.ResponseError as error:

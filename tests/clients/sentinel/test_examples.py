@@ -59,6 +59,11 @@ def test_the_worker_continues_after_its_job_is_cancelled(node, app):
     assert outcome(node, add(node, to="dave")) == b"acknowledged"
 
 
+def test_a_second_mail_to_one_address_is_a_second_job(node, app):
+    app.start(node)
+    assert app.add("erin") != app.add("erin")
+
+
 def test_a_refused_job_is_not_reported_as_added(node, app):
     ask(node, "PAUSE", "emails", "in")
     app.start(node)
@@ -125,7 +130,6 @@ def test_a_stopping_worker_acknowledges_its_job_beside_a_frozen_master(cluster, 
     assert outcome(other, job) == b"acknowledged"
 
 
-@pytest.mark.parametrize("library", ["redigo", "go-redis", "jedis", "lettuce"])
 def test_the_heartbeat_keeps_a_lease_through_the_death_of_its_node(cluster, app):
     master = cluster.start()
     app.start(master)

@@ -1,18 +1,21 @@
 """A producer and a worker continue when they lose their node."""
 
 import pytest
-from deployment import FAULTS, PROGRAMS
+from deployment import FAULTS, PROGRAMS, ask
+from incidents.node import fields
 
 
 def fail_over(cluster, app, node, fault):
     """Hits the node while the producer is busy, and repairs it. Returns the recipients whose jobs were doubled."""
-    app.run_job()
+    first = app.run_job()
+    key = fields(ask(node, "SHOW", first, "GLOBAL"))["key"]
     app.submit(100)
     cluster.hit(node, fault)
     later = app.run_job()
     # A leaving node still accepts jobs, and passes them on.
     assert fault == "drain" or cluster.creator_of(later) is not node
-    assert app.add("user1") == app.added()[0][0]
+    resend = "ADDJOB", "emails", "{}", 2000, "DEDUP", key, "WINDOW", "2m"
+    assert ask(cluster.creator_of(later), *resend).decode() == first
     cluster.repair(node, fault)
     return app.finish()
 
