@@ -305,6 +305,6 @@ fn an_emptied_member_that_has_not_joined_confirms_no_job_with_one_replica() {
     net.run(Millis(5100));
     assert!(net.call(emptied, "ADDJOB q x 100").starts_with("-NOREPL"));
     net.add_job(emptied, "ADDJOB q x 100 REPLICATE 1");
-    net.control(emptied, disque::engine::Control::SkipBootstrap);
+    net.control(emptied, Control::SkipBootstrap);
     net.add_job(emptied, "ADDJOB q x 100");
 }
