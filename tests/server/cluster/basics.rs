@@ -132,7 +132,8 @@ fn nodes_discover_all_members_and_store_them() {
 #[test]
 fn a_replica_costs_less_than_two_loop_iterations() {
     const JOBS: u64 = 1000;
-    let nodes = cluster(3, "");
+    // The AOF's thread begins turns too.
+    let nodes = cluster(3, "--appendonly no");
     let mut holders = [nodes[1].connect(), nodes[2].connect()];
     let mut turns = || holders.each_mut().map(|holder| info_number(holder, "loop_turns"));
     let mut producer = nodes[0].connect();
