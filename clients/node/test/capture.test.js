@@ -83,6 +83,20 @@ test('keys deduplicate, a cancelled job does not run, and only one capture is ac
   assert.throws(() => capture(), /already captured/);
 });
 
+for (const eager of [false, true]) {
+  test(`a job with replace follows the running one, ${eager ? 'eagerly' : 'on demand'}`, async (t) => {
+    const { worker, tasks } = setUp(t, { eager });
+    const [ran, options] = [[], { key: 'k', replace: true }];
+    const task = worker.task('q', async (name) => {
+      if (name === 'old') await task.enqueue('new', options);
+      ran.push(name);
+    });
+    await task.enqueue('old', options);
+    if (!eager) await tasks.run();
+    assert.deepEqual(ran, ['old', 'new']);
+  });
+}
+
 test('a prepared task is committed and cancelled without a server', async (t) => {
   const { worker, tasks } = setUp(t);
   const [{ disque }, ran] = [worker, []];

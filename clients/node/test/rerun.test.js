@@ -64,10 +64,16 @@ test("every job has the options and the caller's group", async (t) => {
 test('the longest key fits the last prefix, and the commands are bounded', async (t) => {
   const { disque } = await single(t);
   const key = 'é'.repeat(504);
-  for (let n = 0; n < 99; n++) await disque.add('q', 'x', { key: n ? `disque-rerun:${n}:${key}` : key });
+  // No job can follow one with a lease of 0, so each of these keys stays taken.
+  const take = (n) => disque.add('q', 'x', { key: n ? `disque-rerun:${n}:${key}` : key, retry: 0, replicate: 1 });
+  for (let n = 0; n < 99; n++) await take(n);
   await disque.fetch('q', { count: 100 });
   const add = () => disque.add('q', 'x', { key, rerun: true });
-  assert.equal(await add(), (await disque.fetch('q'))[0].id);
+  const id = await add();
+  assert.equal(id, (await disque.fetch('q'))[0].id);
+  await disque.ack(id);
+  await take(99);
+  await disque.fetch('q');
   await assert.rejects(add(), /100 jobs with its key/);
 });
 

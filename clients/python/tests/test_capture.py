@@ -108,9 +108,14 @@ SCENARIOS = {
         [(0, CANCELLED), (1, OK)],
     ),
     "a running job holds its key": (
-        lambda app, run: app.adds_while_running("b", key="k", replace=True),
+        lambda app, run: app.adds_while_running("b", key="k"),
         ran("a"),
         [(0, OK), (0, OK)],
+    ),
+    "replace follows a running job": (
+        lambda app, run: app.adds_while_running("b", key="k", replace=True),
+        ran("ab"),
+        [(0, OK), (1, OK)],
     ),
     "a successor with the same key": (lambda app, run: app.hands_over(key="k"), ran("ab"), [(0, OK)]),
     "rerun in a burst": (

@@ -46,12 +46,12 @@ class Rerun(WorkerTest):
             self.assertEqual(len({self.add(body, **options) for body in "1234"}), 4)
             self.assertEqual(self.drain(), bodies)
 
-    def test_a_third_key_is_used_while_the_second_job_runs(self):
+    def test_a_third_job_follows_while_the_second_runs(self):
         _, second = self.add("1"), self.add("2")
         self.disque.ack(self.disque.fetch("q")[0].id)
         self.assertEqual(self.disque.fetch("q")[0].id, second)
         ids = [self.add(body) for body in "345"]
-        self.assertEqual([self.disque.show(id)["key"] for id in ids[::2]], ["k", "disque-rerun:2:k"])
+        self.assertEqual([self.disque.show(id)["key"] for id in ids[::2]], ["k", "disque-rerun:1:k"])
         self.disque.ack(second)
         self.assertEqual(self.drain(), ["3", "5"])
 
@@ -66,9 +66,12 @@ class Rerun(WorkerTest):
 
     def test_the_longest_key_fits_the_last_prefix_and_the_commands_are_bounded(self):
         for prefix in ["", *(f"disque-rerun:{number}:" for number in range(1, 99))]:
-            self.disque.add("q", "x", key=prefix + "é" * 504)
+            # No job can follow one with a lease of 0, so each of these keys stays taken.
+            self.disque.add("q", "x", key=prefix + "é" * 504, retry=0, replicate=1)
         self.disque.fetch("q", count=100)
-        self.assertEqual(self.add("x", key="é" * 504), self.disque.fetch("q")[0].id)
+        self.disque.ack(self.add("x", key="é" * 504))
+        self.disque.add("q", "x", key="disque-rerun:99:" + "é" * 504, retry=0, replicate=1)
+        self.disque.fetch("q")
         self.assertRaisesRegex(disque.DisqueError, "100 jobs with its key", self.add, "x", key="é" * 504)
 
     def test_what_cannot_work_is_refused_before_any_job_is_added(self):

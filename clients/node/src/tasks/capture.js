@@ -39,6 +39,9 @@ const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancell
 /** @param {Entry | undefined} entry */
 const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
 
+/** Whether the job waits while another one with its key runs. @param {Entry['job']} job */
+const followsItsKey = ({ options }) => options.rerun || options.replace;
+
 /** @param {string} queue */
 function refusePlainJob(queue) {
   const advice = 'use a task, mock this call, or test with startServer instead';
@@ -160,6 +163,10 @@ class Capture {
         duplicate.isReplaced = true;
         return { key };
       }
+      // The server adds it behind the key's job, which has started.
+      const isPlain = !(options.window || options.prepared || options.after);
+      const canFollow = isPlain && duplicate.status.state === 'running' && duplicate.job.options.retry !== 0;
+      if (replace && canFollow) return { key };
       if (!options.rerun) break;
     }
     return { duplicate };
@@ -169,7 +176,7 @@ class Capture {
   async #runEagerly(entries) {
     for (const entry of entries) if (this.#isDue(entry)) await this.#run(entry);
     for (const entry of this.#entries.values())
-      if ((entry.memberIds.length > 0 || entry.job.options.rerun) && this.#isDue(entry)) await this.#run(entry);
+      if ((entry.memberIds.length > 0 || followsItsKey(entry.job)) && this.#isDue(entry)) await this.#run(entry);
   }
 
   /** @param {Entry} entry */
@@ -177,7 +184,7 @@ class Capture {
     if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#entries.get(id)))) return false;
     const runsWithKey = (/** @type {Entry} */ other) =>
       other.status.state === 'running' && other.job.queue === job.queue && other.job.options.key === job.options.key;
-    return !(job.options.rerun && [...this.#entries.values()].some(runsWithKey));
+    return !(followsItsKey(job) && [...this.#entries.values()].some(runsWithKey));
   }
 
   /** Runs a job, or the chunk that begins with it. Rejects with the first error. @param {Entry} first */

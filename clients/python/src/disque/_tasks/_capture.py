@@ -215,6 +215,8 @@ class Capture:
             holder = holders.get(key)
             if holder and replaces and holder._snapshot.state == "waiting":
                 holder._snapshot = replace(holder._snapshot, state="cancelled", reason="replaced")
+            elif holder and replaces and _can_follow(entry, holder):
+                pass
             elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
                 if entry.options.get("rerun"):
                     continue
@@ -259,14 +261,13 @@ class Capture:
         for entry in self.enqueued:
             is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
             # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
-            if is_due and not (self._is_starting or self._is_rerun_of_running_job(entry)):
+            if is_due and not (self._is_starting or self._follows_running_job(entry)):
                 yield entry
 
-    def _is_rerun_of_running_job(self, entry: EnqueuedTask) -> bool:
+    def _follows_running_job(self, entry: EnqueuedTask) -> bool:
         running = (each for each in self.enqueued if each.queue == entry.queue and each._snapshot.state == "running")
-        return bool(entry.options.get("rerun")) and entry.options["key"] in (
-            each.options.get("key") for each in running
-        )
+        follows = entry.options.get("rerun") or entry.options.get("replace")
+        return bool(follows) and entry.options["key"] in (each.options.get("key") for each in running)
 
     @contextmanager
     def _starting(self, worker: Hooked, stops: ExitStack | AsyncExitStack) -> Iterator[None]:
@@ -348,6 +349,12 @@ def _result_of(outcome: Any) -> object:
     if outcome.error is not None:
         raise outcome.error
     return outcome.result
+
+
+def _can_follow(entry: EnqueuedTask, holder: EnqueuedTask) -> bool:
+    """Whether the server adds a job with `replace` behind the key's job, which has started."""
+    is_plain = not any(entry.options.get(name) for name in ("window", "prepared", "after"))
+    return is_plain and holder._snapshot.state == "running" and holder.options.get("retry") != 0
 
 
 def _final_failure(entry: EnqueuedTask, error: BaseException) -> FinalFailure | None:
