@@ -10,13 +10,14 @@
 
 #![cfg_attr(
     not(all(feature = "server", feature = "tools")),
-    allow(dead_code, unused_imports, reason = "the modules that are left out would use them")
+    allow(dead_code, reason = "the modules that are left out would use them")
 )]
 #![warn(clippy::too_many_lines)]
 #![cfg_attr(test, allow(clippy::too_many_lines, reason = "a test may list many cases"))]
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`internals` would export them"))]
 #![cfg_attr(
-    not(feature = "internals"),
-    allow(unreachable_pub, unused_imports, reason = "`internals` would export them")
+    not(all(feature = "server", feature = "tools", feature = "internals")),
+    allow(unused_imports, reason = "the features that are left out would use or export them")
 )]
 
 pub mod client;

@@ -80,6 +80,7 @@ pub(super) fn members(category: &[u8]) -> Option<CommandSet> {
 }
 
 /// Returns the commands whose main form is in a category, or `None` if there is no such category.
+#[cfg_attr(not(feature = "internals"), allow(dead_code))]
 pub fn commands_of(category: &[u8]) -> Option<impl Iterator<Item = &'static CommandSpec>> {
     let members = members(category)?;
     Some(COMMANDS.iter().filter(move |spec| members.contains(Form::main(spec))))

@@ -247,6 +247,7 @@ impl Users {
     }
 
     /// Replaces all users with those that these stored rules describe.
+    #[cfg(feature = "internals")]
     pub fn adopt(&mut self, rules: &UserRules) {
         self.users = Users::default().users;
         rules.iter().for_each(|(name, rules)| self.adopt_user(name, Some(rules)));

@@ -178,6 +178,7 @@ impl<'a> Kill<'a> {
     }
 
     /// Whether the command selects the client with this ID and address, assuming that it is the default user's.
+    #[cfg(feature = "internals")]
     pub fn matches(&self, id: u64, addr: &str, caller_id: u64) -> bool {
         self.matches_client(id, addr, b"default", caller_id)
     }

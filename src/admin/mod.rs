@@ -11,6 +11,7 @@ mod command_stats;
 mod conditions;
 mod histogram;
 mod info;
+#[cfg(feature = "internals")]
 mod info_fields;
 mod latency;
 mod latency_text;
@@ -32,6 +33,7 @@ pub use info::{
     MemoryFacts, NameFacts, ServerFacts,
 };
 pub(crate) use info::{InfoSource, render};
+#[cfg(feature = "internals")]
 pub use info_fields::info_manual;
 pub use latency::{Latency, LatencyEvent};
 pub use metrics::{

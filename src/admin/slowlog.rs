@@ -66,6 +66,7 @@ impl Slowlog {
     }
 
     /// Whether there are no entries.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }

@@ -116,6 +116,7 @@ impl FileHeader {
     }
 
     /// Whether the file may have kinds of records that this version does not know.
+    #[cfg(feature = "internals")]
     pub fn is_newer(&self) -> bool {
         self.minor > MINOR
     }

@@ -234,6 +234,7 @@ impl<L: FileLayer> Loader<L> {
     }
 
     /// Returns the chain that was found in the directory.
+    #[cfg(feature = "internals")]
     pub fn chain(&self) -> &Chain {
         &self.chain
     }
@@ -505,6 +506,7 @@ pub struct Ready<L: FileLayer> {
     /// The statistics of loading.
     pub summary: Summary,
     /// The files that were loaded.
+    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
     pub chain: Chain,
 }
 

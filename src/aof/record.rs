@@ -236,6 +236,7 @@ impl<'a> Record<'a> {
     }
 
     /// Returns the ID of the job that the record concerns, if any.
+    #[cfg(feature = "internals")]
     pub fn job_id(&self) -> Option<JobId> {
         match self {
             Record::Job(job) => Some(job.image.id),

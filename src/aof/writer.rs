@@ -256,6 +256,7 @@ impl<L: FileLayer> Writer<L> {
     /// whose predecessors are missing. A lost log is abandoned at once.
     ///
     /// Must not be called while [`Writer::is_switching`] is true.
+    #[cfg(feature = "internals")]
     pub fn switch(&mut self, log: LogFile<L::File>) {
         self.switch_with(log, None);
     }
@@ -523,10 +524,5 @@ impl<L: FileLayer> Writer<L> {
     /// Returns whether a sync is in progress.
     pub fn is_syncing(&self) -> bool {
         self.syncing
-    }
-
-    /// Consumes the writer, and returns its file layer.
-    pub fn into_layer(self) -> L {
-        self.layer
     }
 }

@@ -63,6 +63,7 @@ pub struct Messages<'a> {
 
 impl Messages<'_> {
     /// Yields KEPT carriers as they are on the wire, instead of the extension messages inside them.
+    #[cfg(feature = "internals")]
     pub fn packed(mut self) -> Self {
         self.batch.unpacks = false;
         self

@@ -90,6 +90,7 @@ impl BusError {
     /// which includes a wrong checksum, because the damage may be in the length. It is also the case after
     /// failed authentication, because no later frame would pass. After any other error the frame is dropped
     /// and the link stays open.
+    #[cfg(feature = "internals")]
     pub const fn closes_link(self) -> bool {
         matches!(
             self,

@@ -51,6 +51,7 @@ impl FrameReader {
     /// [`decode`](super::decode) checks the rest.
     ///
     /// After an error the link must be closed. Further calls return the same error.
+    #[cfg(feature = "internals")]
     pub fn next_frame(&mut self) -> Result<Option<&[u8]>, BusError> {
         Ok(self.next_frame_mut()?.map(|frame| &*frame))
     }

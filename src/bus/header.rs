@@ -103,11 +103,13 @@ impl Features {
     pub const ALL: Features = Features::OURS.union(Features::DISK);
 
     /// Creates a set from its wire representation.
+    #[cfg(feature = "internals")]
     pub const fn from_bits(bits: u32) -> Features {
         Features(bits)
     }
 
     /// Returns the wire representation.
+    #[cfg(feature = "internals")]
     pub const fn bits(self) -> u32 {
         self.0
     }

@@ -131,6 +131,7 @@ fn start(options: Options) -> io::Result<Exit> {
 
 /// What is printed on a terminal without colours when `command` is answered by `reply`, with its final newline. The
 /// examples of the manual are checked against it.
+#[cfg_attr(not(feature = "internals"), expect(dead_code))]
 pub fn shown(command: &[Vec<u8>], reply: &Reply) -> String {
     let bytes = format::render(&Format::Terminal(Colour::Off), command, reply);
     String::from_utf8_lossy(&bytes).into_owned()

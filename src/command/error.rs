@@ -20,6 +20,7 @@ pub enum CommandError {
     /// The user lacks a permission. Holds the explanation.
     NoPermission(String),
     /// More memory is used than `maxmemory` allows.
+    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
     OutOfMemory,
     /// The append-only file could not be written, with the text of the operating system.
     AofBroken(String),

@@ -25,6 +25,7 @@ mod cron;
 mod error;
 mod introspection;
 mod job;
+#[cfg(feature = "internals")]
 mod manual;
 mod options;
 mod pause;
@@ -51,6 +52,7 @@ pub(crate) use introspection::write_command_info;
 pub use introspection::{
     command_count, command_docs, command_info, command_list, command_reply, command_rows,
 };
+#[cfg(feature = "internals")]
 pub use manual::{manual_contents, readme_table};
 pub use reply::encoding::encode_reply;
 pub(crate) use reply::refusal::DISK_LOW;

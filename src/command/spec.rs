@@ -198,6 +198,7 @@ impl Flags {
     ];
 
     /// Returns the union of both sets of flags.
+    #[cfg(feature = "internals")]
     pub const fn and(self, other: Flags) -> Flags {
         self.union(other)
     }
@@ -236,6 +237,7 @@ pub enum Group {
 
 impl Group {
     /// All groups, in the order of the command reference.
+    #[cfg(feature = "internals")]
     pub const ALL: [Group; 6] =
         [Group::Jobs, Group::Queues, Group::Cluster, Group::Server, Group::Connection, Group::Transactions];
 
@@ -252,6 +254,7 @@ impl Group {
     }
 
     /// The title of the chapter.
+    #[cfg(feature = "internals")]
     pub const fn title(self) -> &'static str {
         match self {
             Group::Jobs => "Jobs",
@@ -303,6 +306,7 @@ impl ArgDoc {
     }
 
     /// Formats the argument for a line of help: `[REPLICATE copies]`, `FROM queue [queue ...]`.
+    #[cfg(feature = "internals")]
     pub fn syntax(&self) -> String {
         let word = match (self.token, self.kind) {
             (Some(token), ArgType::Flag) => token.to_owned(),

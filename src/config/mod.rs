@@ -22,12 +22,14 @@ mod client_memory;
 mod error;
 mod kinds;
 mod load;
+#[cfg(feature = "internals")]
 mod manual;
 mod parameters;
 mod prefixes;
 mod reference;
 mod retired;
 mod rewrite;
+#[cfg(feature = "internals")]
 mod sample;
 mod secret;
 mod seeds;
@@ -46,9 +48,11 @@ pub use kinds::{
     Password, SlowerThan,
 };
 pub use load::{Invocation, ReadSource, RenamedCommand, Startup, parse};
+#[cfg(feature = "internals")]
 pub use manual::manual;
 pub use parameters::{Configuration, Setting};
 pub use prefixes::QueuePrefixes;
+#[cfg(feature = "internals")]
 pub use sample::sample;
 pub use secret::{ClusterAuth, ClusterName, ClusterSecret};
 pub use seeds::{AnnouncedIp, Hostname, Seed, Seeds};

@@ -16,6 +16,7 @@ pub enum Change {
 
 /// A group of parameters that belong together.
 #[derive(Debug)]
+#[cfg_attr(not(feature = "internals"), expect(dead_code))]
 pub(super) struct Group {
     /// Its heading in `disque.conf`.
     pub(super) title: &'static str,
@@ -98,6 +99,7 @@ macro_rules! parameters {
             pub const ALL: &[Setting] = &[$($( Setting::$variant, )+)+];
 
             /// All parameters, by subject.
+            #[cfg(feature = "internals")]
             pub(super) const GROUPS: &[Group] =
                 &[$( Group { title: $title, parameters: &[$( Setting::$variant, )+] }, )+];
 

@@ -58,6 +58,7 @@ pub struct DiskStatus {
     /// How far the log is durable.
     pub durable: Seq,
     /// The number of the current log.
+    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
     pub log_number: u64,
     /// Whether a sync is in progress.
     pub syncing: bool,

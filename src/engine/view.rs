@@ -51,12 +51,14 @@ impl Engine {
     }
 
     /// Returns the statistics of a queue, or `None` if it does not exist.
+    #[cfg(feature = "internals")]
     pub fn queue_facts(&self, name: &[u8]) -> Option<QueueFacts> {
         let (id, queue) = self.local.store.queues.find_queue(name)?;
         Some(facts_of(&self.local.store, id, queue))
     }
 
     /// The next jobs of a queue, at most `count`, in the order of QPEEK.
+    #[cfg(feature = "internals")]
     pub fn next_jobs(&self, name: &[u8], count: usize) -> Vec<JobDetails> {
         let Some((_, queue)) = self.local.store.queues.find_queue(name) else { return Vec::new() };
         queue
@@ -134,6 +136,7 @@ impl Engine {
     ///
     /// A job that exists from the first call to the last is visited exactly once. Steps between the calls
     /// write their own records of what they change.
+    #[cfg(feature = "internals")]
     pub fn walk(&self, walk: Walk, slots: usize, mut show: impl FnMut(&Record<'_>)) -> Walk {
         self.walk_entries(walk, slots, |entry| {
             if let Entry::Record(record) = entry {
@@ -175,6 +178,7 @@ impl Engine {
     }
 
     /// Returns the full contents of `nodes.conf`.
+    #[cfg(feature = "internals")]
     pub fn nodes_conf(&self) -> NodesConf {
         self.local.nodes_conf()
     }
@@ -210,6 +214,7 @@ impl Engine {
 
     /// Applies one AOF record. Pass all records in order before any step, and then call
     /// [`Engine::finish_restore`].
+    #[cfg(feature = "internals")]
     pub fn restore(&mut self, record: Record<'_>) {
         self.local.restore(record)
     }

@@ -12,6 +12,7 @@ pub fn status(out: &mut Vec<u8>, text: &[u8]) {
 }
 
 /// Appends a status that must not contain a line end.
+#[cfg_attr(not(feature = "internals"), expect(dead_code))]
 pub fn plain_status(out: &mut Vec<u8>, text: &[u8]) {
     out.push(b'+');
     out.extend_from_slice(text);

@@ -42,6 +42,7 @@ impl<'a> Args<'a> {
     }
 
     /// Whether there are no arguments, not even a command name.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
@@ -154,6 +155,7 @@ impl<'a> ArgList<'a> {
     }
 
     /// Whether the list is empty.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }

@@ -48,11 +48,13 @@ impl Body {
     }
 
     /// The length in bytes.
+    #[cfg(feature = "internals")]
     pub fn len(&self) -> usize {
         self.bytes().len()
     }
 
     /// Whether the body is empty, which is allowed.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -85,6 +87,7 @@ impl BodyArg<'_> {
     }
 
     /// Whether the body is empty.
+    #[cfg(feature = "internals")]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -30,6 +30,7 @@ pub struct Tag(pub u16);
 
 /// In an outcome: the retained job, if its queue retains bodies.
 // The released name of `RETAINED`.
+#[cfg_attr(not(feature = "internals"), expect(dead_code))]
 pub const KEPT: Tag = RETAINED;
 
 /// Describes how replies present one kind of extra.
@@ -42,6 +43,7 @@ pub struct ExtraRow {
     /// The type of the value.
     pub kind: ExtraKind,
     /// The maximum length of the value, in bytes.
+    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
     pub max_len: usize,
     /// Which replies include the extra.
     pub audience: Audience,

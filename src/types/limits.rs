@@ -28,6 +28,7 @@ pub const DEFAULT_REPLICATE_MAX: u16 = 3;
 
 /// The maximum TTL: 2³¹ − 1 seconds, or 68 years. Longer ones are capped, because RC1 stores the expiry as
 /// Unix seconds in 32 bits, which would wrap.
+#[cfg_attr(not(feature = "internals"), expect(dead_code))]
 pub const MAX_TTL: Millis = super::Span32::MAX;
 
 /// The offset of the cluster bus port from the client port.

@@ -69,6 +69,7 @@ impl PolicyRow {
 
     /// Encodes the row as one word: `queue/field/clock@node/value`. A deleted value is omitted, and a missing
     /// stamp is written as `here`.
+    #[cfg(feature = "internals")]
     pub fn word(&self) -> String {
         let mut word = String::new();
         self.borrowed().write_word(&mut word);

@@ -100,6 +100,7 @@ impl JobSearch<'_> {
     }
 
     /// Whether `place` lies between `after` and `before` in the search's sort order.
+    #[cfg(feature = "internals")]
     pub fn tells(&self, place: Place) -> bool {
         is_between(place, [self.after, self.before], self.latest_first)
     }

@@ -154,6 +154,7 @@ pub(crate) fn dead_letter_queue_metrics<'a>(queues: impl Iterator<Item = &'a str
 }
 
 /// The table of all metrics, for the manual.
+#[cfg_attr(not(feature = "internals"), allow(dead_code))]
 pub fn metrics_table() -> String {
     let mut text = String::from("| Metric and labels | Type | Meaning |\n| --- | --- | --- |\n");
     for Metric { name, kind, labels, help } in metrics() {

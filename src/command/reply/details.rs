@@ -23,6 +23,7 @@ pub(super) fn job(job: &JobDetails, effects: &Effects, protocol: Protocol, out: 
 
 /// Encodes the reply to SHOW … WORKER. `worker` is `None` if it is unknown, as after its connection has
 /// closed.
+#[cfg_attr(not(feature = "internals"), allow(dead_code))]
 pub fn job_and_worker(job: &JobDetails, worker: Option<&WorkerFacts>, protocol: Protocol, out: &mut Output) {
     job_and_worker_with(job, worker, &Effects::new(), protocol, out);
 }

@@ -261,6 +261,7 @@ pub struct Rows {
 
 impl Rows {
     /// No row.
+    #[cfg(feature = "internals")]
     pub const EMPTY: Rows = Rows { first: 0, len: 0 };
 
     /// Number of rows.
@@ -285,6 +286,7 @@ pub enum BodyRef<'a> {
 
 impl BodyRef<'_> {
     /// The bytes.
+    #[cfg(feature = "internals")]
     pub fn bytes(&self) -> &[u8] {
         match self {
             BodyRef::Inline(bytes) => bytes,
@@ -312,6 +314,7 @@ impl Effects {
 
     /// An empty list for a driver that rewrites the whole node table. Each [`Effect::SaveNodes`] then has all
     /// nodes and all policy rows.
+    #[cfg(feature = "internals")]
     pub fn with_whole_tables() -> Effects {
         Effects { has_whole_tables: true, ..Effects::default() }
     }
@@ -441,11 +444,6 @@ impl Effects {
     /// Returns how durable the AOF must be before this step's replies and confirming messages are sent.
     pub fn hold(&self) -> Hold {
         self.appended.hold
-    }
-
-    /// The bytes that are buffered for job rows. The driver counts them while it writes a large reply.
-    pub fn scratch_len(&self) -> usize {
-        self.bytes.len()
     }
 
     pub(crate) fn push(&mut self, effect: Effect) {

@@ -97,8 +97,10 @@ pub enum Reply {
     /// One node's page of results for `Request::AskPiece`. It is addressed by request ID, not to a client.
     Piece {
         /// The request ID.
+        #[cfg_attr(not(feature = "internals"), expect(dead_code))]
         request_id: u64,
         /// The page.
+        #[cfg_attr(not(feature = "internals"), expect(dead_code))]
         piece: Box<Piece<'static>>,
     },
     /// The pages of the nodes that have answered `Request::AskPages`. It is addressed by ticket, not to a

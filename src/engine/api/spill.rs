@@ -73,6 +73,7 @@ impl SpillLimits {
     }
 
     /// Returns limits that spill every body at once, for tests.
+    #[cfg(feature = "internals")]
     pub fn everything() -> SpillLimits {
         SpillLimits {
             above: 0,

@@ -177,6 +177,7 @@ impl Engine {
     }
 
     /// Whether this client waits for an answer.
+    #[cfg(feature = "internals")]
     pub fn is_blocked(&self, client: ClientId) -> bool {
         self.local.rt.blocked.waits_for(client).is_some()
     }

@@ -122,6 +122,7 @@ impl LossImpact {
 impl Effects {
     /// Returns the kind and payload of each AOF record. They must be appended before any other effect is
     /// performed.
+    #[cfg(feature = "internals")]
     pub fn appended(&self) -> impl Iterator<Item = (u8, &[u8])> {
         let join = || {
             let parts = self.appended_parts().filter(|(.., body)| !body.is_empty());

@@ -285,6 +285,7 @@ impl Value for PauseState {
 }
 
 /// Generates the Markdown table of the fields for docs/reference/queue-policy.md.
+#[cfg_attr(not(feature = "internals"), allow(dead_code))]
 pub fn policy_manual() -> String {
     let mut text = String::from("| Field | Default | Meaning |\n| --- | --- | --- |\n");
     for field in PolicyField::ALL {

@@ -128,6 +128,7 @@ pub enum QueueRequest<'a> {
     /// SHOW … GLOBAL: asks the node that knows best about a job.
     ShowGlobal(Box<ShowGlobal>),
     /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
+    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
     AskPiece(Box<AskPiece>),
     /// Internal: requests a page from each of several nodes, for the dashboard.
     AskPages(Box<pages::AskPages>),

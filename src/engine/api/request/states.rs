@@ -89,6 +89,7 @@ impl JobStates {
     }
 
     /// Returns the name of each state in the set.
+    #[cfg(feature = "internals")]
     pub fn words(self) -> impl Iterator<Item = &'static str> {
         // The first eight names leave out the aliases.
         JobStates::WORDS.into_iter().take(8).filter(move |(_, bit)| self.0 & bit != 0).map(|(word, _)| word)
