@@ -24,13 +24,13 @@ fn start() -> (Http, Connection, String) {
         "ACL SETUSER producer on >secret ~* +@produce",
         "AUTH operator secret",
         "ACL SETUSER default off",
-        "CRON SET nightly EVERY 1d QUEUE elsewhere BODY hidden",
+        "CRON SET nightly EVERY 1d QUEUE elsewhere BODY payslip",
     ] {
         let reply = operator.run(command);
         assert!(!matches!(reply, Value::Error(_)), "{command}: {}", text(&reply));
     }
     operator.run("ADDJOB mine.a shown 0");
-    let job = text(&operator.run("ADDJOB theirs hidden 0"));
+    let job = text(&operator.run("ADDJOB theirs payslip 0"));
     (http, operator, job)
 }
 
@@ -38,9 +38,9 @@ fn start() -> (Http, Connection, String) {
 fn the_dashboard_and_metrics_hide_the_queues_of_other_users() {
     let (http, mut operator, job) = start();
     let over = text(&operator.run("ADDJOB theirs x 0"));
-    operator.run(&format!("ACKJOB {over} RESULT hidden"));
+    operator.run(&format!("ACKJOB {over} RESULT payslip"));
     operator.run("QCONF SET theirs retry 5");
-    let tells = |body: &str| body.contains("theirs") || body.contains("hidden") || body.contains("nightly");
+    let tells = |body: &str| body.contains("theirs") || body.contains("payslip") || body.contains("nightly");
     // The page may have figures of a moment ago.
     crate::tools::wait_until("the page has the queues", || {
         tells(&http.get_with("/api/queues", &bearer("viewer")).body)
