@@ -185,6 +185,7 @@ class Package(Installed):
         self.assertFalse(ETC.exists())
 
     def test_an_upgrade_restarts_only_a_server_that_would_keep_its_jobs(self):
+        CONFIG.write_text("appendonly no\n")
         with unit(), systemd() as restarts:
             self.assertIn("the server was not restarted", script("postinst", "configure", "0.7.0-1"))
             self.assertFalse(restarts.exists())
