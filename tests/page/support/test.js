@@ -79,10 +79,11 @@ export async function confirm(page, selector) {
   await click(page, '#question .yes');
 }
 
-/** Fills fields of the open form, and submits it. */
+/** Fills fields of the open form, submits it, and waits for the answer. Until then the page behind the form takes no input. */
 export async function submit(page, values) {
   for (const [name, value] of Object.entries(values)) await page.locator(`#question [name=${name}]`).fill(value);
   await click(page, '#question .yes');
+  await expect(page.locator('#question[open] .yes:disabled')).toHaveCount(0);
 }
 
 export const api = async (node, path) => (await fetch(`${node.url}api/${path}`)).json();
