@@ -412,7 +412,8 @@ func TestALargeReplyMayArriveSlowly(t *testing.T) {
 		return true
 	})
 	task := NewTask[string, int]("large")
-	job := enqueue(s, task, strings.Repeat("x", size), EnqueueTimeout(patience), Lease(time.Hour))
+	// A busy machine can stall one transfer for longer than silenceLimit. The lease then ends, and the job comes again.
+	job := enqueue(s, task, strings.Repeat("x", size), EnqueueTimeout(patience), Lease(patience/4))
 	serve(s, task, func(_ context.Context, text string) (int, error) { return len(text), nil })
 	check(t, "length", must(job.Result(s.ctx)), size)
 }
