@@ -49,6 +49,11 @@ impl Monitoring<'_> {
         self.0.store.memory_parts()
     }
 
+    /// Returns the names of the queues that hold most of this node's job data.
+    pub(crate) fn large_queues(self) -> Vec<Vec<u8>> {
+        self.0.store.large_queues()
+    }
+
     /// Whether more than half of the jobs of this node are dead letters.
     pub(crate) fn holds_mostly_dead_letters(self) -> bool {
         self.0.store.jobs.are_mostly_dead_letters()

@@ -400,3 +400,31 @@ tests:
         eval_time: 9m
         exp_samples:
           - { labels: '{alertname="DisqueNodeSuspected"}', value: 1 }
+
+  - name: the alerts about memory name the longest queues of their node
+    interval: 1m
+    input_series:
+      - { series: 'disque_memory_used_bytes{instance="a"}', values: 99x15 }
+      - { series: 'disque_memory_max_bytes{instance="a"}', values: 100x15 }
+      - { series: 'disque_queue_jobs{instance="a",queue="mail"}', values: 7x15 }
+      - { series: 'disque_queue_jobs{instance="a",queue="import.dead"}', values: 9000x15 }
+      - { series: 'disque_queue_jobs{instance="a",queue="empty"}', values: 0x15 }
+      - { series: 'disque_queue_jobs{instance="a",rest="true"}', values: 50x15 }
+      - { series: 'disque_queue_jobs{instance="b",queue="elsewhere"}', values: 20000x15 }
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: DisqueMemoryHigh
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations:
+              summary: a uses 99% of maxmemory and accepts no new replicas.
+              description: "Add workers or nodes, or raise maxmemory. The longest queues are: import.dead mail"
+      - eval_time: 12m
+        alertname: DisqueMemoryCritical
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a }
+            exp_annotations:
+              summary: a uses 99% of maxmemory and refuses new jobs (OOM).
+              description: >-
+                CONFIG SET maxmemory helps at once if the machine has memory to spare. Then serve or purge the queues that
+                grow. The longest queues are: import.dead mail

@@ -26,6 +26,7 @@ pub(crate) mod job_fields;
 pub(crate) mod job_scan;
 pub(crate) mod job_table;
 pub(crate) mod journal;
+mod large_queues;
 mod leftovers;
 pub(crate) mod lifecycle;
 pub(crate) mod membership;

@@ -1,5 +1,6 @@
 //! Detects this node's health conditions from the state of the engine and the disk. `admin/conditions.rs` tracks them.
 
+use crate::acl::User;
 use crate::admin::{Condition, ConditionCode};
 use crate::config::Configuration;
 use crate::engine::{Engine, MemoryLevel, PeerTrouble, TroubledPeer};
@@ -8,11 +9,15 @@ use crate::net::storage::{Stall, Storage};
 
 use crate::command::{CommandError, refusal_text};
 use crate::engine::Refusal;
+use crate::types::quoting::shell_word;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
 /// The cause and the remedy if the deduplication keys of finished jobs fill the memory.
 const KEYS_FILL_MEMORY: &str = "Most memory holds the DEDUP keys of finished jobs: release them with QPURGE queue KEYS, \
                                 and use a shorter WINDOW or raise maxmemory";
+
+/// How many bytes of a queue's name a refusal quotes.
+const MAX_NAME_SHOWN: usize = 200;
 
 /// The conditions that one diagnosis has found.
 struct Findings {
@@ -45,30 +50,45 @@ pub(super) fn diagnose(
     findings.list
 }
 
-/// Returns the text of a refusal with its cause and remedy, if more is known than the usual text says.
+/// Returns the text of a refusal with its cause and remedy, if more is known than the usual text says. It names only
+/// queues that `user` may read.
 #[cold]
 pub(super) fn explain(
     refusal: Refusal,
     engine: &Engine,
     storage: &Storage,
     config: &Configuration,
+    user: &User,
 ) -> Option<String> {
-    refusal_for_keys(engine, refusal).or_else(|| match refusal {
+    let usual = || String::from_utf8_lossy(&refusal_text(refusal)).into_owned();
+    let is_for_memory =
+        matches!(refusal, Refusal::OutOfMemory | Refusal::NotEnoughNodes | Refusal::NotReplicated)
+            && engine.memory_level() > MemoryLevel::Normal;
+    if is_for_memory && engine.monitoring().holds_mostly_keys() {
+        return Some(format!("{}. {KEYS_FILL_MEMORY}", usual()));
+    }
+    let text = match refusal {
         Refusal::OutOfMemory => Some(storage.out_of_memory_text(engine, config)),
         Refusal::NotReplicated => replication_timeout_text(engine),
         Refusal::DiskLow => storage
             .lack_of_space()
             .map(|why| String::from_utf8_lossy(&CommandError::AofBroken(why.to_owned()).text()).into_owned()),
         _ => None,
-    })
+    };
+    let is_for_space = is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::DiskLow);
+    match is_for_space.then(|| large_queue_names(engine, user)).flatten() {
+        Some(names) => Some(format!("{}. The largest queues are: {names}", text.unwrap_or_else(usual))),
+        None => text,
+    }
 }
 
-/// Returns the text of a refusal with its cause, if the keys of finished jobs have filled this node.
-fn refusal_for_keys(engine: &Engine, refusal: Refusal) -> Option<String> {
-    let is_for_memory =
-        matches!(refusal, Refusal::OutOfMemory | Refusal::NotEnoughNodes | Refusal::NotReplicated);
-    (is_for_memory && engine.memory_level() > MemoryLevel::Normal && engine.monitoring().holds_mostly_keys())
-        .then(|| format!("{}. {KEYS_FILL_MEMORY}", String::from_utf8_lossy(&refusal_text(refusal))))
+/// Lists those of the queues with the most job data that `user` may read, if any.
+fn large_queue_names(engine: &Engine, user: &User) -> Option<String> {
+    let queues = engine.monitoring().large_queues();
+    let names: Vec<_> = (queues.iter().filter(|queue| user.may_read(queue)))
+        .map(|queue| shell_word(&queue[..queue.len().min(MAX_NAME_SHOWN)]))
+        .collect();
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// Returns the `NOREPL` timeout error with an explanation, if some peers are too full to accept replicas.

@@ -6,6 +6,7 @@
 //! job bodies, which do not fit into memory.
 
 use super::Server;
+use super::diagnosis::explain;
 use crate::acl::Right;
 use crate::bus::level::Level;
 use crate::bus::{Durability, Header, Message, Notice};
@@ -123,7 +124,8 @@ impl Server {
                     security.queues_found(*client, found)
                 }
                 Effect::Reply { client, reply: Reply::Refused(refusal) }
-                    if let Some(text) = super::diagnosis::explain(*refusal, engine, storage, config) =>
+                    if let user = connections.user(*client).unwrap_or(security.users().default_user())
+                        && let Some(text) = explain(*refusal, engine, storage, config, user) =>
                 {
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }

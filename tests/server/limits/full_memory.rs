@@ -96,6 +96,29 @@ fn results_that_must_not_be_evicted_are_named_by_the_refusal() {
 }
 
 #[test]
+fn the_refusal_names_the_largest_queues_that_its_user_may_read() {
+    for count in [1, 3] {
+        let mut nodes = Nodes::start(count);
+        nodes.client.run("CONFIG SET cluster-auth off");
+        assert_eq!(nodes.client.run("ACL SETUSER tenant on >secret ~own* +@all"), Value::ok());
+        nodes.add(5, "small x 2000");
+        let (_, refusal) = nodes.fill("abandoned");
+        assert!(refusal.ends_with(". The largest queues are: abandoned"), "{refusal}");
+        assert_eq!(nodes.client.run("AUTH tenant secret"), Value::ok());
+        let (_, refusal) = nodes.fill("own");
+        assert!(!refusal.contains("abandoned"), "{refusal}");
+    }
+}
+
+#[test]
+fn the_refusal_names_many_small_partitions_by_their_prefix() {
+    let mut nodes = Nodes::start(1);
+    let adds = (0..50_000).map(|number| format!("ADDJOB sync/{} x 0", number % 64));
+    let refusal = text(pipeline(&mut nodes.client, adds).last().expect("a reply"));
+    assert!(refusal.ends_with(". The largest queues are: 'sync/*'"), "{refusal}");
+}
+
+#[test]
 fn the_oldest_outcomes_are_evicted_but_keys_stay_reserved() {
     let mut nodes = Nodes::start(1);
     let keyed = nodes.add(1, "q x 0 KEEP 1h DEDUP key WINDOW 1h");

@@ -163,7 +163,7 @@ fn a_command_evicts_as_much_as_it_takes_to_be_run() {
     assert_eq!(client.run(&format!("CONFIG SET maxmemory {limit}")), Value::ok());
     let refused = error(
         "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it. \
-         With appendonly yes, bodies spill to disk instead",
+         With appendonly yes, bodies spill to disk instead. The largest queues are: q",
     );
     assert_eq!(client.run("ADDJOB new x 0 REPLICATE 1"), refused, "nothing may be evicted");
     assert_eq!(info_number(&mut client, "registered_jobs"), JOBS as u64);

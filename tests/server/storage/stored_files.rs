@@ -170,7 +170,9 @@ fn the_error_of_a_full_node_names_the_limit_that_a_long_body_exceeds() {
     let refusal =
         std::iter::repeat_with(|| client.run(&line)).take(20).find(|reply| ids_of(reply).is_empty());
     assert!(
-        refusal.as_ref().is_some_and(|reply| text(reply).ends_with("have reached spill-max-bytes")),
+        refusal.as_ref().is_some_and(
+            |reply| text(reply).ends_with("have reached spill-max-bytes. The largest queues are: q")
+        ),
         "{refusal:?}"
     );
 }

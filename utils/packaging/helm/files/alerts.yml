@@ -220,7 +220,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and accepts no new replicas."
-          description: "Add workers or nodes, or raise maxmemory."
+          description: "Add workers or nodes, or raise maxmemory.{{ with printf `sort_desc(topk(3, disque_queue_jobs{instance=%q,queue!=''} > 0))` $labels.instance | query }} The longest queues are:{{ range . }} {{ .Labels.queue }}{{ end }}{{ end }}"
 
       - alert: DisqueMemoryCritical
         expr: disque_memory_used_bytes / (disque_memory_max_bytes > 0) > 0.95
@@ -228,7 +228,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of maxmemory and refuses new jobs (OOM)."
-          description: "CONFIG SET maxmemory helps at once if the machine has memory to spare. Then find the queues that grow."
+          description: "CONFIG SET maxmemory helps at once if the machine has memory to spare. Then serve or purge the queues that grow.{{ with printf `sort_desc(topk(3, disque_queue_jobs{instance=%q,queue!=''} > 0))` $labels.instance | query }} The longest queues are:{{ range . }} {{ .Labels.queue }}{{ end }}{{ end }}"
 
       # Celery keeps its results and bindings as jobs that nobody fetches.
       - alert: DisqueQueueStands
