@@ -234,7 +234,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         "TTL",
         "duration",
         ArgType::Duration,
-        "maximum lifetime; default one day",
+        "maximum lifetime; by default, a job does not expire",
         |options, value| {
             let ttl = arguments::duration(value, CommandError::TtlNotPositive)?;
             options.ttl = Some(ttl);
@@ -245,7 +245,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         "RETRY",
         "duration",
         ArgType::Duration,
-        "lease duration, 0 for at-most-once delivery; default a tenth of TTL, at most five minutes",
+        "lease duration, 0 for at-most-once delivery; default five minutes, or a tenth of TTL if that is less",
         |options, value| {
             options.retry = Some(Span32::new(arguments::duration(value, CommandError::RetryNotADuration)?));
             Ok(())

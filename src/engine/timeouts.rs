@@ -134,6 +134,8 @@ longer!(QUORUM_TIMEOUT.0, ROUND_TRIP, "a healthy voter would be passed over");
 pub(crate) const VOTE_LIFETIME: Millis = Millis(2000);
 /// How long voters remember a strict vote in which all members take part.
 pub(crate) const VOTE_RETENTION: Millis = Millis(60_000);
+/// How long they remember one without all members, if the job has no TTL that bounds this time.
+pub(crate) const VOTE_RETENTION_WITHOUT_TTL: Millis = Millis(30 * 86_400_000);
 longer!(VOTE_LIFETIME.0, QUORUM_TIMEOUT.0, "a vote that has waited for a silent node must still be usable");
 longer!(VOTE_RETENTION.0, VOTE_LIFETIME.0, "voters must remember a vote for as long as it is usable");
 

@@ -13,7 +13,7 @@
 
 use super::extras::{DELIVERIES, HISTORY, POSTPONED, TIMEOUTS};
 use super::failure::{LINE_BYTES, shortened};
-use super::{Extras, UnixMillis, error_text};
+use super::{Extras, Millis, UnixMillis, error_text};
 
 /// How many recent failures are kept in addition to the first one.
 const LATEST: usize = 4;
@@ -66,6 +66,27 @@ pub(crate) fn is_snoozed(nacks: u64, extras: &Extras<'_>) -> bool {
     let last_failure = entries(extras.get(HISTORY).unwrap_or_default()).last();
     failures == 0
         || last_failure.is_some_and(|last| u64::from(last.attempt) < failures.saturating_add(snoozes))
+}
+
+/// Estimates for how long a job with this many failures has been failing, without the time in which it waited for a
+/// worker, or was paused, limited or snoozed.
+///
+/// Such waits widen some gaps between the failures. So each failure counts as the narrowest gap in the history, which
+/// must be full to have one without a wait.
+pub(crate) fn failing_time(failures: u32, extras: &Extras<'_>) -> Millis {
+    /// The least that a failure counts, so that a day is reached before the 16-bit count of NACKs stops.
+    const MIN_GAP: u64 = 2000;
+    if failures as usize <= LATEST {
+        return Millis(0);
+    }
+    let history = extras.get(HISTORY).unwrap_or_default();
+    let (mut narrowest, mut elapsed) = (u64::MAX, 0_u64);
+    for (earlier, later) in entries(history).zip(entries(history).skip(1)) {
+        let (gap, attempts) = (later.at.since(earlier.at).0, later.attempt.saturating_sub(earlier.attempt));
+        narrowest = narrowest.min(gap / u64::from(attempts.max(1)));
+        elapsed = elapsed.saturating_add(gap);
+    }
+    Millis(narrowest.max(MIN_GAP).saturating_mul(u64::from(failures) - 1).min(elapsed))
 }
 
 /// Iterates over the entries of a history, and stops at the first malformed one.

@@ -17,9 +17,6 @@ pub const MAX_QUERY_BUFFER: usize = 1024 * 1024 * 1024;
 /// Longest password.
 pub const MAX_PASSWORD_LEN: usize = 512;
 
-/// Time to live of a job added without TTL: one day.
-pub const DEFAULT_TTL: Millis = Millis(86_400_000);
-
 /// Longest retry period that is chosen by default: five minutes.
 pub const DEFAULT_RETRY_MAX: Millis = Millis(300_000);
 

@@ -59,6 +59,8 @@ pub(crate) mod text;
 pub(crate) mod text_search;
 mod time;
 pub(crate) mod tls_advice;
+#[cfg(feature = "server")]
+pub(crate) mod ttl;
 pub mod value;
 
 pub use args::{ArgList, Args, Span};

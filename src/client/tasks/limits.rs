@@ -18,8 +18,8 @@ const NEEDS_NEWER_WORKER: &str = "NeedsNewerWorker: since ";
 /// The bounds of the pause before such a job is offered again.
 const DEPLOY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const DEPLOY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The server's default TTL, in seconds.
-const PLAIN_TTL: i64 = 86_400;
+/// The TTLs that suggest a task, in seconds. A plain job has none, which shows as decades, or one day at an older server.
+const TTLS_OF_TASKS: std::ops::Range<i64> = 86_401..1_000_000_000;
 const NO_LIMIT: u64 = u64::MAX;
 
 /// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
@@ -132,7 +132,7 @@ pub(super) fn was_enqueued_as_task(client: &mut Client, job: &Job, node: &Peer) 
 }
 
 fn has_long_ttl(shown: &Fields) -> bool {
-    shown.number("ttl") > Some(PLAIN_TTL)
+    shown.number("ttl").is_some_and(|ttl| TTLS_OF_TASKS.contains(&ttl))
 }
 
 /// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only

@@ -24,6 +24,7 @@ use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::after::{awaited, is_awaiting};
 use crate::types::extras::{AFTER, BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
+use crate::types::ttl::{NO_TTL, is_unlimited};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
 /// A request for a job, as admission takes it.
@@ -249,11 +250,12 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
         ttl => ttl.unwrap_or_else(|| default_ttl(job, policy)),
     };
     // RC1 counts a given TTL from the command. A default one, and any with AT, counts from the due time.
-    let ttl = if job.ttl.is_some() && job.at.is_none() {
-        base_ttl
-    } else {
-        Millis(base_ttl.0.saturating_add(job.delay.millis().0))
-    };
+    let ttl =
+        if job.ttl.is_some() && job.at.is_none() || base_ttl == NO_TTL && !is_unlimited(job.delay.millis()) {
+            base_ttl
+        } else {
+            Millis(base_ttl.0.saturating_add(job.delay.millis().0))
+        };
     let retry =
         job.retry.or(policy.retry).unwrap_or_else(|| default_retry(job.ttl.unwrap_or(policy.ttl.millis())));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {

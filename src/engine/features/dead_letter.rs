@@ -59,10 +59,12 @@ pub(crate) enum DeadLetterReason {
     NoRoom,
     /// The job matched no binding of its topic.
     Unmatched,
+    /// The job has neither a TTL nor a delivery limit, and has been failing for a day.
+    KeptFailing,
 }
 
 impl DeadLetterReason {
-    const ALL: [DeadLetterReason; 7] = [
+    const ALL: [DeadLetterReason; 8] = [
         DeadLetterReason::MaxDeliveries,
         DeadLetterReason::Exhausted,
         DeadLetterReason::Rejected,
@@ -70,6 +72,7 @@ impl DeadLetterReason {
         DeadLetterReason::OutOfTime,
         DeadLetterReason::NoRoom,
         DeadLetterReason::Unmatched,
+        DeadLetterReason::KeptFailing,
     ];
 
     const fn word(self) -> &'static str {
@@ -79,6 +82,7 @@ impl DeadLetterReason {
             DeadLetterReason::Expired | DeadLetterReason::OutOfTime => "expired",
             DeadLetterReason::NoRoom => "no-room",
             DeadLetterReason::Unmatched => "unmatched",
+            DeadLetterReason::KeptFailing => "kept-failing",
         }
     }
 }
@@ -279,7 +283,10 @@ fn admit_dead_letter(
     let to = policy.dead_queue.name_for(from);
     // The delivery that has just failed is not counted yet.
     let is_failing = match why {
-        DeadLetterReason::MaxDeliveries | DeadLetterReason::Rejected | DeadLetterReason::OutOfTime => true,
+        DeadLetterReason::MaxDeliveries
+        | DeadLetterReason::Rejected
+        | DeadLetterReason::OutOfTime
+        | DeadLetterReason::KeptFailing => true,
         DeadLetterReason::Expired => job.stage() == Stage::Leased,
         DeadLetterReason::Exhausted | DeadLetterReason::NoRoom | DeadLetterReason::Unmatched => false,
     };

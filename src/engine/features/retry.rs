@@ -1,7 +1,8 @@
 //! Handles failed deliveries: a worker sends NACK, or its lease expires.
 //!
 //! The job is retried after a growing backoff. It is dead-lettered when it has used up its deliveries, when a worker
-//! rejects it permanently, or when its time to live would end before the next attempt.
+//! rejects it permanently, or when its time to live would end before the next attempt. A job with neither a delivery
+//! limit nor a time to live is dead-lettered when it has been failing for a day.
 //!
 //! Only a job's owner handles its failures.
 
@@ -21,6 +22,9 @@ use crate::types::error_text;
 use crate::types::extras::{BACKOFF, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES, TIMEOUTS};
 use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, ExpBackoff, JobId, Millis, attempts, extras};
+
+/// How long a job may keep failing if it has neither a TTL nor a delivery limit.
+const MAX_FAILING_TIME: Millis = Millis(86_400_000);
 
 /// How often a job is tried, and how long it waits in between.
 #[derive(Clone, Copy, Debug)]
@@ -180,6 +184,13 @@ fn try_again_later(
     if rules.max_deliveries > 0
         && failures >= rules.max_deliveries
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::MaxDeliveries, out)
+    {
+        return NackState::Dead;
+    }
+    if rules.max_deliveries == 0
+        && !local.store.jobs[index].has_ttl(local.store.now)
+        && attempts::failing_time(failures, local.store.jobs.extras_at(index)) >= MAX_FAILING_TIME
+        && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::KeptFailing, out)
     {
         return NackState::Dead;
     }

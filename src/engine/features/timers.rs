@@ -91,8 +91,8 @@ pub(crate) fn on_timer(local: &mut Local, replicator: &mut Replicator, index: Jo
     }
 }
 
-/// Removes a job whose time to live has ended. Each holder does this on its own, so only a waiting producer is
-/// notified.
+/// Removes a job whose time to live has ended, or a delivered at-most-once job without one. Each holder does this on
+/// its own, so only a waiting producer is notified.
 pub(crate) fn expire(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) {
     if local.store.jobs[index].phase == Phase::Replicating {
         return replicator.fail_replication(local, index, Refusal::GoneBeforeReplicated, out);
@@ -136,6 +136,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
         return;
     }
     let (phase, is_at_most_once, holders) = (job.phase, job.is_at_most_once(), job.holders());
+    let is_forgotten = job.is_spent() && !job.has_ttl(now);
     let (is_paused, is_topic) = {
         let policy = local.store.policy_of(index);
         (policy.pause.input && !is_at_most_once, policy.is_topic())
@@ -144,6 +145,7 @@ fn on_active_timer(local: &mut Local, replicator: &mut Replicator, index: JobInd
     let cause = match phase {
         Phase::AwaitingJobs => return,
         Phase::Leased if !is_at_most_once => return retry::on_lease_expired(local, replicator, index, out),
+        Phase::Leased if is_forgotten => return expire(local, replicator, index, out),
         Phase::BackingOff | Phase::HandingOff if handoff::follow_successor(local, index, out) => return,
         Phase::BackingOff | Phase::HandingOff
             if dead_letter::retry_dead_letter(local, replicator, index, out) =>

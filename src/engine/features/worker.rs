@@ -6,10 +6,15 @@ use crate::bus::Counts;
 use crate::engine::api::{Refusal, Reply};
 use crate::engine::features::retry::begin_counting_deliveries;
 use crate::engine::local::Local;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::lifecycle::due::time_to_requeue;
 use crate::engine::store::{Change, Due, Job, Phase, Store};
+use crate::types::extras::DELIVERED_AT;
 use crate::types::{ArgList, JobId, Millis, NodeId, UnixMillis};
+
+/// How long a worker may renew a job without a TTL, unless it names the lease.
+const MAX_RENEWAL_TIME: Millis = Millis(12 * 3_600_000);
 
 /// Handles DEQUEUE. Replies with the number of jobs that were taken out of their queues.
 pub(crate) fn dequeue_jobs(store: &mut Store, ids: ArgList<'_>) -> Reply {
@@ -40,10 +45,19 @@ pub(crate) fn working(
     if job.phase == Phase::Ended {
         return local.store.tombstones.refusal_for_ended(id, Refusal::Acked, local.store.now);
     }
-    // Limit how long a job can be kept by renewals: to the queue's `working-limit`, or else to half of its lifetime
-    // unless the worker names a lease.
-    match local.store.queues.policy(job.queue).working_limit {
+    // Limit how long a job can be kept by renewals: to the queue's `working-limit`. Without one, and unless the worker
+    // names a lease, to half of the job's TTL, or to `MAX_RENEWAL_TIME` if it has none.
+    let working_limit = local.store.queues.policy(job.queue).working_limit;
+    let has_ttl = job.has_ttl(local.store.now);
+    let is_timed_by_delivery =
+        working_limit.is_none() && lease.is_none() && !has_ttl && !job.is_at_most_once();
+    let delivered_at = delivered_at(&local.store, index);
+    match working_limit {
+        None if is_timed_by_delivery && local.store.now.since(delivered_at) > MAX_RENEWAL_TIME => {
+            return Reply::Refused(Refusal::OlderThanWorkingLimit);
+        }
         None if lease.is_none()
+            && has_ttl
             && is_half_over(job, local.store.jobs.first_delay(index), local.nodes.me(), local.store.now) =>
         {
             return Reply::Refused(Refusal::TooLate);
@@ -68,10 +82,23 @@ pub(crate) fn working(
         local.store.set_due(index, Due::Renewed(lease));
         // Log the job's new phase and due time.
         local.store.journal.mark_changed(index, Change::Standing);
+        if is_timed_by_delivery {
+            local.store.note_delivery_time(index, delivered_at);
+        }
         progress.iter().for_each(|text| local.store.set_progress(index, text));
         local.store.announce(index, Counts::NONE);
     }
     Reply::Int(seconds)
+}
+
+/// Returns when the job's worker got it. Deliveries record no time, so the first renewal infers it from the lease.
+fn delivered_at(store: &Store, index: JobIndex) -> UnixMillis {
+    let job = &store.jobs[index];
+    if job.phase != Phase::Leased {
+        return store.now;
+    }
+    let recorded = store.jobs.extras(job).number(DELIVERED_AT).map(UnixMillis);
+    recorded.unwrap_or((job.requeue_at() - job.retry().millis()).min(store.now))
 }
 
 /// Whether more than half of a job's lifetime has passed, counted from the end of its delay.

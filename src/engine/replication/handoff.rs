@@ -30,6 +30,7 @@ use crate::engine::store::{Draft, Job, JobFlags, Phase, Store, is_derived, succe
 use crate::engine::timeouts::HAND_OFF_TIMEOUT;
 use crate::types::extras::{DEAD_LETTER, KEY};
 use crate::types::ownership::Stage;
+use crate::types::ttl::is_unlimited;
 use crate::types::{Derivation, EndReason, JobId, Millis, NodeIndex, NodeSet};
 
 /// The most queues that are searched for a successor's bound jobs, since each costs a hash per job. Bound jobs in
@@ -376,9 +377,10 @@ pub(super) fn is_known(store: &Store, id: JobId) -> bool {
 /// Whether a job is certainly a dead letter or a moved job. Only audits use this.
 pub(super) fn is_successor(store: &Store, job: &Job) -> bool {
     // An ID encodes its job's TTL, and a derived ID always encodes the maximum, about 45 days. So a random ID looks
-    // derived if its job lives that long.
+    // derived if its job has a TTL that long.
     let (extras, life) = (store.jobs.extras(job), job.expires_at().since(job.ctime.millis()));
-    let has_derived_id = job.id.may_be_derived() && life < Millis::from_secs(44 * 86_400);
+    let has_derived_id =
+        job.id.may_be_derived() && (life < Millis::from_secs(44 * 86_400) || is_unlimited(life));
     // Jobs with deduplication keys and status checks can have derived IDs too, and are excluded. `is_derived` does
     // not look at the ID: it is true for dead letters and status checks, so the last condition rejects only the
     // latter.

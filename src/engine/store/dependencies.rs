@@ -10,6 +10,7 @@ use super::{Change, JobTable, Phase, Store, Usage};
 use crate::engine::runtime::event::Dependency;
 use crate::engine::runtime::{Event, JobIndex, QueueId};
 use crate::types::extras::{AFTER, ENDED, MEMBERS, ORIGINAL_DELAY};
+use crate::types::ttl::NO_TTL;
 use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
 
 /// What this node knows about an awaited job.
@@ -132,14 +133,13 @@ impl Store {
         AwaitedState::after_end(why)
     }
 
-    /// Returns how much longer a job can live. If it may be on another node, that is the TTL in its ID, which cannot
-    /// express more than 45 days.
+    /// Returns how much longer a job can live. If it may be on another node, that is the TTL in its ID, where 45 days
+    /// or more count as none.
     pub(crate) fn longest_time_left(&self, id: &JobId) -> Millis {
         match self.jobs.find_live(id) {
             Some(index) => self.jobs[index].expires_at().since(self.now),
             None if self.membership.is_alone || self.awaited_state(id) != AwaitedState::Unknown => Millis(0),
-            // The minutes are rounded down, and their lowest bit has another meaning.
-            None => Millis::from_secs(60 * (u64::from(id.ttl_minutes() | 1) + 1)),
+            None => id.longest_ttl().unwrap_or(NO_TTL),
         }
     }
 

@@ -14,6 +14,7 @@ use crate::engine::api::{BodyView, JobState};
 use crate::engine::runtime::QueueId;
 use crate::engine::timeouts::MIN_HOLDER_TIMEOUT;
 use crate::types::ownership::Stage;
+use crate::types::ttl::is_unlimited;
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, Span32, UnixMillis};
 
 /// This node's record of one job.
@@ -153,6 +154,18 @@ impl Job {
         self.is_at_most_once() && self.flags.contains(JobFlags::DELIVERED)
     }
 
+    /// Whether the job's producer or a policy has named a TTL.
+    #[inline]
+    pub(crate) fn has_ttl(&self, now: UnixMillis) -> bool {
+        !is_unlimited(self.expires_at().since(now))
+    }
+
+    /// Returns the due time of an at-most-once job that may have reached its worker by `now`. Nothing else would
+    /// remove one without a TTL, if its worker does not acknowledge it.
+    pub(crate) fn forgotten_at(&self, now: UnixMillis) -> UnixMillis {
+        if self.has_ttl(now) { UnixMillis::NEVER } else { now + SPENT_JOB_LIFE }
+    }
+
     /// Returns how long a holder waits for another node to act on the job: the retry time, but for a replicated job at
     /// least [`MIN_HOLDER_TIMEOUT`].
     pub(crate) fn holder_timeout(&self) -> Millis {
@@ -180,6 +193,9 @@ impl Job {
         }
     }
 }
+
+/// How long an at-most-once job without a TTL stays after its delivery.
+const SPENT_JOB_LIFE: Millis = Millis(86_400_000);
 
 /// The job table's index takes 5 bytes per bucket and fills 44 to 87 % of its buckets.
 const INDEX_BYTES: usize = 8;

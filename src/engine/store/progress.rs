@@ -1,19 +1,31 @@
-//! Stores the latest progress report of a job's worker.
+//! Stores what a worker's renewals leave for one attempt: its latest progress report, and the time of the delivery.
 //!
-//! The text is an extra that belongs to one attempt. It is best effort: it is sent with the ownership record, is not
+//! The report is best effort: it is sent with the ownership record, is not
 //! written to the AOF, and is dropped if it does not fit.
 
 use super::Store;
 use super::memory::meter::{Cost, Purpose};
 use crate::engine::runtime::JobIndex;
-use crate::types::extras::{MAX_PROGRESS, PROGRESS};
+use crate::types::UnixMillis;
+use crate::types::extras::{DELIVERED_AT, MAX_PROGRESS, PROGRESS};
 
 impl Store {
-    /// Removes the progress report, because the attempt has ended.
+    /// Removes the progress report and the time of the delivery, because the attempt has ended.
     #[inline]
     pub(crate) fn clear_progress(&mut self, index: JobIndex) {
         if self.jobs[index].has_extras() {
             self.set_progress(index, b"");
+            if self.jobs.extras_at(index).get(DELIVERED_AT).is_some() {
+                let extras = self.jobs.extras_at(index).without(DELIVERED_AT).to_static();
+                self.change_extras(index, |jobs| jobs.set_extras(index, extras));
+            }
+        }
+    }
+
+    /// Records when the job's current worker got it.
+    pub(crate) fn note_delivery_time(&mut self, index: JobIndex, at: UnixMillis) {
+        if self.jobs.extras_at(index).number(DELIVERED_AT) != Some(at.0) {
+            self.change_extras(index, |jobs| jobs.set_extra(index, DELIVERED_AT, &at.0.to_le_bytes()));
         }
     }
 

@@ -26,6 +26,7 @@ use crate::engine::api::JobBody;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
 use crate::types::extras::SPILLED;
 use crate::types::ownership::Stage;
+use crate::types::ttl::NO_TTL;
 use crate::types::{Ctime, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, SpilledBody, UnixMillis};
 
 /// The state that is kept while the AOF is loaded.
@@ -293,13 +294,12 @@ pub enum Requeueing {
 }
 
 /// Estimates when a job was created by the clock of the file, at most two minutes too early. The job's own creation
-/// time may come from another node's clock. Returns `None` for a derived job or one that lives for 45 days or more,
-/// whose ID encodes no time to live.
+/// time may come from another node's clock. Returns `None` for a derived job or one with a TTL of 45 days or more,
+/// whose ID does not encode it.
 fn estimated_creation(id: JobId, expires_at: UnixMillis) -> Option<UnixMillis> {
-    // The ID has the time to live in minutes, but its lowest bit is the at-least-once flag. Setting that bit and
-    // adding a minute gives an upper bound.
-    let minutes = Some(id.ttl_minutes() | 1).filter(|minutes| *minutes < u16::MAX)?;
-    Some(expires_at - Millis::from_secs(60 * (u64::from(minutes) + 1)))
+    // The margin is for a replica, which expires slightly later than its source.
+    let without_ttl = (!id.may_be_derived()).then_some(Millis(NO_TTL.0 + 60_000));
+    Some(expires_at - id.longest_ttl().or(without_ttl)?)
 }
 
 /// Returns the set of the nodes that a record names, plus this node.
@@ -356,7 +356,7 @@ fn resume_waiting(
 fn due_by_record(store: &Store, index: JobIndex, was_queued: bool, reached: UnixMillis) -> UnixMillis {
     let job = &store.jobs[index];
     if job.is_at_most_once() && (was_queued || job.flags.contains(JobFlags::DELIVERED)) {
-        return UnixMillis::NEVER;
+        return if job.is_spent() { job.forgotten_at(store.now) } else { UnixMillis::NEVER };
     }
     if job.requeue_at() != JobRecord::DUE_UNKNOWN {
         if was_queued {

@@ -167,6 +167,8 @@ extras! {
     72: pub(crate) RUN_TIME, Inherited, Individual;
     /// In a job that was added with REPLACE while a worker had the job with its key: the ID of that job, in 24 bytes.
     73: pub(crate) FOLLOWS, Dropped, Individual;
+    /// In a job without a TTL that was renewed without FOR: when its current worker got it, in eight bytes.
+    74: pub(crate) DELIVERED_AT, Dropped, Individual;
 }
 
 /// Sorts rows by their positions, which must be 1 to `N`.

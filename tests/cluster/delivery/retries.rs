@@ -85,6 +85,7 @@ fn without_a_retry_policy_a_failing_job_just_expires() {
 /// A job that was added two days before it was due, and that a worker has just fetched.
 fn fetched_after_two_days(option: &str, worker: usize) -> (Net, Job) {
     let mut net = cluster(3);
+    net.call_ok(0, "QCONF SET q ttl 1d");
     let due = net.now.0 / 1000 + 2 * DAY;
     net.call_ok(0, &format!("ADDJOB q x 0 {}", option.replace('%', &due.to_string())));
     net.skip_seconds(2 * DAY - 5);
@@ -95,7 +96,7 @@ fn fetched_after_two_days(option: &str, worker: usize) -> (Net, Job) {
 }
 
 #[test]
-fn the_default_ttl_and_its_half_count_from_the_due_time() {
+fn the_ttl_of_a_policy_and_its_half_count_from_the_due_time() {
     each(pairs(&["DELAY 2d", "AT %"], &[0, 1]), |(option, worker)| {
         let (mut net, job) = fetched_after_two_days(option, worker);
         assert_eq!(net.call(worker, &format!("WORKING {}", job.id)), ":300");

@@ -35,7 +35,8 @@ fn every_job_that_enters_a_topic_fans_out() {
 #[test]
 fn a_fanned_out_job_gets_the_ttl_and_the_replicas_of_its_bound_queue() {
     let mut net = cluster(3);
-    for command in ["QCONF SET t replicate 1", "QCONF SET s ttl 7d replicate 3", "QBIND t s", "QBIND t plain"]
+    for command in
+        ["QCONF SET t ttl 1d replicate 1", "QCONF SET s ttl 7d replicate 3", "QBIND t s", "QBIND t plain"]
     {
         net.call_ok(0, command);
     }

@@ -55,7 +55,7 @@ fn jobs_are_queued_exactly_when_their_members_have_ended() {
     each(0..u64::from(tries(120)), |seed| {
         let net = cluster([1, 3, 5][seed as usize % 3]);
         let mut run = Run { net, rng: StdRng::seed_from_u64(seed), steps: Vec::new() };
-        run.send(0, "QCONF SET * dead-ttl 10000d");
+        run.send(0, "QCONF SET * ttl 1d");
         for turn in 0..40 {
             match if turn < 6 { 0 } else { run.below(12) } {
                 0..4 => run.add(),

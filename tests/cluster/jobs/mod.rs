@@ -26,3 +26,4 @@ mod topics;
 mod uncommitted;
 mod unique_keys;
 mod whole_batches;
+mod without_ttl;

@@ -2,6 +2,7 @@
 
 use disque::engine::Control;
 use disque::types::Millis;
+use disque::types::limits::MAX_TTL;
 
 use self::Origin::{Batch, Client, CronRun, DeadLetter, FanOut, Move, Replay, StatusCheck, Then, Tick};
 use crate::net::Net;
@@ -227,7 +228,7 @@ fn defaults_come_from_the_policy_of_the_destination() {
         let (ttl, retry) = match origin {
             Client | Batch | Then | CronRun | Tick | Replay | FanOut => (7 * DAY, 77),
             // It remains the same job.
-            Move => (DAY, 300),
+            Move => (MAX_TTL.0 / 1000, 300),
             DeadLetter => (3 * DAY, 77),
             // It lasts until the next check.
             StatusCheck => (120, 77),

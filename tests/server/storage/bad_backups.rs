@@ -36,6 +36,7 @@ fn the_time_in_a_backup_does_not_count_towards_the_limits_of_working() {
     set_clock(old.path(), -2 * DAY);
     let server = start_with_fake_clock(old.path(), "");
     let mut client = server.connect();
+    client.run("QCONF SET * ttl 1d");
     client.run("QCONF SET limited working-limit 1h");
     client.run("ADDJOB plain purged 0");
     client.run("QPURGE plain");

@@ -34,8 +34,8 @@ const NEEDS_NEWER_WORKER = /^NeedsNewerWorker: since (\S+): /;
 /** The bounds of the pause before such a job is offered again. */
 const SHORTEST_PAUSE = 1000;
 const LONGEST_PAUSE = 30_000;
-/** The server's default TTL, in seconds. */
-const ONE_DAY = 86_400;
+/** The TTLs that suggest a task, in seconds. A plain job has none, which shows as decades, or one day at an older server. */
+const TTLS_OF_TASKS = { above: 86_400, below: 1_000_000_000 };
 /** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
 const HOOK_TIMEOUT = 30_000;
 
@@ -291,8 +291,8 @@ class TaskRunner {
     const waited = Date.now() - since;
     // A task leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
-    const isPlainJob =
-      shown && shown.ttl <= ONE_DAY && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
+    const hasLongTtl = shown && shown.ttl > TTLS_OF_TASKS.above && shown.ttl < TTLS_OF_TASKS.below;
+    const isPlainJob = shown && !hasLongTtl && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);

@@ -10,8 +10,9 @@ pub(crate) mod values;
 
 use super::request::PauseState;
 use crate::types::extras::{BARRIER, KEEP};
+use crate::types::ttl::Ttl;
 use crate::types::value::{ByteSize, Value, ValueError, one};
-use crate::types::{Extras, Millis, Span32, UnixMillis, limits};
+use crate::types::{Extras, Millis, Span32, UnixMillis};
 use purge::Purge;
 use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate, Unmatched};
 
@@ -119,8 +120,8 @@ fields! {
     /// Default `RETRY`; 0 is at most once. `default` is a tenth of the TTL, at most five minutes.
     Retry = "retry", retry: Option<Span32> = None;
 
-    /// Default `TTL`.
-    Ttl = "ttl", ttl: Span32 = Span32::new(limits::DEFAULT_TTL), check check_nonzero;
+    /// Default `TTL`. With `none`, jobs do not expire.
+    Ttl = "ttl", ttl: Ttl = Ttl::NONE;
 
     /// Default `REPLICATE`. `default` is 3, or the number of nodes if fewer; with `retry 0` it is 1.
     Replicate = "replicate", replicate: Option<u16> = None, check check_replicas;
@@ -128,19 +129,19 @@ fields! {
     /// Minimum and maximum of the exponential [backoff](../guides/retries-and-dead-letters.md), such as `10s..1h`.
     Backoff = "backoff", backoff: Backoff = Backoff::Default;
 
-    /// Deliveries before a job is dead-lettered; 0 is unlimited.
+    /// Deliveries before a job is dead-lettered. With 0, it is retried until its TTL ends, or without a TTL for a day.
     MaxDeliveries = "max-deliveries", max_deliveries: u32 = 0;
 
     /// The dead-letter queue. `default` appends `.dead` to the queue's name.
     DeadQueue = "dead-queue", dead_queue: DeadQueue = DeadQueue::Default;
 
-    /// TTL of dead letters.
-    DeadTtl = "dead-ttl", dead_ttl: Span32 = Span32::new(Millis(7 * 86_400_000)), check check_nonzero;
+    /// TTL of dead letters. With `none`, they stay until you redrive or delete them.
+    DeadTtl = "dead-ttl", dead_ttl: Ttl = Ttl::NONE;
 
     /// Whether expired jobs are dead-lettered too.
     DeadExpired = "dead-expired", dead_expired: bool = false;
 
-    /// Maximum age of a job for `WORKING`. `default` is half its TTL.
+    /// Maximum age of a job for `WORKING`. `default` is half its TTL, or without a TTL twelve hours from each delivery.
     WorkingLimit = "working-limit", working_limit: Option<Span32> = None;
 
     /// Default `KEEP`: how long a job's outcome and result are retained.
@@ -234,10 +235,6 @@ impl PolicyField {
     pub fn named(name: &[u8]) -> Option<PolicyField> {
         PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()
     }
-}
-
-fn check_nonzero(ttl: &Span32) -> Result<(), ValueError> {
-    if ttl.is_zero() { Err(ValueError::Expected("longer than nothing")) } else { Ok(()) }
 }
 
 /// Limits `group-in-flight`, because a vote on a group's order lists that many jobs.

@@ -27,8 +27,9 @@ use crate::engine::replication::add_variants::quorum;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::Store;
 use crate::engine::store::queue::groups::{Head, Stage};
-use crate::engine::timeouts::{QUORUM_TIMEOUT, VOTE_LIFETIME, VOTE_RETENTION};
+use crate::engine::timeouts::{QUORUM_TIMEOUT, VOTE_LIFETIME, VOTE_RETENTION, VOTE_RETENTION_WITHOUT_TTL};
 use crate::types::extras::{BARRIER, GROUP, TOKEN};
+use crate::types::ttl::is_unlimited;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How often a strict vote is repeated for a job that no worker fetches. The worker that wanted the job may have taken
@@ -122,7 +123,8 @@ impl Delivery {
                 GroupOrder::Soft => Millis(0),
                 // A missing member can return with an earlier job for as long as jobs live.
                 GroupOrder::Strict if attempt.has_long_retention => {
-                    job.expires_at().since(local.store.now).max(policy.ttl.millis())
+                    let life = job.expires_at().since(local.store.now).max(policy.ttl.millis());
+                    if is_unlimited(life) { VOTE_RETENTION_WITHOUT_TTL } else { life }
                 }
                 GroupOrder::Strict => VOTE_RETENTION,
             },

@@ -16,7 +16,7 @@ use crate::types::extras::{
     PROGRESS, QUEUE_CHECKSUM, TIMEOUTS, TOKEN, Tag,
 };
 use crate::types::ownership::{Ownership, Version};
-use crate::types::{Extras, JobId, NodeIndex, NodeSet, Span32};
+use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// The extras that the owner changes while a job is live.
 const MUTABLE_EXTRAS: [Tag; 8] =
@@ -115,6 +115,9 @@ impl Report {
     }
 }
 
+/// A delay above this always travels with a replica, and so does one above a hundredth of the job's TTL.
+const LONG_DELAY: Millis = Millis(864_000);
+
 /// Encodes a job and its holders into `out`. `delay` is how long the receiver must wait before it may queue the job.
 pub(in crate::engine::replication) fn image_of(
     local: &Local,
@@ -163,9 +166,9 @@ pub(super) fn image_with_reference(
     };
     let nodes = job.holders().iter().map(|node| local.nodes.id(node));
     let (queue, extras) = (local.store.queues.name_of(job).unwrap_or_default(), local.store.jobs.extras(job));
-    // The receiver sees only the remaining delay, but needs the whole delay to compute when half of the job's life is
-    // over.
-    let is_long = job.delay().millis().0 > job.expires_at().since(job.ctime.millis()).0 / 100;
+    // The receiver sees only the remaining delay, but needs the whole delay to compute the job's age for WORKING.
+    let is_long =
+        job.delay().millis().0 > (job.expires_at().since(job.ctime.millis()).0 / 100).min(LONG_DELAY.0);
     let with_delay = delay != job.delay() && is_long && extras.get(ORIGINAL_DELAY).is_none();
     if !with_delay && report == Report::Omitted && body_of.is_none() {
         return out.add_image(fields, queue, job.body(), nodes, extras);

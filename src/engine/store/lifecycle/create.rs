@@ -19,6 +19,7 @@ use crate::engine::store::tag_set::TagSet;
 use crate::types::extras::{
     AFTER, BODY_OF, GROUP, KEEP, OWNERSHIP, PLACE, PREPARED, REPEATABLE, SPILLED, TARGETS, WINDOW,
 };
+use crate::types::ttl::{NO_TTL_IN_ID, is_unlimited};
 use crate::types::{Ctime, EndReason, Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, Span32};
 use rand::rngs::StdRng;
 
@@ -67,10 +68,11 @@ impl Store {
             Some(id) => (None, id, draft.holders),
             None => {
                 let (node, is_at_least_once) = (self.membership.me.prefix(), !draft.retry.is_zero());
+                let ttl = if is_unlimited(draft.ttl) { NO_TTL_IN_ID } else { draft.ttl };
                 let mut draw_id = || {
                     let mut random = [0; 18];
                     ids.fill_bytes(&mut random);
-                    JobId::new(node, random, draft.ttl, is_at_least_once)
+                    JobId::new(node, random, ttl, is_at_least_once)
                 };
                 let (slot, mut id) = self.jobs.take_slot(&draw_id());
                 // The task packages display IDs in base64url. Tasks always have extras, so plain jobs are spared the

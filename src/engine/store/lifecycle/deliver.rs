@@ -174,7 +174,7 @@ impl Store {
         let job = self.jobs.job_mut(index);
         job.flags.insert(JobFlags::DELIVERED);
         if job.is_at_most_once() {
-            self.list_job(index);
+            self.spend(index);
         } else {
             let is_counted = job.has_extras() && self.count_delivery(index);
             self.set_due(index, Due::Leased(lease));
@@ -185,6 +185,13 @@ impl Store {
         let job = &self.jobs[index];
         let counters = (job.nacks(), job.additional_deliveries());
         out.add_row(job.id, self.queues.name(job.queue), job.body(), counters, self.jobs.extras_at(index));
+    }
+
+    /// Arranges the removal of a delivered at-most-once job, in case its worker does not acknowledge it.
+    #[inline(never)]
+    fn spend(&mut self, index: JobIndex) {
+        self.list_job(index);
+        self.set_due(index, Due::Attempt(self.jobs[index].forgotten_at(self.now)));
     }
 
     /// Announces a lease to the other holders after a delay, by which time most jobs have ended. Announces it at once

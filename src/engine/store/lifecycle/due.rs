@@ -134,7 +134,10 @@ pub(crate) fn next_awake(job: &Job) -> UnixMillis {
 /// Returns the time until the job is queued or requeued, if ever. A waiting job has no timer for its due time, so that
 /// time is treated as recurring every retry period.
 pub(crate) fn time_to_requeue(job: &Job, now: UnixMillis) -> Option<Millis> {
-    if job.requeue_at().is_never() || matches!(job.phase, Phase::Ended | Phase::AwaitingJobs) {
+    if job.requeue_at().is_never()
+        || job.is_spent()
+        || matches!(job.phase, Phase::Ended | Phase::AwaitingJobs)
+    {
         return None;
     }
     let is_waiting = job.phase != Phase::Replicating && (job.stage() == Stage::Waiting || !job.is_owned());

@@ -25,6 +25,7 @@ use crate::types::extras::{
     ORIGINAL_RETRY, Pairs, RETAINED, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
+use crate::types::ttl::is_unlimited;
 use crate::types::{
     FoundJob, JobId, Place, QueueFigures, RetainedJob, UnixMillis, after, callback, error_text,
 };
@@ -188,7 +189,7 @@ pub(super) fn job(found: &FoundJob<'_>) -> Value {
         "state": state(found).0,
         "at": found.at.millis().0,
         "created": job.ctime.millis().0,
-        "expires": job.expires_at.0,
+        "expires": (!is_unlimited(job.expires_at.since(job.ctime.millis()))).then_some(job.expires_at.0),
         "delay": job.delay.millis().0,
         "retry": job.retry.millis().0,
         "nacks": job.nacks,

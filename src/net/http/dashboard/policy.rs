@@ -94,13 +94,10 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
 fn unit(field: PolicyField) -> &'static str {
     use PolicyField as Field;
     match field {
-        Field::Retry
-        | Field::Ttl
-        | Field::DeadTtl
-        | Field::WorkingLimit
-        | Field::Keep
-        | Field::Aging
-        | Field::IdleDelete => "seconds, or a duration such as 500ms, 10m, 2h or 7d",
+        Field::Ttl | Field::DeadTtl => "none, seconds, or a duration such as 10m, 2h or 7d",
+        Field::Retry | Field::WorkingLimit | Field::Keep | Field::Aging | Field::IdleDelete => {
+            "seconds, or a duration such as 500ms, 10m, 2h or 7d"
+        }
         Field::Backoff => "two durations, such as 10s..1h",
         Field::Replicate => "a number of replicas",
         Field::MaxDeliveries => "a number of deliveries",

@@ -339,7 +339,7 @@ function drawOne(job, nodes, now) {
       [letterOf(job) === undefined ? 'Created' : 'Dead-lettered', moment(job.created, now)],
       ...redeliveries(job),
       ['Lease', lease(job)],
-      ['Expires in', span(Math.max(0, job.expires - now))],
+      job.expires === null ? ['Expires', 'never'] : ['Expires in', span(Math.max(0, job.expires - now))],
     );
   }
   if (job.callback_data !== null && shown(job.body).endsWith(' only-if-succeeded')) pairs.push(['Runs', 'only if all members have succeeded']);

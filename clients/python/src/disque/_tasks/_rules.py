@@ -194,9 +194,9 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     match = _WAITING_SINCE.match(shown.get("last-error", b""))
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()
-    # A job that no task has enqueued comes from no newer version of that task.
+    # A job that no task has enqueued comes from no newer version of that task. Without a TTL, it shows one of decades.
     has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
-    if waited >= window or not (has_limit or shown["ttl"] > 86_400):
+    if waited >= window or not (has_limit or 86_400 < shown["ttl"] < 1_000_000_000):
         return GiveUp(str(error))
     if not match:
         log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)
