@@ -13,6 +13,7 @@ mod other_protocol;
 mod output;
 mod reader;
 mod reply;
+mod skip;
 mod value;
 pub mod write;
 

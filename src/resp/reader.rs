@@ -6,8 +6,8 @@
 //! [`LARGE_FROM`] bytes. It gets an allocation of its own, which the socket is read into directly and which
 //! can become a job's body without another copy.
 //!
-//! The reader knows no commands, and does not limit the buffer. The network layer closes clients with too
-//! much pending input.
+//! The reader knows no commands, and does not limit the buffer. The network layer abandons requests that
+//! are too large, and closes clients with too much pending input.
 //!
 //! Invariants:
 //! * work is linear in the input: each line is searched once, and payloads are not scanned;
@@ -22,6 +22,7 @@ use std::fmt;
 
 use super::inline::{UnbalancedQuotes, Word, Words};
 use super::other_protocol::{TLS_HANDSHAKE, is_http};
+use super::skip::Skip;
 use crate::types::limits::{MAX_ARGS, MAX_BULK_LEN, MAX_LINE_LEN};
 use crate::types::{Args, Span};
 
@@ -71,6 +72,8 @@ enum Stage {
     AfterLarge,
     /// The request is complete.
     Complete,
+    /// In a request that was abandoned.
+    Skipping(Skip),
 }
 
 /// The result of [`RequestReader::next`].
@@ -187,7 +190,7 @@ impl RequestReader {
 
     /// Returns whether part of the current request has been seen.
     pub fn has_begun(&self) -> bool {
-        self.stage != Stage::Start || self.searched > 0
+        !matches!(self.stage, Stage::Start | Stage::Skipping(_)) || self.searched > 0
     }
 
     /// Returns whether a large argument is partly received.
@@ -203,6 +206,11 @@ impl RequestReader {
     pub fn next(&mut self, buffer: &[u8]) -> Result<Next, ProtocolError> {
         assert!(buffer.len() >= self.at, "bytes that were to be kept are missing");
         assert!(buffer.len() <= u32::MAX as usize, "the buffer is longer than spans can tell");
+        if let Stage::Skipping(skip) = &mut self.stage {
+            let Some(end) = skip.advance(buffer)? else { return Ok(Next::NeedMore { keep: 0 }) };
+            // The skipped bytes count as empty requests before the next one.
+            (self.at, self.stage) = (end, Stage::Start);
+        }
         if self.stage == Stage::Start
             && let Some(next) = self.start(buffer)?
         {
@@ -236,6 +244,22 @@ impl RequestReader {
             self.large = Vec::new();
             self.large_bytes = 0;
         }
+    }
+
+    /// Abandons the current request if it is known to exceed `limit` bytes, and returns whether it did. Call this after
+    /// [`Next::NeedMore`], with its `keep`. The caller then keeps nothing, and the rest of the request is discarded.
+    pub fn abandon_above(&mut self, limit: usize, keep: usize) -> bool {
+        let (lacking, arguments) = match (self.stage, self.large.last()) {
+            (Stage::Payload { len }, _) => (self.at + len + 2 - keep, self.missing - 1),
+            (Stage::Large { len }, Some(bytes)) => (len + 2 - bytes.len(), self.missing),
+            _ => return false,
+        };
+        let is_too_large = keep + self.taken_bytes() + lacking > limit;
+        if is_too_large {
+            self.finish();
+            self.stage = Stage::Skipping(Skip::new(lacking, arguments));
+        }
+        is_too_large
     }
 
     /// Returns the incomplete large argument that the next input belongs to, if there is one.

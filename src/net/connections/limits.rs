@@ -15,7 +15,7 @@ use crate::config::Configuration;
 use crate::disk::memory_limit;
 use crate::net::log_limit::LogTopic;
 use crate::net::socket::stream::Stream;
-use crate::resp::ProtocolError;
+use crate::resp::{ProtocolError, RequestReader};
 use crate::types::{Millis, UnixMillis};
 
 /// The input and output limit of a client that has not logged in. A request with a long password fits several
@@ -124,6 +124,28 @@ impl Connections {
                 "Client closed: all connections together hold more than maxmemory-clients, and this one most"
             );
         }
+    }
+
+    /// Refuses an incomplete request that cannot fit into the budget, and returns whether it did. Eviction would close
+    /// the connection, and leave the client in doubt whether the request has run. `keep` is its length so far.
+    #[inline]
+    pub(in crate::net) fn refuse_if_too_large(
+        &mut self,
+        slot: u32,
+        reader: &mut RequestReader,
+        keep: usize,
+    ) -> bool {
+        // The margin is for the connection's other buffers.
+        let limit = usize::try_from(self.budget - self.budget / 64).unwrap_or(usize::MAX);
+        let is_refused = keep > 0 && !self.is_anonymous(slot) && reader.abandon_above(limit, keep);
+        if is_refused {
+            let text = format!(
+                "ERR The request exceeds {limit} bytes, and was not run; send less at once, or raise maxmemory-clients"
+            );
+            self.reject(slot, text.as_bytes());
+            self.end_command(slot);
+        }
+        is_refused
     }
 
     /// Sends a protocol error and closes the connection. Logs a warning if the client spoke HTTP or TLS.

@@ -96,6 +96,9 @@ impl Server {
                     at += end;
                     budget.charge(self.engine.effort().since(before));
                 }
+                Ok(Next::NeedMore { keep }) if self.connections.refuse_if_too_large(slot, reader, keep) => {
+                    return RunOutcome::NeedMore { at: buffer.len(), keep: 0 };
+                }
                 Ok(Next::NeedMore { keep }) => return RunOutcome::NeedMore { at, keep },
                 Err(error) => {
                     self.connections.refuse_protocol_error(slot, error);

@@ -409,3 +409,25 @@ proptest! {
         prop_assert_eq!((got, error), (whole, whole_error));
     }
 }
+
+#[test]
+fn an_abandoned_request_is_discarded_however_its_bytes_arrive() {
+    let stream =
+        b"*4\r\n$3\r\nSET\r\n$12\r\n*1\r\n$2\r\nNO\r\n\r\n$0\r\n\r\n$2\r\nab\r\n*1\r\n$4\r\nPING\r\n";
+    // Longer chunks can step over the second argument, and a complete request is never abandoned.
+    for size in 1..=14 {
+        let (mut reader, mut buffer, mut seen) = (RequestReader::new(), Vec::new(), Vec::new());
+        for chunk in stream.chunks(size) {
+            buffer.extend_from_slice(chunk);
+            match reader.next(&buffer).expect("it is well formed") {
+                Next::Request { .. } => seen.push(reader.args(&buffer).at(0).to_vec()),
+                Next::NeedMore { keep } if seen.is_empty() && reader.abandon_above(25, keep) => {
+                    seen.push(b"abandoned".to_vec());
+                    buffer.clear();
+                }
+                Next::NeedMore { keep } => buffer.truncate(keep),
+            }
+        }
+        assert_eq!(seen, [&b"abandoned"[..], b"PING"], "in chunks of {size}");
+    }
+}

@@ -39,8 +39,8 @@ fn connections_that_hold_memory_stop_no_producer() {
         (
             "large jobs",
             Box::new(|it| {
-                it.send_raw(&unfinished(60 * MB));
-                push(it, &large, 20 * MB);
+                it.send_raw(&unfinished(19 * MB));
+                push(it, &large, 18 * MB);
             }),
         ),
         (

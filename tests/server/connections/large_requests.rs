@@ -141,3 +141,26 @@ fn a_flood_of_requests_starves_nobody() {
     flooder.send(&["QUIT"]);
     assert!(flooder.rest() == [b"+PONG\r\n".repeat(FLOOD), b"+OK\r\n".to_vec()].concat());
 }
+
+#[test]
+fn a_request_that_cannot_fit_is_refused_and_its_neighbours_run() {
+    let server = Server::start(&["--maxmemory", "64mb"]);
+    let mut client = server.connect();
+    let (huge, part) = (varied_bytes(20 << 20), varied_bytes(1 << 20));
+    let single = vec![b"ADDJOB".as_slice(), b"q", &huge, b"0", b"RETRY", b"60"];
+    let batch =
+        [vec![b"ADDJOBS".as_slice(), b"q", b"0", b"BODIES"], vec![&part[..]; 20], vec![b"", b"x"]].concat();
+    for words in [&single, &batch] {
+        client.send_raw(&[request(&["ADDJOB", "q", "x", "0"]), request(words), request(&["PING"])].concat());
+        assert!(matches!(client.reply(), Value::Status(_)));
+        let refusal = text(&client.reply());
+        assert!(refusal.starts_with("ERR The request exceeds 16515072 bytes"), "{refusal}");
+        assert_eq!(client.reply(), Value::status("PONG"));
+    }
+    client.send_raw(&[request(&["MULTI"]), request(&["ADDJOB", "q", "x", "0"]), request(&single)].concat());
+    (0..3).for_each(|_| drop(client.reply()));
+    assert!(text(&client.run("EXEC")).starts_with("EXECABORT"));
+    client.send(&[b"ADDJOB".as_slice(), b"q", &huge[..15 << 20], b"0"]);
+    assert!(matches!(client.reply(), Value::Status(_)));
+    assert_eq!(client.run("QLEN q"), Value::Int(3));
+}
