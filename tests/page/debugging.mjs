@@ -190,7 +190,7 @@ test('a batch shows its progress, a pause its end, and a policy its fields', asy
   await shows(page, '#queue-facts p', /resumes in 5\d min.*, at 20\d\d-.* UTC/);
   await go(page, '#queue=imports&policy');
   await click(page, '[data-action=edit-dead-ttl]');
-  await shows(page, '#question small', /^TTL of dead letters. \| Value: seconds, or a duration .*. Default: 7d.$/);
+  await shows(page, '#question small', /^TTL of dead letters. .* \| Value: none, seconds, or .*. Default: none.$/);
 });
 
 test('on a phone the failing queues and the errors are on the screen', async ({ page }) => {

@@ -188,6 +188,7 @@ test('a job is found by its ID, and a wrong ID is told', async ({ page, errors }
   await page.keyboard.press('Enter')
   await expect(page.locator('#detail pre')).toBeVisible()
   await shows(page, '#detail .id', new RegExp(jobId.replace(/[+/]/g, '.')))
+  await expect(page.locator('#detail')).toContainText(/Expires\s*never/)
   await go(page, '#job=D-nothing')
   await expect(page.locator('#detail [role=alert]')).toBeVisible()
   await shows(page, '#detail [role=alert]', /not the ID of a job/)

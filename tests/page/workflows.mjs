@@ -218,5 +218,5 @@ test('Done says what its search covers, and Policy that tasks have other default
     /^No done jobs matching “alice”. .* only if its queue has the policy keep-body.$/,
   );
   await go(page, '#queue=mail&policy');
-  await expect(page.getByText('Tasks have other defaults: max-deliveries 5')).toBeVisible();
+  await expect(page.getByText('Tasks have other defaults: max-deliveries 14')).toBeVisible();
 });

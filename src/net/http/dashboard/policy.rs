@@ -92,27 +92,23 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
 
 /// Describes the values that a field takes.
 fn unit(field: PolicyField) -> &'static str {
-    use PolicyField as Field;
+    use PolicyField::*;
     match field {
-        Field::Ttl | Field::DeadTtl => "none, seconds, or a duration such as 10m, 2h or 7d",
-        Field::Retry | Field::WorkingLimit | Field::Keep | Field::Aging | Field::IdleDelete => {
+        Ttl | DeadTtl => "none, seconds, or a duration such as 10m, 2h or 7d",
+        Retry | WorkingLimit | Keep | Aging | IdleDelete => {
             "seconds, or a duration such as 500ms, 10m, 2h or 7d"
         }
-        Field::Backoff => "two durations, such as 10s..1h",
-        Field::Replicate => "a number of replicas",
-        Field::MaxDeliveries => "a number of deliveries",
-        Field::InFlight | Field::GroupInFlight | Field::MaxLength | Field::TenantMaxJobs => {
-            "a number of jobs"
-        }
-        Field::TenantMaxConnections => "a number of connections",
-        Field::MaxBytes | Field::TenantMaxBytes => "bytes, or a size such as 64kb, 500mb or 2gb",
-        Field::Rate | Field::TenantRate => "jobs per second, minute or hour, such as 100/s",
-        Field::DeadExpired | Field::Fair | Field::KeepBody => "yes or no",
-        Field::DeadQueue => "the name of a queue",
-        Field::Pause | Field::Order | Field::GroupOrder | Field::Overflow | Field::Unmatched => {
-            "one of the words above"
-        }
-        Field::PurgedUntil => "Unix time in milliseconds",
+        Backoff => "two durations, such as 10s..1h",
+        Replicate => "a number of replicas",
+        MaxDeliveries => "a number of deliveries",
+        InFlight | GroupInFlight | MaxLength | TenantMaxJobs => "a number of jobs",
+        TenantMaxConnections => "a number of connections",
+        MaxBytes | TenantMaxBytes => "bytes, or a size such as 64kb, 500mb or 2gb",
+        Rate | TenantRate => "jobs per second, minute or hour, such as 100/s",
+        DeadExpired | Fair | KeepBody => "yes or no",
+        DeadQueue => "the name of a queue",
+        Pause | Order | GroupOrder | Overflow | Unmatched => "one of the words above",
+        PurgedUntil => "Unix time in milliseconds",
     }
 }
 
