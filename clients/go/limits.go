@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"time"
 )
 
@@ -29,17 +30,21 @@ func (d *delivery) limitsOf(ctx context.Context, job fields) (attempts int, back
 	if !d.followsTask() || job == nil || job.has("dead-letter") {
 		return 0, nil
 	}
-	if !job.has("backoff") {
+	policy, err := d.client.policy(ctx, d.job.Queue)
+	hasBackoff := job.has("backoff") || policy.has("backoff")
+	first, longest, _ := strings.Cut(job.text("backoff"), "..")
+	if !job.has("backoff") || [2]time.Duration{parseDuration(first), parseDuration(longest)} == defaultBackoff {
 		backoff = d.queue.settings.backoff
 	}
+	if backoff == nil && !hasBackoff && !job.has("max-deliveries") && err == nil {
+		backoff = &defaultBackoff
+	}
+	// A producer sends today's default with a backoff, unless the queue has one.
+	ofJob := job.number("max-deliveries")
+	isDefault := ofJob == earlierAttempts || ofJob == defaultAttempts && hasBackoff
 	attempts, isDeclared := d.queue.declaredAttempts()
-	switch {
-	case job.has("max-deliveries") && (!isDeclared || job.number("max-deliveries") != defaultAttempts):
+	if job.has("max-deliveries") && !(isDeclared && isDefault) || !isDeclared && (err != nil || policy.has("max-deliveries")) {
 		return 0, backoff
-	case !isDeclared:
-		if policy, err := d.client.policy(ctx, d.job.Queue); err != nil || policy.has("max-deliveries") {
-			return 0, backoff
-		}
 	}
 	return attempts, backoff
 }

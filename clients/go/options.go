@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	defaultAttempts       = 5
+	defaultAttempts       = 14
 	defaultConcurrency    = 10
 	defaultEnqueueTimeout = 5 * time.Second
 	defaultGrace          = 30 * time.Second
@@ -19,6 +19,12 @@ const (
 	defaultLease          = time.Minute
 	defaultTTL            = 30 * day
 )
+
+// earlierAttempts is the default that queued jobs of 0.12.0 have. They have no default backoff.
+const earlierAttempts = 5
+
+// defaultBackoff lets a job with the default attempts outlast an outage of two hours.
+var defaultBackoff = [2]time.Duration{time.Second, time.Hour}
 
 // An Option configures a client, a worker, a task, a job or a schedule.
 // A task takes the options of jobs too, as their defaults.
@@ -150,13 +156,14 @@ func TimeLimit(limit time.Duration) Option {
 	return Option{"TimeLimit", forWorker | forTask | forRaw, checkDuration(limit), func(s *settings) { s.timeLimit = limit }}
 }
 
-// MaxAttempts is the number of attempts before a job is dead-lettered, 5 by default. 0 is unlimited.
+// MaxAttempts is the number of attempts before a job is dead-lettered, 14 by default. 0 is unlimited.
 func MaxAttempts(attempts int) Option {
 	err := require(attempts >= 0, "%d is negative", attempts)
 	return Option{"MaxAttempts", forJobs, err, func(s *settings) { s.maxAttempts = &attempts }}
 }
 
 // Backoff sets the first and the longest delay between the attempts of a job. The delay doubles with each failure.
+// The default is from a second to an hour.
 func Backoff(first, longest time.Duration) Option {
 	err := errors.Join(checkDuration(first), checkDuration(longest), require(first <= longest, "%v exceeds %v", first, longest))
 	return Option{"Backoff", forJobs, err, func(s *settings) { s.backoff = &[2]time.Duration{first, longest} }}

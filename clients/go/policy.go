@@ -2,6 +2,7 @@ package disque
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 )
@@ -73,6 +74,9 @@ func (s settings) withDefaults(policy policy) settings {
 	if s.maxAttempts == nil && !policy.has("max-deliveries") {
 		s.maxAttempts = new(defaultAttempts)
 	}
+	if s.backoff == nil && !policy.has("backoff") {
+		s.backoff = &defaultBackoff
+	}
 	if s.keep == nil && !policy.has("keep") {
 		s.keep = new(defaultKeep)
 	}
@@ -94,12 +98,12 @@ func (s settings) withDefaults(policy policy) settings {
 
 // looksLikeDefault reports whether a worker would take a job's option for a producer's default, and would replace it
 // with that of its task.
-func looksLikeDefault[T comparable](ofJob, ofTask *T, usual T) bool {
-	return ofJob != nil && *ofJob == usual && (ofTask == nil || *ofTask != usual)
+func looksLikeDefault[T comparable](ofJob, ofTask *T, usual ...T) bool {
+	return ofJob != nil && slices.Contains(usual, *ofJob) && (ofTask == nil || *ofTask != *ofJob)
 }
 
 // usualWords is the capacity that an ADDJOB with the default options needs.
-const usualWords = 16
+const usualWords = 18
 
 // appendWords appends the options of ADDJOB and ADDJOBS.
 func (s *settings) appendWords(words []any) []any {

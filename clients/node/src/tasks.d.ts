@@ -2,7 +2,7 @@ import type { AddOptions, RunningJob, Then } from './index.js';
 
 /** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
 export type TaskOptions = { [Name in Exclude<keyof AddOptions, 'retry' | 'timeout'>]?: AddOptions[Name] | null } & {
-  /** How often a job may fail before it is dead-lettered; 5 by default, and 0 is no limit. The same as `maxDeliveries`. */
+  /** How often a job may fail before it is dead-lettered; 14 by default, and 0 is no limit. The same as `maxDeliveries`. */
   maxAttempts?: number | null;
   /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. */
   lease?: number | null;

@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 
 use super::adding::RESEND_PREFIX;
 use super::isolation::Risk;
-use super::options::{DEFAULT_ATTEMPTS, Declared};
+use super::options::{DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, Declared, EARLIER_ATTEMPTS, is_default_backoff};
 use super::run::{Leased, Run};
 use super::{Job, status};
 use crate::client::peers::Peer;
@@ -29,21 +29,28 @@ struct Record {
     server_limit: u64,
     /// The limit that the server would not apply by itself.
     worker_limit: u64,
-    /// Whether the task's options replace those that the job lacks.
-    follows_task: bool,
+    /// The backoff that the server would not apply by itself.
+    worker_backoff: Option<(Duration, Duration)>,
 }
 
 impl Record {
     fn read(client: &mut Client, run: &Run, (job, task): (&Job, usize), node: &Peer) -> Option<Record> {
         let (served, shown) = (&run.tasks[task], show(client, job, node)?);
-        let of_queue = run.disque.shared.policies.of(client, &served.queue).ok()?.max_deliveries();
+        let policy = run.disque.shared.policies.of(client, &served.queue).ok()?;
+        let of_queue = policy.max_deliveries();
         let of_job = shown.number("max-deliveries").map(i64::unsigned_abs);
         // A dead letter is never dead-lettered again.
         let is_dead_letter = shown.get("dead-letter").is_some();
         let follows_task = !job.has_own_options() && !is_dead_letter;
         let default = u64::from(DEFAULT_ATTEMPTS);
+        let own_backoff = shown.text("backoff");
+        let has_backoff = own_backoff.is_some() || policy.has_backoff();
+        let is_replaceable = own_backoff.is_none_or(|range| is_default_backoff(range.as_bytes()));
+        let backoff = served.declared.backoff.or((!has_backoff && of_job.is_none()).then_some(DEFAULT_BACKOFF));
+        // A producer sends today's default with a backoff, unless the queue has one.
+        let is_default = |own| own == u64::from(EARLIER_ATTEMPTS) || (own == default && has_backoff);
         let of_worker = match (of_job, served.declared.attempts()) {
-            (Some(own), _) if own != default => None,
+            (Some(own), _) if !is_default(own) => None,
             (_, Some(declared)) => Some(declared),
             (_, None) => of_job.or(of_queue).is_none().then_some(default),
         };
@@ -53,7 +60,7 @@ impl Record {
             has_queue_limit: of_queue.is_some(),
             server_limit: limit(of_job.or(of_queue).filter(|_| !is_dead_letter)),
             worker_limit: limit(of_worker.filter(|_| follows_task)),
-            follows_task,
+            worker_backoff: backoff.filter(|_| follows_task && is_replaceable),
         })
     }
 }
@@ -108,9 +115,7 @@ pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure
         return failure;
     }
     failure.for_good = job.attempt() >= record.worker_limit;
-    if record.follows_task && record.shown.get("backoff").is_none() {
-        failure.delay = failure.delay.or(run.tasks[*task].declared.backoff.map(|range| backoff(range, job)));
-    }
+    failure.delay = failure.delay.or(record.worker_backoff.map(|range| backoff(range, job)));
     failure
 }
 

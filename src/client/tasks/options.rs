@@ -12,7 +12,11 @@ use crate::client::lease::SERVER_LEASE;
 use crate::client::{AddOptions, Client, Error, Resend, lossy, words};
 use crate::types::parse_duration;
 
-pub(super) const DEFAULT_ATTEMPTS: u32 = 5;
+pub(super) const DEFAULT_ATTEMPTS: u32 = 14;
+/// With those attempts, a job outlasts an outage of two hours.
+pub(super) const DEFAULT_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(3600));
+/// The default that queued jobs of 0.12.0 have. They have no default backoff.
+pub(super) const EARLIER_ATTEMPTS: u32 = 5;
 const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
 /// With the server's default of one day, a weekend without workers would delete jobs.
 const DEFAULT_TTL: Duration = Duration::from_secs(30 * 86_400);
@@ -62,9 +66,11 @@ impl Declared {
         options =
             options.or("REPLICATE", (lease == Some(Duration::ZERO)).then_some(1), AddOptions::replicate);
         // A worker takes these values for a producer's defaults, and would replace them with those of its task.
-        let has_usual_attempts =
-            options.value("MAXDELIVERIES") == Some(DEFAULT_ATTEMPTS.to_string().as_bytes());
-        if has_usual_attempts || lease == Some(SERVER_LEASE) {
+        let has_attempts = |usual: u32| options.value("MAXDELIVERIES") == Some(usual.to_string().as_bytes());
+        if [DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS].into_iter().any(has_attempts)
+            || options.value("BACKOFF").is_some_and(is_default_backoff)
+            || lease == Some(SERVER_LEASE)
+        {
             options = options.attribute(OWN_OPTIONS.0, OWN_OPTIONS.1);
         }
         options
@@ -78,6 +84,10 @@ pub(super) struct Policy(BTreeMap<String, String>);
 impl Policy {
     pub(super) fn duration(&self, field: &str) -> Option<Duration> {
         to_duration(self.0.get(field)?.as_bytes())
+    }
+
+    pub(super) fn has_backoff(&self) -> bool {
+        self.0.contains_key("backoff")
     }
 
     pub(super) fn max_deliveries(&self) -> Option<u64> {
@@ -109,6 +119,9 @@ impl Policy {
                 is_unset("max-deliveries").then_some(DEFAULT_ATTEMPTS),
                 AddOptions::max_deliveries,
             )
+            .or("BACKOFF", is_unset("backoff").then_some(DEFAULT_BACKOFF), |options, (first, longest)| {
+                options.backoff(first, longest)
+            })
             .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
             .or("TTL", is_unset("ttl").then_some(default_ttl), AddOptions::ttl)
             .or("RETRY", lease, AddOptions::retry)
@@ -190,6 +203,12 @@ impl AddOptions {
             _ => self,
         }
     }
+}
+
+/// Whether a range, as a command or a reply has it, equals [`DEFAULT_BACKOFF`].
+pub(super) fn is_default_backoff(range: &[u8]) -> bool {
+    let bounds = lossy(range).split("..").map(|bound| to_duration(bound.as_bytes())).collect::<Vec<_>>();
+    bounds == [Some(DEFAULT_BACKOFF.0), Some(DEFAULT_BACKOFF.1)]
 }
 
 fn to_duration(text: &[u8]) -> Option<Duration> {

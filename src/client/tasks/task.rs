@@ -32,14 +32,15 @@ impl<A, R> Task<A, R> {
         Task { name: queue, declared: Declared::NOTHING, types: PhantomData }
     }
 
-    /// Dead-letters a job after this many failed attempts. The default is 5, and zero means no limit.
+    /// Dead-letters a job after this many failed attempts. The default is 14, and zero means no limit.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Task<A, R> {
         self.declared.max_attempts = Some(attempts);
         self
     }
 
-    /// Sets the delay after a failed attempt, which doubles from `first` to `longest`.
+    /// Sets the delay after a failed attempt, which doubles from `first` to `longest`. The default is from a second to
+    /// an hour.
     #[must_use]
     pub const fn backoff(mut self, first: Duration, longest: Duration) -> Task<A, R> {
         self.declared.backoff = Some((first, longest));

@@ -6,8 +6,7 @@
 const { deliveryNumber } = require('../attempts.js');
 const { CLUSTER, POLICIES, STATE } = require('../internal.js');
 const { fields } = require('../replies.js');
-const { milliseconds } = require('../words.js');
-const { DEFAULT_ATTEMPTS, OWN_OPTIONS } = require('./options.js');
+const { DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, boundsOf, isDefaultBackoff } = require('./options.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -69,8 +68,8 @@ async function readRecord(disque, job, task) {
     history: historyOf(shown),
     failures: countFailures(shown),
     serverLimit: serverLimit(shown, policy),
-    workerLimit: (applies && workerLimit(task, shown['max-deliveries'], policy['max-deliveries'])) || Infinity,
-    backoff: applies && shown.backoff === undefined ? task.backoff : undefined,
+    workerLimit: (applies && workerLimit(task, shown, policy)) || Infinity,
+    backoff: applies ? workerBackoff(task, shown, policy) : undefined,
   };
 }
 
@@ -78,14 +77,30 @@ async function readRecord(disque, job, task) {
  * Returns the limit on attempts that the server would not apply by itself, or 0.
  *
  * @param {Options} task
- * @param {number | undefined} ofJob
- * @param {string | undefined} ofQueue
+ * @param {Shown} shown
+ * @param {import('../policies.js').SetFields} policy
  */
-function workerLimit(task, ofJob, ofQueue) {
-  if (ofJob !== undefined && ofJob !== DEFAULT_ATTEMPTS) return 0;
+function workerLimit(task, shown, policy) {
+  const [ofJob, ofQueue] = [shown['max-deliveries'], policy['max-deliveries']];
+  // A producer sends today's default with a backoff, unless the queue has one.
+  const isDefault = ofJob === DEFAULT_ATTEMPTS ? (shown.backoff ?? policy.backoff) : ofJob === EARLIER_ATTEMPTS;
+  if (ofJob !== undefined && !isDefault) return 0;
   const declared = task.retry === 0 ? 1 : task.maxDeliveries;
   if (declared !== undefined) return Number(declared);
   return ofJob === undefined && ofQueue === undefined ? DEFAULT_ATTEMPTS : 0;
+}
+
+/**
+ * Returns the backoff that the server would not apply by itself, if there is one.
+ *
+ * @param {Options} task
+ * @param {Shown} shown
+ * @param {import('../policies.js').SetFields} policy
+ */
+function workerBackoff(task, shown, policy) {
+  if (shown.backoff !== undefined && !isDefaultBackoff(shown.backoff)) return undefined;
+  if (task.backoff !== undefined) return task.backoff;
+  return (shown.backoff ?? shown['max-deliveries'] ?? policy.backoff) === undefined ? DEFAULT_BACKOFF : undefined;
 }
 
 /**
@@ -101,9 +116,8 @@ async function afterFailure(disque, job, task) {
   if (!record || record.failures + 1 >= record.serverLimit) return {};
   if (record.failures + 1 >= record.workerLimit) return { dead: true };
   if (record.backoff == null) return {};
-  const bounds =
-    typeof record.backoff === 'string' ? record.backoff.split('..').map(milliseconds) : [record.backoff].flat();
-  const delay = Math.min(bounds[0] * 2 ** Math.min(record.failures, 64), bounds[bounds.length - 1]);
+  const [first, longest] = boundsOf(record.backoff);
+  const delay = Math.min(first * 2 ** Math.min(record.failures, 64), longest);
   return { delay: delay * (0.9 + 0.2 * Math.random()) };
 }
 

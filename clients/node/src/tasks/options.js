@@ -19,7 +19,11 @@ const MISLEADING = {
 const TASK_OPTIONS = [...JOB_OPTIONS.filter((name) => !(name in MISLEADING)), ...Object.keys(ALIASES)];
 
 /** A delivery limit makes a job that keeps failing a dead letter. */
-const DEFAULT_ATTEMPTS = 5;
+const DEFAULT_ATTEMPTS = 14;
+/** With those attempts, a job outlasts an outage of two hours. */
+const DEFAULT_BACKOFF = [1000, 3_600_000];
+/** The default that queued jobs of 0.12.0 have. They have no default backoff. */
+const EARLIER_ATTEMPTS = 5;
 const DEFAULT_KEEP = 3_600_000;
 /** How long a job may wait after it is due. With the server's default of one day, a weekend without workers would delete it. */
 const DEFAULT_TTL = 30 * 86_400_000;
@@ -73,12 +77,29 @@ function mergeOptions(task, call, declared) {
   // The server accepts retry 0 only with one replica.
   if (merged.retry === 0) merged.replicate ??= 1;
   // A worker takes these values for a producer's defaults, and would replace them with those of its task.
-  /** @type {(name: string, usual: number) => boolean} */
-  const isMistakable = (name, usual) => [usual, null].includes(merged[name]) && merged[name] !== declared[name];
-  if (isMistakable('maxDeliveries', DEFAULT_ATTEMPTS) || isMistakable('retry', SERVER_LEASE))
+  /** @type {(name: string, ...usual: number[]) => boolean} */
+  const isMistakable = (name, ...usual) => [...usual, null].includes(merged[name]) && merged[name] !== declared[name];
+  if (
+    isMistakable('maxDeliveries', DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) ||
+    isMistakable('retry', SERVER_LEASE) ||
+    (merged.backoff !== declared.backoff && isDefaultBackoff(merged.backoff))
+  )
     merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
   return merged;
 }
+
+/**
+ * Returns the first and the longest delay, for any form of the option `backoff`.
+ *
+ * @param {import('../index.d.ts').Backoff} backoff
+ */
+function boundsOf(backoff) {
+  const delays = typeof backoff === 'string' ? backoff.split('..').map(milliseconds) : [backoff].flat();
+  return [delays[0], delays[delays.length - 1]];
+}
+
+/** @param {import('../index.d.ts').Backoff | null | undefined} backoff */
+const isDefaultBackoff = (backoff) => backoff != null && String(boundsOf(backoff)) === String(DEFAULT_BACKOFF);
 
 /** Adds the defaults that a test sees, where there is no policy. @param {Options} options */
 const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...options });
@@ -96,6 +117,7 @@ function withDefaults(options, policy, memberIds = [], statedDelay = options.del
   const wait = 60_000 * memberIds.filter(isJobId).reduce((longest, id) => Math.max(longest, ttlMinutes(id)), 0);
   const defaults = {};
   if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
+  if (policy.backoff === undefined) defaults.backoff = DEFAULT_BACKOFF;
   if (policy.keep === undefined) defaults.keep = DEFAULT_KEEP;
   // The server counts a TTL from the command, so the delay is added to it.
   if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + wait + Number(options.delay ?? 0);
@@ -120,8 +142,12 @@ function warnOfShortTtl(queue, { delay, ttl }) {
 
 module.exports = {
   DEFAULT_ATTEMPTS,
+  DEFAULT_BACKOFF,
+  EARLIER_ATTEMPTS,
   SERVER_LEASE,
   OWN_OPTIONS,
+  boundsOf,
+  isDefaultBackoff,
   readOptions,
   mergeOptions,
   warnOfShortTtl,

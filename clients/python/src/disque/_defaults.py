@@ -24,8 +24,15 @@ class Fallback(float):
     """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
 
 
+class FallbackRange(tuple[float, float]):
+    """Like `Fallback`, for a backoff."""
+
+
 class Default(int):
     """Like `Fallback`, for a default that users see among a task's options."""
+
+
+FALLBACKS = (Fallback, FallbackRange)
 
 
 class QueuePolicies:
@@ -63,8 +70,8 @@ class QueuePolicies:
             yield from _partitioned.warn_of_lost_policy(self._command, task)
 
     def apply(self, queue: str, options: Options) -> Call[Options]:
-        """Remove each `Fallback` and `Default` for which the queue has a value of its own."""
-        if not (fallbacks := {name for name, value in options.items() if isinstance(value, (Fallback, Default))}):
+        """Remove each fallback and `Default` for which the queue has a value of its own."""
+        if not (fallbacks := {name for name, value in options.items() if isinstance(value, (*FALLBACKS, Default))}):
             return options
         if not (policy := (yield from self.of(queue))):
             return options

@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from types import NoneType
 from typing import Any, Protocol, TypeVar
 
 from .. import _results
 from .._client import _captured, _rerun
 from .._client._options import seconds
 from .._client._status import Snapshot
-from .._defaults import Fallback
+from .._defaults import FALLBACKS
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..jobs import Job
@@ -196,7 +197,7 @@ class Capture:
             id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
         )
         job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
-        given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
+        given = {name: value for name, value in options.items() if not isinstance(value, (*FALLBACKS, NoneType))}
         # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)

@@ -9,15 +9,15 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from .._client import _ids, _lookup, _resending
-from .._client._options import JobOptions, parse_duration, seconds
-from .._connection._protocol import Call, to_fields
+from .._client._options import JobOptions, seconds
+from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
 from .._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
 from ..errors import OUTAGES, AccessDenied, ProcessDied, Refused, Unsupported
 from ..jobs import Job
 from . import _batches
 from ._retry_rule import RetryRule
-from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS, warn
+from ._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, range_of, warn
 
 #: The fields of SHOW. Empty if the job could not be shown.
 Shown = Mapping[str, Any]
@@ -73,8 +73,11 @@ class TaskRules:
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
             return Verdict(is_final=not (yield from _reaches_server_limit(core, job, shown)))
-        has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
-        return Verdict(False, None if has_backoff else self._backoff(job.nacks))
+        backoff = None if OWN_OPTIONS in job.attributes else self._backoff(shown, (yield from core.policies.of(job.queue)))
+        if backoff is None:
+            return Verdict(False)
+        first, longest = backoff
+        return Verdict(False, min(longest, first * 2.0 ** min(job.nacks, 40)) * random.uniform(0.9, 1.1))
 
     def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
         """Called if the server has dead-lettered a job that was given back for a retry, as at the end of its TTL."""
@@ -91,7 +94,11 @@ class TaskRules:
 
     def _attempt_limit(self, core: Core, job: Job, shown: Shown) -> Call[int]:
         own = int(shown["max-deliveries"]) if "max-deliveries" in shown else None
-        if OWN_OPTIONS in job.attributes or own not in (None, DEFAULT_ATTEMPTS):
+        # A producer sends today's default with a backoff, unless the queue has one.
+        is_default = own in (None, EARLIER_ATTEMPTS) or (
+            own == DEFAULT_ATTEMPTS and ("backoff" in shown or "backoff" in (yield from core.policies.of(job.queue)))
+        )
+        if OWN_OPTIONS in job.attributes or not is_default:
             return own or 0
         if (lease := self._declared.get("retry")) is not None and not lease:
             return 1
@@ -102,16 +109,15 @@ class TaskRules:
             return own
         return int((yield from core.policies.of(job.queue)).get("max-deliveries", DEFAULT_ATTEMPTS))
 
-    def _backoff(self, earlier_failures: int) -> float | None:
-        """The delay that the server would compute from the task's `backoff`."""
-        if (backoff := self._declared.get("backoff")) in (None, "default"):
+    def _backoff(self, shown: Shown, policy: Mapping[str, str]) -> tuple[float, float] | None:
+        """The backoff that the server would not apply by itself."""
+        if "backoff" in shown and range_of(to_text(shown["backoff"])) != DEFAULT_BACKOFF:
             return None
-        spans: Any = backoff.split("..") if isinstance(backoff, str) else backoff
-        spans = spans if isinstance(spans, (list, tuple)) else [spans]
-        first, longest = (
-            parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
-        )
-        return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+        if "backoff" in self._declared:
+            backoff = self._declared["backoff"]
+            return None if backoff in (None, "default") else range_of(backoff)
+        is_plain = not ("backoff" in shown or "max-deliveries" in shown or "backoff" in policy)
+        return DEFAULT_BACKOFF if is_plain else None
 
 
 def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:

@@ -7,13 +7,17 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
-from .._client._options import CommonOptions, Duration, JobOptions, add_timeout, check_options, seconds
-from .._defaults import Default, Fallback
+from .._client._options import CommonOptions, Duration, JobOptions, add_timeout, check_options, parse_duration, seconds
+from .._defaults import Default, Fallback, FallbackRange
 
 log = logging.getLogger("disque")
 
 #: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
-DEFAULT_ATTEMPTS = 5
+DEFAULT_ATTEMPTS = 14
+#: With those attempts, a job outlasts an outage of two hours.
+DEFAULT_BACKOFF = FallbackRange((1, 3600))
+#: The default that queued jobs of 0.12.0 have. They have no default backoff.
+EARLIER_ATTEMPTS = 5
 DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
 #: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
 DEFAULT_TTL = 30 * 86_400
@@ -90,7 +94,7 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
     """
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
-    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + delay_left)}
+    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + delay_left), "backoff": DEFAULT_BACKOFF}
     # With a short TTL, the server's default of a tenth of it leaves time for another attempt.
     if ttl is None or seconds(ttl) >= 10 * DEFAULT_LEASE:
         added["retry"] = Fallback(DEFAULT_LEASE)
@@ -110,7 +114,18 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
 
 def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
     """Whether the worker would mistake an option of this job for a producer's default, and apply the task's."""
-    attempts, lease = options.get("max_deliveries"), options.get("retry")
-    if attempts in (None, DEFAULT_ATTEMPTS) and attempts != declared.get("max_deliveries", DEFAULT_ATTEMPTS):
+    attempts, lease, backoff = options.get("max_deliveries"), options.get("retry"), options.get("backoff")
+    is_usual = attempts in (None, DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) and not isinstance(attempts, Default)
+    if is_usual and ("max_deliveries" not in declared or attempts != declared["max_deliveries"]):
+        return True
+    if backoff is not None and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
         return True
     return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)
+
+
+def range_of(backoff: Any) -> tuple[float, float]:
+    """Return the first and the longest delay in seconds, for any form of the option `backoff`."""
+    spans = backoff.split("..") if isinstance(backoff, str) else backoff
+    spans = spans if isinstance(spans, (list, tuple)) else [spans]
+    lengths = [parse_duration(each) if isinstance(each, str) else seconds(each) for each in spans]
+    return lengths[0], lengths[-1]

@@ -171,8 +171,8 @@ class Functions(Generic[F]):
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
-        - `max_attempts`: attempts before the job is dead-lettered (5); 0 is unlimited.
-        - `backoff`: the delay between attempts, or the first and the longest, as in `(1, 60)`.
+        - `max_attempts`: attempts before the job is dead-lettered (14); 0 is unlimited.
+        - `backoff`: the delay between attempts, or the first and the longest (from a second to an hour).
         - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
         - `ttl`: when an unfinished job expires (30 days).
         - `keep`: how long the status and result are stored (an hour).
