@@ -39,9 +39,9 @@ type Fulfilled<Each> = 0 extends 1 & Each
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */
   partition?: string | number | bigint;
-  /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
+  /** Makes the job a callback: it runs when these jobs have succeeded, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
-  /** With `after`: the job is dead-lettered instead if one of those has not succeeded, or has ended longer ago than its `keep`. */
+  /** With `after`. By default, the job is dead-lettered unless all of those are known to have succeeded. With false, it runs however they end. */
   onlyIfSucceeded?: boolean;
 };
 

@@ -24,7 +24,7 @@ def start_run(request: HttpRequest) -> JsonResponse:
     except ValidationError as error:
         return JsonResponse({"error": str(error)}, status=400)
     invoices = [write_invoice.enqueue(order, run.due) for order in run.orders]
-    summary = after(invoices, summarize).enqueue()
+    summary = after(invoices, summarize, only_if_succeeded=False).enqueue()
     urls = [reverse("task", args=[result.id]) for result in (summary, *invoices)]
     return JsonResponse({"summary": urls[0], "invoices": urls[1:]}, status=202)
 

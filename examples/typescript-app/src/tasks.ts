@@ -49,7 +49,7 @@ export const closeRun = worker.task('close-run', async (_: void, job) => {
 });
 
 export async function startRun(invoices: z.input<typeof invoiceSchema>[]) {
-  return closeRun.enqueue(undefined, { after: await writeInvoice.enqueueMany(invoices) });
+  return closeRun.enqueue(undefined, { after: await writeInvoice.enqueueMany(invoices), onlyIfSucceeded: false });
 }
 
 const purge = worker.task('purge', ({ days }: { days: number }) =>

@@ -141,8 +141,9 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         Ok(ids.into_iter().map(|id| self.handle(disque, id)).collect())
     }
 
-    /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
-    /// [`Job::batch`](super::Job::batch).
+    /// Adds a callback: a job that runs once all jobs of `batch` have succeeded. It finds their handles in
+    /// [`Job::batch`](super::Job::batch). It is dead-lettered if one of them has not succeeded, or if its outcome is no
+    /// longer known.
     ///
     /// The server holds the callback until then. If it cannot, as beside a member that runs Disque 1.0-rc1, workers poll the batch.
     pub async fn enqueue_after<Other>(
@@ -151,21 +152,28 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: false };
+        let batch = Batch { members: members(batch), only_if_succeeded: true };
         self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
     }
 
-    /// Like [`Task::enqueue_after`], but the callback is dead-lettered unless all jobs of `batch` succeed.
-    ///
-    /// A job whose outcome is no longer known counts as failed, so its [`keep`](Task::keep) must last until the
-    /// callback's last attempt.
+    /// The same as [`Task::enqueue_after`].
     pub async fn enqueue_after_success<Other>(
         self,
         disque: &Disque,
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: true };
+        self.enqueue_after(disque, data, batch).await
+    }
+
+    /// Like [`Task::enqueue_after`], but the callback runs however the jobs of `batch` end.
+    pub async fn enqueue_after_end<Other>(
+        self,
+        disque: &Disque,
+        data: &A,
+        batch: &[Handle<Other>],
+    ) -> Result<Handle<R>, Error> {
+        let batch = Batch { members: members(batch), only_if_succeeded: false };
         self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
     }
 

@@ -23,7 +23,7 @@ if (role === 'work') {
 } else {
   const good = await divide.enqueue({ dividend: 1, divisor: 10 });
   const bad = await divide.enqueue({ dividend: 1, divisor: 0 });
-  const callback = await report.enqueue({ title: 'größe ✓' }, { after: [good, bad] });
+  const callback = await report.enqueue({ title: 'größe ✓' }, { after: [good, bad], onlyIfSucceeded: false });
   const afterSuccess = async (after) =>
     (await report.enqueue({ title: 'all' }, { after, onlyIfSucceeded: true })).result();
   const seen = {

@@ -55,7 +55,7 @@ def outcome_of(handle):
 
 def produce():
     good, bad = divide.enqueue(1, 10), divide.enqueue(1, 0)
-    callback = report.after([good, bad]).enqueue("größe ✓")
+    callback = report.after([good, bad], only_if_succeeded=False).enqueue("größe ✓")
     return {
         "result": good.result(),
         "error": error_of(bad),

@@ -26,7 +26,7 @@ fn members<const COUNT: usize>(disque: &Disque) -> [Handle<usize>; COUNT] {
 }
 
 fn after(disque: &Disque, batch: &[Handle<usize>]) -> Handle<Vec<String>> {
-    block_on(REPORT.enqueue_after(disque, &"sent".to_owned(), batch)).expect("it is added")
+    block_on(REPORT.enqueue_after_end(disque, &"sent".to_owned(), batch)).expect("it is added")
 }
 
 fn after_success<R>(disque: &Disque, batch: &[Handle<R>]) -> Handle<Vec<String>> {
@@ -155,7 +155,7 @@ fn a_diamond_is_resumed_from_the_dashboard_in_either_order() -> Result<(), Error
         let http = Http::start(&["--http-page", "yes"]);
         let (disque, mut client) = (Disque::with_config(config(&[&http.server])), client(&http.server));
         let add = |name: &'static str, batch: &[Handle<String>]| {
-            block_on(step(name).enqueue_after_success(&disque, &name.to_owned(), batch))
+            block_on(step(name).enqueue_after(&disque, &name.to_owned(), batch))
         };
         let top = [add("top", &[])?];
         let bottom = add("bottom", &[add("left", &top)?, add("right", &top)?])?;

@@ -65,7 +65,7 @@ function batchOf({ after: handles, onlyIfSucceeded }) {
     Symbol.iterator in Object(handles) ? Array.from(handles, (handle) => [handle?.queue, handle?.id]) : [undefined];
   if (!members.every(isMember))
     throw new TypeError('after must be a list of the handles that enqueue resolves to; is an await missing?');
-  return { members: /** @type {Member[]} */ (members), onlyIfSucceeded };
+  return { members: /** @type {Member[]} */ (members), onlyIfSucceeded: onlyIfSucceeded ?? true };
 }
 
 module.exports = { BARRIER_BODY, encodeBody, decodeBody, batchOf, isMarkedAsTyped };

@@ -110,11 +110,11 @@ class Task(Generic[P, R_co]):
             raise TypeError(f"the task {self._own_queue} has no partitions; declare it with partitioned=True")
         return _partitions.queue_of(self._own_queue, partition)
 
-    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = False) -> Task[P, R_co]:
-        """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
+    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = True) -> Task[P, R_co]:
+        """The same task as the callback of a batch: it runs once all these jobs have succeeded.
 
-        `current_batch` gives it their handles. With `only_if_succeeded`, it is dead-lettered instead if one of them
-        has not succeeded, or has ended longer ago than its `keep`.
+        `current_batch` gives it their handles. It is dead-lettered if one of them has not succeeded, or if its outcome
+        is no longer known. With `only_if_succeeded=False`, it runs however they end.
         """
         handles = list(batch)
         if not all(isinstance(handle, TaskHandle) for handle in handles):

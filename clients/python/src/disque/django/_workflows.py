@@ -41,7 +41,7 @@ def schedule(
 class Callback:
     """A task that runs after a batch. Enqueue it as any other."""
 
-    def __init__(self, task: Task, batch: list[TaskResult], *, only_if_succeeded: bool = False) -> None:
+    def __init__(self, task: Task, batch: list[TaskResult], *, only_if_succeeded: bool) -> None:
         self._task = task
         self._batch = ResultBatch(batch, only_if_succeeded)
 
@@ -52,10 +52,10 @@ class Callback:
         return await sync_to_async(self.enqueue)(*args, **kwargs)
 
 
-def after(batch: Iterable[TaskResult], task: Task, *, only_if_succeeded: bool = False) -> Callback:
-    """Make `task` the callback of a batch: it runs once all these tasks have ended, however they end.
+def after(batch: Iterable[TaskResult], task: Task, *, only_if_succeeded: bool = True) -> Callback:
+    """Make `task` the callback of a batch: it runs once all these tasks have succeeded.
 
-    With `only_if_succeeded`, it fails instead if one of them has not succeeded, or its `result_ttl` has passed.
+    It fails if one of them has not, or if its result is gone. With `only_if_succeeded=False`, it runs however they end.
     """
     results = list(batch)
     if not isinstance(task, Task) or not all(isinstance(result, TaskResult) for result in results):

@@ -60,7 +60,7 @@ async fn main() -> Result<(), Error> {
     let good = DIVIDE.enqueue(&disque, &Division { dividend: 1.0, divisor: 10.0 }).await?;
     let bad = DIVIDE.enqueue(&disque, &Division { dividend: 1.0, divisor: 0.0 }).await?;
     let callback = REPORT
-        .enqueue_after(&disque, &Report { title: "größe ✓".into() }, &[good.clone(), bad.clone()])
+        .enqueue_after_end(&disque, &Report { title: "größe ✓".into() }, &[good.clone(), bad.clone()])
         .await?;
     let all = Report { title: "all".into() };
     let after_success = REPORT.enqueue_after_success(&disque, &all, std::slice::from_ref(&good)).await?;
