@@ -90,6 +90,9 @@ func (d *delivery) run() {
 		failed = failureOf(GiveUp(errors.New(leaseExpired)), nil)
 	} else if err := d.queue.run(ctx, d.job, d.middleware, &result); err != nil {
 		failed = failureOf(err, context.Cause(ctx))
+	} else if context.Cause(ctx) == ErrShutdown {
+		// The function may have left its work unfinished.
+		failed = failureOf(ErrShutdown, ErrShutdown)
 	}
 	hasReturned = true
 }

@@ -34,7 +34,8 @@ var (
 	ErrCancelled = errors.New("the job is cancelled")
 	// ErrLeaseLost means that the job has ended, or may be with another worker.
 	ErrLeaseLost = errors.New("the lease is lost")
-	// ErrShutdown means that the worker's [Grace] has ended. An error then returns the job, and uses up no attempt.
+	// ErrShutdown means that the worker's [Grace] has ended. The job then returns to its queue, whatever its
+	// function returns, and uses up no attempt.
 	ErrShutdown = errors.New("the worker is shutting down")
 )
 

@@ -117,7 +117,7 @@ impl JobContext {
     }
 
     /// Returns an error if the handler should stop. Propagate it with `?`, since returning `Ok` acknowledges the
-    /// job.
+    /// job, except after [`Aborted::Shutdown`].
     pub fn check(&self) -> Result<(), Aborted> {
         let is_grace_over = self.stop.stopped_at().is_some_and(|at| at.elapsed() >= self.grace);
         let reason = self.signal.reason().or(is_grace_over.then_some(Aborted::Shutdown));

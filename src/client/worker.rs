@@ -31,7 +31,8 @@ const SPIN_WINDOW: Duration = Duration::from_millis(500);
 /// * `Ok` acknowledges the job. `Err` returns it to its queue with the text of the error, which SHOW reports and a
 ///   dead letter keeps; [`Failure`] gives more control. A panic counts as an error. The server delays the retries
 ///   of a job, and a queue whose jobs fail is served after the others until a job succeeds.
-/// * A handler that fails after [`JobContext::check`] has returned [`Aborted::Shutdown`] uses up no attempt.
+/// * Once [`JobContext::check`] has returned [`Aborted::Shutdown`], the job returns to its queue whatever the handler
+///   returns, and uses up no attempt.
 /// * While jobs are held, WORKING renews their leases before the retry time is over. That needs a retry time of a
 ///   second or more.
 /// * The worker fails over to other nodes, and keeps trying indefinitely. Only a permanent error, such as a wrong
@@ -215,6 +216,9 @@ impl Run<'_> {
         };
         let mut context = JobContext::new(signal, self.renewal.reporter(job.id), stop.clone(), *grace);
         match self.client.while_idle(|| panics::catch(|| work(job, &mut context).map_err(Into::into))) {
+            Ok(Ok(())) if context.was_interrupted() => {
+                self.failed(job, &Failure::from(Aborted::Shutdown).interrupted());
+            }
             Ok(Ok(())) => self.done(job.id, context),
             Ok(Err(failure)) if context.was_interrupted() => self.failed(job, &failure.interrupted()),
             Ok(Err(failure)) | Err(failure) => self.failed(job, &failure),

@@ -7,7 +7,7 @@ const { NoAttemptLeft } = require('./delivery.js');
 const { JobAborted, TryAgain } = require('./errors.js');
 const { failureText } = require('./failure-text.js');
 const { split } = require('./gathering.js');
-const { Running } = require('./running.js');
+const { Running, throwIfCutShort } = require('./running.js');
 const { ChunkCall } = require('./tasks/chunks.js');
 
 /** A job that has waited longer is renewed before its call, since only that shows whether it was cancelled. */
@@ -227,7 +227,10 @@ class Call {
       // A block of the event loop is judged by the limits of all jobs that may be its cause.
       for (const { delivery } of others) context.keeper.run(delivery, attempt.timeLimit, () => {});
     }
-    if (!this.#hasEnded) return await this.#running.run(attempt, context, this, first.delivery);
+    if (this.#hasEnded) return undefined;
+    const result = await this.#running.run(attempt, context, this, first.delivery);
+    this.#call.jobs.forEach(throwIfCutShort);
+    return result;
   }
 
   /** @param {Outcome} outcome */

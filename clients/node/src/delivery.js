@@ -12,7 +12,7 @@ const { Lease } = require('./lease.js');
 const { isUnchanged, nackWithState, nackWords } = require('./nack.js');
 const { warnOnce } = require('./options.js');
 const { isOutage } = require('./replies.js');
-const { Running } = require('./running.js');
+const { Running, throwIfCutShort } = require('./running.js');
 const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
 const { Then } = require('./then.js');
 const { sleep } = require('./timing.js');
@@ -193,7 +193,9 @@ class Delivery {
     this.#state.controller?.signal.throwIfAborted();
     this.#running = new Running();
     if (this.#task && attempt.timeLimit === undefined) this.#running.warnIfLong(this.#job);
-    return await this.#running.run(attempt, this.#context, this, this);
+    const result = await this.#running.run(attempt, this.#context, this, this);
+    throwIfCutShort(this.#job);
+    return result;
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */

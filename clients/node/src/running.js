@@ -69,4 +69,14 @@ class Running {
   }
 }
 
-module.exports = { Running };
+/**
+ * Code that returns after a shutdown has told it to stop may have left its work unfinished.
+ *
+ * @param {Job} job
+ */
+function throwIfCutShort(job) {
+  const aborted = job[STATE].controller?.signal.reason;
+  if (aborted?.reason === 'shutdown') throw aborted;
+}
+
+module.exports = { Running, throwIfCutShort };

@@ -47,7 +47,8 @@ impl Drop for Attempt {
             lock(&self.job.0.execution.aborted).get_or_insert(Aborted::Shutdown);
         }
         let ending = match (self.ending.take(), self.job.check()) {
-            (Some(success @ Ending::Succeeded(_)), _) => success,
+            // Code that returns after a shutdown has told it to stop may have left its work unfinished.
+            (Some(success @ Ending::Succeeded(_)), check) if check != Err(Aborted::Shutdown) => success,
             (Some(ending), Ok(()) | Err(Aborted::LeaseLost)) => ending,
             // Its work may go on in another thread, so the watchdog settles the job later.
             (_, Err(Aborted::TimeLimit | Aborted::Shutdown)) if self.job.is_held_by_application() => {

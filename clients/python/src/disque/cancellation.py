@@ -20,7 +20,7 @@ class JobAborted(Exception):
 
 
 class Cancellation:
-    """The signal of one job. A handler that returns has finished its job, so to stop early it must raise."""
+    """The signal of one job. To stop early, raise. After `shutdown`, a return gives the job back too."""
 
     def __init__(self, reason: Reason | None = None) -> None:
         #: Why the handler should stop, or `None`. `shutdown` gives way to any later reason.

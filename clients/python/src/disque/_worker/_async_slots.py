@@ -211,7 +211,7 @@ class AsyncSlots:
                 await self._run(self._process.await_background(delivery))
             elif delivery.aborted == "time-limit" and self._process.is_hung(delivery):
                 return Outcome(error=JobAborted("time-limit"))  # The hooks have seen this failure already.
-            return outcome
+            return delivery.unless_cut_short(outcome)
         finally:
             if delivery.timer:
                 delivery.timer.cancel()

@@ -211,6 +211,11 @@ class Delivery:
         if reason := (yield from self.lease.renew(core)):
             self.job.cancellation.set(reason)
 
+    def unless_cut_short(self, outcome: Outcome) -> Outcome:
+        """Code that returns after a shutdown has told it to stop may have left its work unfinished."""
+        is_cut_short = outcome.error is None and self.job.cancellation.reason == "shutdown"
+        return Outcome(error=JobAborted("shutdown")) if is_cut_short else outcome
+
     def settle(self, core: Core, outcome: Outcome, is_closed: Callable[[], bool]) -> Call[None]:
         """Acknowledge the job or give it back. Errors are logged. An outage is waited out until the worker closes."""
         if outcome.is_elsewhere:

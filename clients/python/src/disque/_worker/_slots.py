@@ -313,7 +313,7 @@ class Slots:
             outcome.discard_error()
             self._disque._run(self._process.await_background(delivery))
         self._process.release(delivery)
-        return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else outcome
+        return Outcome(error=JobAborted("time-limit")) if delivery.is_overdue else delivery.unless_cut_short(outcome)
 
     def _renew(self) -> None:
         while not self._closed.wait(0.1 if self._running else IDLE_POLL):
