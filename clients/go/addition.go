@@ -90,6 +90,8 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 	var reply any
 	var losses int
 	began := time.Now()
+	// Without a window, the job may have ended and freed its key before a resend arrives.
+	isSentOnce := a.window == 0 && !a.replaces
 	err := a.client.retry(ctx, func() (err error) {
 		// A large body is written in parts, each of which gets more time.
 		route := route{endsOnlyAtDeadline: !a.isCancellable && len(body) < largeReply}
@@ -101,15 +103,22 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 		if !isKeyGenerated || losses > 0 {
 			words = append(words, "WITHSTATE")
 		}
-		if reply, err = a.client.send(ctx, route, "ADDJOB", a.appendWords(words)...); errors.Is(err, ErrReplyLost) {
+		if isSentOnce {
+			reply, err = a.client.sendUnrepeatable(ctx, "ADDJOB", a.appendWords(words)...)
+		} else {
+			reply, err = a.client.send(ctx, route, "ADDJOB", a.appendWords(words)...)
+		}
+		if errors.Is(err, ErrReplyLost) {
 			losses++
 		}
 		return err
 	}, func(err error) bool {
-		isKeyHeld := !isKeyGenerated || time.Since(began)+longestPause < a.window-resendMargin
+		isKeyHeld := !isKeyGenerated && !isSentOnce || time.Since(began)+longestPause < a.window-resendMargin
 		return isWorthResending(ctx, err) && (losses == 0 || losses < maxSendings && isKeyHeld)
 	})
 	switch {
+	case err == nil && a.replaces && item(reply, 1) != "new":
+		return nil, &ServerError{"ERR", "ERR the job with this key has started, and no other can follow it; nothing was replaced"}
 	case err == nil && list(reply) != nil:
 		return list(reply)[:1], nil
 	case err == nil:

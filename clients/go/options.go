@@ -220,7 +220,8 @@ func Window(window time.Duration) Option {
 	return Option{"Window", forJobs, checkDuration(window), func(s *settings) { s.window = window }}
 }
 
-// Replace makes a job take the place of the one that has its [Key], unless that is running.
+// Replace makes a job take the place of the one that has its [Key], or run after it if that is running. Where neither
+// is possible, the enqueue fails with a [*ServerError].
 func Replace() Option {
 	return Option{"Replace", forJobs, nil, func(s *settings) { s.replaces = true }}
 }

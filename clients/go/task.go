@@ -32,8 +32,8 @@ func NewTask[Data, Result any](name string, options ...Option) *Task[Data, Resul
 }
 
 // Enqueue adds a job, and returns once it is replicated. If a reply is lost, it sends the job again in a way that adds
-// no second one. A [Key] needs a [Window] for that, because the first job may have ended by then. After an error, the
-// job can exist only if the error wraps [ErrReplyLost], or the job has a [Key].
+// no second one. With a [Key], that needs a [Window] or [Replace]. After an error, the job can exist
+// only if the error wraps [ErrReplyLost], or the job has a [Key].
 func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data Data, options ...Option) (*Handle[Result], error) {
 	add, err := t.prepare(client, []Data{data}, options)
 	if err != nil {

@@ -5,10 +5,13 @@
 
 use std::time::Duration;
 
+use super::global::{Answer, Follow};
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
+
+const NOT_REPLACED: &str = "ERR the job with this key has started, and no other can follow it; nothing was replaced";
 
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,10 +103,24 @@ impl Client {
         }
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
+        words.extend(options.replaces().then(|| b"WITHSTATE".to_vec()));
         words.extend(options.words.iter().cloned());
         let resend = if options.has_key { Resend::Safe } else { Resend::Unsafe };
         let reply = self.run(&words, resend, options.timeout)?;
-        job_id(&reply).ok_or_else(|| unexpected(&words, &reply))
+        self.added_job(&words, &reply, options)
+    }
+
+    /// Reads the reply to ADDJOB, with or without WITHSTATE.
+    pub(super) fn added_job(&self, words: &[Vec<u8>], reply: &Reply, options: &AddOptions) -> Result<JobId, Error> {
+        let id = match reply.elements() {
+            Some([_, state]) if options.replaces() && state.bytes() != Some(b"new") => {
+                let (node, text) = (self.node().unwrap_or_default(), NOT_REPLACED.to_owned());
+                return Err(Error::Refused { node, code: "ERR".to_owned(), text });
+            }
+            Some([id, _]) => id,
+            _ => reply,
+        };
+        job_id(id).ok_or_else(|| unexpected(words, reply))
     }
 
     /// ADDJOBS: adds up to 10,000 jobs, all or none. Returns their IDs in the order of the bodies.
@@ -151,15 +168,19 @@ impl Client {
         Ok(value)
     }
 
-    /// Queues a prepared job. Fails if it has expired, which only a job with `keep` shows.
-    fn commit(&mut self, id: JobId) -> Result<(), Error> {
+    /// Queues a prepared job. Fails with [`Error::JobFailed`] if it may have ended without running.
+    pub(super) fn commit(&mut self, id: JobId) -> Result<(), Error> {
         if self.enqueue(&[id])? > 0 {
             return Ok(());
         }
-        // The reply is also 0 if the commit is forwarded or repeated, so a job that is missing may have run.
-        let Ok(Some(shown)) = self.show(&id) else { return Ok(()) };
-        let reason = shown.text("ended").filter(|reason| defeats_commit(id, reason));
-        reason.map_or(Ok(()), |reason| Err(Error::JobFailed { id, reason }))
+        // The reply is also 0 if the commit is forwarded or repeated. The user may not be permitted to find out.
+        let reason = match self.show_global(&id, Follow::Nothing) {
+            Ok(Answer::Job(shown)) => shown.text("ended").unwrap_or_default(),
+            Ok(Answer::Unknown) => "unknown".to_owned(),
+            Err(_) => return Ok(()),
+        };
+        let is_lost = matches!(&*reason, "unknown" | "expired" | "unanswered" | "cancelled");
+        if is_lost { Err(Error::JobFailed { id, reason }) } else { Ok(()) }
     }
 
     /// CRON SET: creates a schedule that adds this job periodically.
@@ -385,12 +406,6 @@ impl Client {
         }
         Fields::from_reply(&reply).map(Some).ok_or_else(|| unexpected(words, &reply))
     }
-}
-
-/// Whether a prepared job that has ended for this reason still needs to run. A cancelled job may have run, and so may an
-/// expired one that runs at most once.
-pub(super) fn defeats_commit(id: JobId, reason: &str) -> bool {
-    reason == "unanswered" || (reason == "expired" && id.is_at_least_once())
 }
 
 pub(super) fn unexpected(words: &[Vec<u8>], reply: &Reply) -> Error {

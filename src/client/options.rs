@@ -96,7 +96,8 @@ impl AddOptions {
         self.option("WINDOW", duration(window))
     }
 
-    /// Replaces the job with this [`key`](AddOptions::key), unless a worker has it. With a delay, that debounces.
+    /// Replaces the job with this [`key`](AddOptions::key), or runs after it if a worker has it. Where neither is
+    /// possible, adding the job fails with [`Error::Refused`](super::Error::Refused). With a delay, that debounces.
     #[must_use]
     pub fn replace(mut self) -> AddOptions {
         // Insert at the front: after an attribute, REPLACE would be parsed as another attribute's name.
@@ -175,6 +176,11 @@ impl AddOptions {
     /// Returns the value of the option with this name, if it is set.
     pub(super) fn value(&self, name: &str) -> Option<&[u8]> {
         Some(self.entries().filter(|entry| entry[0] == name.as_bytes()).last()?.get(1)?)
+    }
+
+    /// Whether the job is to replace another. Only WITHSTATE shows that a server of 0.12.0 has dropped it.
+    pub(super) fn replaces(&self) -> bool {
+        self.has_key && self.entries().any(|entry| entry[0] == b"REPLACE")
     }
 
     /// Yields the words of each option: its name, and then its values.

@@ -22,6 +22,8 @@ const { duration, milliseconds } = require('./words.js');
  * @property {'own' | 'generated' | 'none'} key
  * @property {number} [window] That of a generated key.
  * @property {boolean} [withState] The job's own key has the prefix of generated ones, and must be looked up.
+ * @property {boolean} [replace] Only WITHSTATE shows that a server of 0.12.0 has dropped such a job.
+ * @property {boolean} [isSentOnce] Its own key may be free again when a resend arrives.
  * @property {import('./deadline.js').Deadline} [deadline]
  */
 
@@ -32,6 +34,8 @@ const WINDOW = 60_000;
 const MARGIN = 5000;
 /** How long the cancellation of a job that lacks replicas may take. */
 const CANCEL_WAIT = 500;
+
+const NOT_REPLACED = 'ERR the job with this key has started, and no other can follow it; nothing was replaced';
 
 const KEY_LENGTH = 16;
 /** Random characters for the next keys. Asking for many at once costs about as much as asking for one key's. */
@@ -91,7 +95,8 @@ async function addJob(cluster, adding) {
  * @param {Adding} adding
  * @param {import('./cluster.js').Sendings} sendings
  */
-async function send(cluster, { job, timeout, options, key: kind, window = WINDOW, withState, deadline }, sendings) {
+async function send(cluster, adding, sendings) {
+  const { job, timeout, options, key: kind, window = WINDOW, withState, replace, isSentOnce, deadline } = adding;
   const key = kind === 'generated' ? generateKey() : undefined;
   /** @type {number | undefined} */
   let firstSentAt;
@@ -100,17 +105,18 @@ async function send(cluster, { job, timeout, options, key: kind, window = WINDOW
     firstSentAt ??= performance.now();
     if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
     const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(isResend ? ['WITHSTATE'] : [])] : [];
-    if (withState) keyWords.push('WITHSTATE');
+    if (withState || replace) keyWords.push('WITHSTATE');
     return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
   };
   try {
     const { reply } = await cluster.exchange(build, {
       lane: 'pipeline',
       patience: timeout,
-      repeatable: kind !== 'none',
+      repeatable: kind !== 'none' && !isSentOnce,
       deadline,
       sendings,
     });
+    if (replace && String(reply[1]) !== 'new') throw new Refused(NOT_REPLACED);
     return String(Array.isArray(reply) ? reply[0] : reply);
   } catch (error) {
     // NOREPL means that the job was not added, but a server keeps one that has a key.
@@ -123,4 +129,4 @@ async function send(cluster, { job, timeout, options, key: kind, window = WINDOW
   }
 }
 
-module.exports = { RESEND_PREFIX, resendWindow, addJob };
+module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob };

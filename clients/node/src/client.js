@@ -166,7 +166,8 @@ class Disque {
     const rerun = options.rerun ? options : undefined;
     const generated = call?.window ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
-    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, ...call, deadline: this.#deadline(timeout, call) };
+    const replace = Boolean(options.replace) && key === 'own';
+    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, replace, ...call, deadline: this.#deadline(timeout, call) };
     const send = (after, attributes) => (rerun ? addForRerun : addJob)(this.#cluster, { ...adding, options: [...adding.options, ...after, ...attributeOptions({ attributes })] });
     return tracing.tracer.send({ queue, attributes }, (attributes) => this.#after.add({ queue, options, attributes }, send));
   }

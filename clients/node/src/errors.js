@@ -86,10 +86,10 @@ class ResultExpired extends NoResult {}
 /** The job of a task has not ended within the timeout. It may still run. */
 class TimedOut extends DisqueError {}
 
-/** The transaction of `prepared` committed, but the job could not be enqueued. */
+/** The transaction of `prepared` committed, but the job could not be enqueued. If the `cause` is `JobFailed`, add the job again. */
 class CommitUnconfirmed extends DisqueError {
   constructor(id, result, cause) {
-    super(`the transaction committed, but job ${id} could not be enqueued: ${cause.message}`, { cause });
+    super(`the transaction committed, but job ${id} could not be enqueued: ${cause instanceof JobFailed ? `it had already ended (${cause.reason}), so add it again` : cause.message}`, { cause });
     this.id = id;
     this.result = result;
   }

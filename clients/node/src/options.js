@@ -23,7 +23,7 @@ function given(options) {
  *
  * @template {object} T
  * @param {T} options It is changed, and so must not be an object of the application.
- * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean }} call
+ * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean, isSentOnce?: boolean }} call
  */
 const withCall = (options, call) => Object.defineProperty(options, CALL, { value: call });
 

@@ -9,7 +9,6 @@ use super::error::duplicate;
 use super::options::Policy;
 use super::pipeline::{self, was_admitted};
 use super::producer::Caller;
-use crate::client::jobs::{job_id, unexpected};
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
 use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Reply, Resend, rerun, words};
@@ -101,7 +100,7 @@ fn send_with_resends(client: &mut Client, mut jobs: Vec<&mut Adding<'_>>) {
             if sending == Sending::First || outcome.is_ok() {
                 job.outcome = outcome;
             }
-            if is_lost && job.has_key() {
+            if is_lost && job.may_be_resent() {
                 jobs.push(job);
             }
         }
@@ -116,7 +115,7 @@ fn send(
     sending: Sending,
 ) -> Vec<Result<JobId, Error>> {
     let commands: Vec<_> = jobs.iter().map(|job| job.command(sending)).collect();
-    let resend = if jobs.iter().all(|job| job.has_key()) { Resend::ByCaller } else { Resend::Unsafe };
+    let resend = if jobs.iter().all(|job| job.may_be_resent()) { Resend::ByCaller } else { Resend::Unsafe };
     let replies = pipeline::run(client, &commands, resend);
     // NOREPL must mean that the job was not added, but a server may keep one that has a key.
     for (job, reply) in jobs.iter().zip(&replies) {
@@ -127,12 +126,10 @@ fn send(
             }
         }
     }
-    let read_id = |(reply, command): (Result<Reply, Error>, Vec<Vec<u8>>)| {
-        let reply = reply?;
-        let id = reply.elements().and_then(<[_]>::first).unwrap_or(&reply);
-        job_id(id).ok_or_else(|| unexpected(&command, &reply))
+    let read = |(reply, (job, command)): (Result<Reply, Error>, (&&mut Adding<'_>, Vec<Vec<u8>>))| {
+        client.added_job(&command, &reply?, &job.options)
     };
-    replies.into_iter().zip(commands).map(read_id).collect()
+    replies.into_iter().zip(jobs.iter().zip(commands)).map(read).collect()
 }
 
 /// Returns the window of a generated key, or `None` if the key would not find the job that a lost command has added.
@@ -172,8 +169,10 @@ impl<'a> Adding<'a> {
         Adding { caller, queue, body, options, start: Instant::now(), window, key: None, outcome }
     }
 
-    fn has_key(&self) -> bool {
-        self.key.is_some() || self.options.has_key
+    /// Without a window, the job may have ended and freed a key of its own before a resend arrives.
+    fn may_be_resent(&self) -> bool {
+        let has_window = self.options.duration("WINDOW").is_some_and(|window| !window.is_zero());
+        self.key.is_some() || (self.options.has_key && has_window) || self.options.replaces()
     }
 
     fn command(&self, sending: Sending) -> Vec<Vec<u8>> {
@@ -184,6 +183,7 @@ impl<'a> Adding<'a> {
             command.extend(words(&[b"DEDUP", text.as_bytes(), b"WINDOW", duration(*window).as_bytes()]));
             command.extend((sending == Sending::Resend).then(|| b"WITHSTATE".to_vec()));
         }
+        command.extend(self.options.replaces().then(|| b"WITHSTATE".to_vec()));
         command.extend(self.options.words.iter().cloned());
         command
     }

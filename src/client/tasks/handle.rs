@@ -11,7 +11,6 @@ use super::error::is_outage;
 use super::lookup::{self, Latest, Standing};
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::global::{SERVER_WAIT, is_unanswered};
-use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
 
@@ -98,29 +97,18 @@ impl<R> Handle<R> {
 
     /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers. It is safe to repeat.
     ///
-    /// Fails with [`Error::Failed`] if the job has expired, which needs the permission for SHOW. It only warns if the job
-    /// may have run: if it was cancelled, if no node remembers it, or if it runs at most once.
+    /// Fails with [`Error::Failed`] if the job has expired or was cancelled, or if no node remembers it. Finding that out
+    /// needs the permission for SHOW.
     pub async fn commit(&self) -> Result<(), Error> {
         let id = self.id();
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(id, State::Waiting);
             return Ok(());
         }
-        if self.call(|client, id| client.enqueue(&[*id])).await? > 0 {
-            return Ok(());
+        match self.call(|client, id| client.commit(*id)).await {
+            Err(Error::Client(client::Error::JobFailed { reason, .. })) => Err(Error::Failed { id, reason, error: None }),
+            outcome => outcome,
         }
-        // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
-        let found = self.call(lookup::find).await;
-        match found.map_or(End::Open, |found| found.end()) {
-            End::Done { reason, .. } if defeats_commit(id, &reason) => {
-                return Err(Error::Failed { id, reason, error: None });
-            }
-            End::Open => {}
-            End::Done { reason, .. }
-                if matches!(&*reason, "acknowledged" | "dead" | "distributed" | "moved") => {}
-            _ => tracing::warn!("prepared job {id} had already ended at its commit, and may not have run"),
-        }
-        Ok(())
     }
 
     async fn call<T: Send + 'static>(

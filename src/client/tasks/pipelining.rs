@@ -34,6 +34,7 @@ struct Kind {
     timeouts: [Duration; 2],
     values: [Option<Vec<u8>>; 3],
     are_set: [bool; 4],
+    replaces: bool,
 }
 
 #[derive(Default)]
@@ -62,6 +63,7 @@ pub(super) async fn add(
         timeouts: [caller.timeout, stated.timeout],
         values: ["REPLICATE", "RETRY", "KEEP"].map(|name| stated.value(name).map(<[u8]>::to_vec)),
         are_set: ["DEDUP", "WINDOW", "PREPARED", "GROUP"].map(|name| stated.value(name).is_some()),
+        replaces: stated.replaces(),
     });
     let (outcome, receiver) = oneshot::channel();
     push(shared, kind, Outgoing { caller, body, stated, outcome })?;

@@ -4,8 +4,9 @@
 
 const { randomBytes } = require('node:crypto');
 
+const { NOT_REPLACED } = require('../adding.js');
 const { Job } = require('../client.js');
-const { JobFailed, NoResult, ResultExpired, Snooze, TimedOut } = require('../errors.js');
+const { JobFailed, NoResult, Refused, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, DECLARATION, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
@@ -102,6 +103,7 @@ class Capture {
    */
   async #add(queue, bodies, options) {
     const { key, duplicate } = this.#takeKey(queue, options);
+    if (duplicate && options.replace) throw new Refused(NOT_REPLACED);
     if (duplicate) return [duplicate.job.id];
     const reservedUntil = options.window ? Date.now() + Number(options.window) : 0;
     const entries = bodies.map((body) => {

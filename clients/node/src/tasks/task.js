@@ -233,6 +233,7 @@ class Task {
     return withCall(withDefaults(stated, policy, memberIds), {
       deadline,
       window: resendWindow(stated, policy),
+      isSentOnce: stated.key != null && !stated.window && !stated.replace,
       memberIds,
     });
   }

@@ -148,8 +148,12 @@ class Core:
                 send = partial(_resending.add_stored, self.command, queue, body, timeout)
             elif window:
                 send = partial(_resending.add, self, queue, body, timeout, window, label or "")
+            elif others.get("replace") and others.get("key") is not None:
+                send = partial(_resending.add_replacing, self.command, queue, body, timeout)
             else:
-                send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None)
+                # Without a window, a task's job may have ended and freed its key before a resend arrives.
+                is_key_held = others.get("key") is not None and (label is None or bool(others.get("window")))
+                send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
             with _tracing.tracer.send(queue, attributes) as sending:
                 id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, lambda all: send(option_words(**all)))
         return id

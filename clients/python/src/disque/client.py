@@ -64,7 +64,8 @@ class Disque:
         wait until all copies are on disk. `attributes`: texts beside the body.
 
         `key`: there is only one job with this key in the queue until it is over, or for `window` seconds; adding another one returns
-        its ID. `replace`: take its place, if no worker has it. `keep`: the nodes remember for so long how it ended; see `wait`.
+        its ID. `replace`: take its place, or run after it if a worker has it; raises `Refused` where neither is possible.
+        `keep`: the nodes remember for so long how it ended; see `wait`.
 
         `rerun`, with a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap.
 
@@ -176,7 +177,8 @@ class Disque:
         """Adds a job that is queued when the block ends, and cancelled if the block raises. Yields its ID.
 
         Put a database transaction inside. If the process dies or is interrupted there, a status check appears in
-        `QUEUE.check` after `check_after` seconds, so the transaction must be shorter than that.
+        `QUEUE.check` after `check_after` seconds, so the transaction must be shorter than that. `CommitUnconfirmed` says
+        that the transaction has committed, but that the job may not run.
         """
         id = self._run(_features.prepare(self._core, queue, body, check_after, timeout, options))
         try:

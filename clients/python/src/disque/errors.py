@@ -143,14 +143,18 @@ class WorkerStuck(DisqueError):
 
 
 class CommitUnconfirmed(DisqueError):
-    """The block of `prepared` succeeded, but its job may not be queued. Call `enqueue(id)`, or leave it to the status check."""
+    """The block of `prepared` succeeded, but its job may not be queued. Call `enqueue(id)`, or leave it to the status check.
+
+    If its cause is `JobFailed`, the job had already ended, so add it again.
+    """
 
     def __init__(self, id: str) -> None:
         super().__init__(id)
         self.id = id
 
     def __str__(self) -> str:
-        return f"the transaction has committed, but the prepared job {self.id} could not be enqueued"
+        advice = f": it had already ended ({self.__cause__.reason}), so add it again" if isinstance(self.__cause__, JobFailed) else ""
+        return f"the transaction has committed, but the prepared job {self.id} could not be enqueued{advice}"
 
 
 #: Errors that pass once a node is back.

@@ -10,7 +10,7 @@ from typing import Any
 from .._connection._protocol import Call, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, Loading, Refused, ReplyLost, Unreachable
+from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _captured, _lookup, _tracing
 from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -56,19 +56,19 @@ def prepare(
 def commit(core: Core, id: str) -> Call[None]:
     try:
         if not (yield from core.on_jobs("ENQUEUE", [id])):
-            yield from _warn_if_ended(core, id)
+            yield from _raise_if_ended(core, id)
     except DisqueError as error:
         raise CommitUnconfirmed(id) from error
 
 
-def _warn_if_ended(core: Core, id: str) -> Call[None]:
+def _raise_if_ended(core: Core, id: str) -> Call[None]:
     """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
     try:
         fields = yield from _lookup.show(core, id)
     except DisqueError:  # The user may not run SHOW, or a node is silent.
         return
     if not fields or fields.get("ended") in (b"expired", b"unanswered", b"cancelled"):
-        log.warning("prepared job %s had already ended at its commit, and may not have run", id)
+        raise JobFailed(id, to_text(fields.get("ended", b"unknown")))
 
 
 def roll_back(core: Core, id: str) -> Call[None]:

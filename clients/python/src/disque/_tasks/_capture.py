@@ -13,12 +13,13 @@ from types import NoneType
 from typing import Any, Protocol, TypeVar
 
 from .. import _results
-from .._client import _captured, _rerun
+from .._client import _captured, _rerun, _resending
 from .._client._options import seconds
 from .._client._status import Snapshot
 from .._defaults import FALLBACKS
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
+from ..errors import Refused
 from ..jobs import Job
 from . import _batches, _chunks, _handlers
 from ._failure_text import describe
@@ -202,6 +203,8 @@ class Capture:
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
         if "key" in given and (holder := self._take_key(entry)):
+            if given.get("replace"):
+                raise Refused(_resending.NOT_REPLACED)
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         self.enqueued.append(entry)

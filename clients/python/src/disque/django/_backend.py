@@ -30,7 +30,7 @@ from .._tasks._batches import Batch, Member
 from .._tasks._periodic import Periodic
 from .._tasks._producer import Producer, deadline
 from ..client import Disque
-from ..errors import JobFailed
+from ..errors import CommitUnconfirmed, JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
@@ -221,8 +221,13 @@ class _Outbox:
             return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
 
     def commit(self, id: str) -> None:
-        with deadline(self._timeout):
-            self._backend._producer.commit(id)
+        try:
+            with deadline(self._timeout):
+                self._backend._producer.commit(id)
+        except CommitUnconfirmed as error:
+            # Django's tasks have no handler for status checks, so the application itself has cancelled this one.
+            if not (isinstance(error.__cause__, JobFailed) and error.__cause__.reason == "cancelled"):
+                raise
 
     def cancel(self, id: str) -> None:
         self._backend.cancel(id)
