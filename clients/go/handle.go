@@ -42,8 +42,10 @@ type finding struct {
 	// isKnown says that a node has the job or its outcome. It has no meaning if the state is Failed.
 	isKnown      bool
 	isUnfinished bool
-	// result is what is stored as the job's result.
-	result string
+	// result is what is stored as the job's result, and reason why the job has ended.
+	result, reason string
+	// queue is empty if the server does not show it.
+	queue string
 }
 
 // A Handle refers to one job of a task. After a redrive of the job's dead letter, it refers to the new job.
@@ -51,6 +53,8 @@ type Handle[Result any] struct {
 	client  *Client
 	id      string
 	timeout time.Duration
+	// task is the queue that the job must belong to, if the application has supplied its ID.
+	task string
 }
 
 // ID returns the job's ID, which is safe in a URL. [Task.Find] turns it into a handle again.
@@ -68,11 +72,14 @@ func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
+	if err := h.refuseOtherTask(latest); err != nil {
+		return Status{}, err
+	}
 	return latest.status, nil
 }
 
-// Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed.
-// The context of a running job ends with [ErrCancelled].
+// Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed,
+// or was replaced. The context of a running job ends with [ErrCancelled].
 func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err error) {
 	if capture := h.client.capture; capture != nil {
 		return capture.cancel(ctx, h.id)
@@ -81,6 +88,9 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 		return false, nil
 	}
 	err = h.client.produce(ctx, h.timeout, func(ctx context.Context) error {
+		if err := h.checkTask(ctx); err != nil {
+			return err
+		}
 		count, err := h.client.ask(ctx, "CANCEL", h.id)
 		if isCancelled = count == int64(1); isCancelled || err != nil {
 			return err
@@ -92,7 +102,7 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 			return nil
 		}
 		if err != nil || !latest.isUnfinished {
-			isCancelled = err == nil && latest.status.State == Cancelled
+			isCancelled = err == nil && latest.reason == "cancelled"
 			return err
 		}
 		_, err = h.client.ask(ctx, "CANCEL", latest.id)
@@ -107,6 +117,9 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) {
 	if !jobID.MatchString(h.id) {
 		return result, fmt.Errorf("%w: %q is no job ID", ErrResultExpired, h.id)
+	}
+	if err := h.checkTask(ctx); err != nil && ctx.Err() == nil {
+		return result, err
 	}
 	for id := h.id; ; {
 		outcome, err := h.awaitEnd(ctx, id)
@@ -141,6 +154,24 @@ func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) 
 			return result, fmt.Errorf("%w: %s", ErrResultExpired, h.id)
 		}
 	}
+}
+
+// checkTask is like refuseOtherTask, for a job that this user can look up. It lasts through an outage.
+func (h *Handle[Result]) checkTask(ctx context.Context) error {
+	if h.task == "" {
+		return nil
+	}
+	latest, err := h.client.lookUp(ctx, h.id)
+	if isTemporary(err) && !hasCode(err, "PARTIAL") {
+		return unsent(ctx, err)
+	}
+	return h.refuseOtherTask(latest)
+}
+
+// refuseOtherTask returns an error if the job's queue is neither that of the task, nor one of its partitions.
+func (h *Handle[Result]) refuseOtherTask(job finding) error {
+	return require(h.task == "" || job.queue == "" || strings.HasPrefix(job.queue+"/", h.task+"/"),
+		"disque: job %s belongs to another task than %s; use Find of that task", h.id, h.task)
 }
 
 // awaitEnd returns the row of WAITJOB once the job has ended, or is unknown.

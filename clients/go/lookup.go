@@ -3,6 +3,7 @@ package disque
 // This file asks the cluster what has become of a job, with SHOW … GLOBAL.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -37,6 +38,10 @@ func findingOf(job fields, first string) finding {
 	found := finding{id: job.text("id"), isKnown: true, isUnfinished: !job.has("ended"), result: job.text("result")}
 	if urlSafe.Replace(found.id) == urlSafe.Replace(first) {
 		found.id = first
+	}
+	found.reason, found.queue = job.text("ended"), job.text("queue")
+	for _, shown := range []fields{job, fieldsOf(job["letter"])} {
+		found.queue = cmp.Or(fieldsOf(shown["dead-letter"]).text("from"), found.queue)
 	}
 	found.status.State = State(job.text("status"))
 	switch attempt := int(job.number("attempt")); {

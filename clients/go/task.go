@@ -64,8 +64,9 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 }
 
 // Find returns the handle of the job with this ID, as in another process than the one that has added it.
+// Its methods fail if the server shows that the job belongs to another task.
 func (t *Task[Data, Result]) Find(client *Client, id string) *Handle[Result] {
-	return &Handle[Result]{client, id, t.settings.enqueueTimeout}
+	return &Handle[Result]{client, id, t.settings.enqueueTimeout, t.queueAt(client)}
 }
 
 func (t *Task[Data, Result]) queueAt(client *Client) string {
@@ -109,7 +110,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition) (handles []*Handle[Result], err error) {
 	ids, err := add.sendWrapped(ctx)
 	for _, id := range ids {
-		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout})
+		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout, ""})
 	}
 	return handles, err
 }

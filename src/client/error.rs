@@ -70,6 +70,8 @@ pub enum Error {
         /// `dead`, `expired`, `cancelled` or another reason of WAITJOB; `unknown` if no node knows the job.
         reason: String,
     },
+    /// The job of [`Client::call`](super::Client::call) has not ended within the timeout. It may still run.
+    TimedOut(JobId),
     /// The transaction of [`Client::prepared`](super::Client::prepared) succeeded, but its job may not be queued.
     /// Enqueue it, or leave it to the status check. If the cause is [`Error::JobFailed`], the job is gone: add it again.
     CommitUnconfirmed {
@@ -146,6 +148,7 @@ impl fmt::Display for Error {
             Error::Unexpected { command, reply } => {
                 write!(f, "{command} was answered by {reply}; is this a disque server?")
             }
+            Error::TimedOut(id) => write!(f, "job {id} has not ended yet"),
             Error::PoolBusy { size, waited } => {
                 write!(f, "all {size} connections were in use for {waited:?}; make the pool larger")
             }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::global::{Answer, Follow};
+use super::global::{Answer, Follow, SERVER_WAIT};
 use super::options::duration;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 use super::{options, rerun};
@@ -278,8 +278,8 @@ impl Client {
 
     /// Adds a job and waits for its result, like a remote procedure call.
     ///
-    /// Returns `None` if the worker stored no result, or if the job has not ended within `timeout`. Fails with
-    /// [`Error::JobFailed`] if the job ends without being acknowledged.
+    /// Returns `None` if the worker stored no result. Fails with [`Error::TimedOut`] if the job has not ended within
+    /// `timeout`, and with [`Error::JobFailed`] if it ends without being acknowledged.
     pub fn call(
         &mut self,
         queue: impl AsRef<[u8]>,
@@ -296,7 +296,7 @@ impl Client {
             }
             Some(End::Done { reason, .. }) => Err(Error::JobFailed { id, reason }),
             Some(End::Unknown) => Err(Error::JobFailed { id, reason: "unknown".to_string() }),
-            Some(End::Open) | None => Ok(None),
+            Some(End::Open) | None => Err(Error::TimedOut(id)),
         }
     }
 
@@ -361,9 +361,15 @@ impl Client {
         self.fields(&[b"QSTAT".to_vec(), queue.as_ref().to_vec()])
     }
 
-    /// QLEN: how many jobs the node in use has in a queue.
+    /// QLEN … GLOBAL: how many jobs of a queue wait in the cluster. Fails with the code `PARTIAL` while a node does not
+    /// answer.
     pub fn queue_len(&mut self, queue: impl AsRef<[u8]>) -> Result<u64, Error> {
-        self.number(&[b"QLEN".to_vec(), queue.as_ref().to_vec()], Resend::Safe)
+        let words = [b"QLEN".to_vec(), queue.as_ref().to_vec(), b"GLOBAL".to_vec()];
+        let reply = self.run(&words, Resend::Safe, SERVER_WAIT)?;
+        match reply.elements() {
+            Some([Reply::Integer(length), ..]) => Ok(length.unsigned_abs()),
+            _ => Err(unexpected(&words, &reply)),
+        }
     }
 
     /// QPEEK: the oldest jobs of a queue, or with a negative count the newest, without taking them.

@@ -11,10 +11,11 @@ const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
 const { listDeadLetters } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
-const { CommitUnconfirmed, JobFailed } = require('./errors.js');
+const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
 const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
 const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
@@ -70,7 +71,7 @@ class Job {
   }
 
   get attempt() {
-    return deliveryNumber(this);
+    return this.#failures + 1;
   }
 
   get failures() {
@@ -308,6 +309,7 @@ class Disque {
     const { keep = timeout + 60_000 } = options;
     const id = await this.add(queue, body, { ...options, keep });
     const [{ state, reason, result }] = await this.wait(id, { timeout, signal });
+    if (state === 'open') throw new TimedOut(`job ${id} has not ended yet`);
     // Without KEEP, a job that succeeded is unknown too.
     const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
     if (hasFailed) throw new JobFailed(id, reason ?? state);
@@ -347,7 +349,7 @@ class Disque {
   }
 
   async length(queue) {
-    return Number(await this.#send(['QLEN', queue], { repeatable: true }));
+    return Number((await this.#send(['QLEN', queue, 'GLOBAL'], { lane: 'lookup', patience: SERVER_WAIT, repeatable: true }))[0]);
   }
 
   async show(id) {

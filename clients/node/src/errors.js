@@ -83,7 +83,7 @@ class NoResult extends DisqueError {}
 /** No node remembers the job of a task: it has ended longer ago than its `keep` time, or it never existed. */
 class ResultExpired extends NoResult {}
 
-/** The job of a task has not ended within the timeout. It may still run. */
+/** The job of `call` or of a task has not ended within the timeout. It may still run. */
 class TimedOut extends DisqueError {}
 
 /** The transaction of `prepared` committed, but the job could not be enqueued. If the `cause` is `JobFailed`, add the job again. */

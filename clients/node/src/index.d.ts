@@ -227,7 +227,7 @@ export interface Job<T = any> {
   readonly nacks: number;
   /** How often it was delivered again for other reasons, such as a worker that died. */
   readonly additionalDeliveries: number;
-  /** 1 when it is delivered for the first time. It also grows with a snooze, a deploy or a failover; see `failures`. */
+  /** 1 plus `failures`. A snooze, a deploy or a failover uses up no attempt. */
   readonly attempt: number;
   /** How many earlier attempts have failed or lost their lease. Only a test double lacks it. */
   readonly failures?: number;
@@ -314,7 +314,7 @@ export class Disque {
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
   call<Result = any>(queue: string, body: Body, options: AddOptions & AfterOption & { signal?: AbortSignal; json: true }): Promise<Result | undefined>;
-  /** Adds a job and waits for what its worker returns; undefined if nothing came in time. Rejects with `JobFailed` if the job fails for good. */
+  /** Adds a job and waits for what its worker returns, or undefined for nothing. Rejects with `TimedOut`, or with `JobFailed` if the job fails for good. */
   call(queue: string, body: Body, options?: AddOptions & AfterOption & { signal?: AbortSignal }): Promise<Buffer | undefined>;
   /** Ends jobs wherever they are; their workers learn of it when they ask for more time. */
   cancel(...ids: (string | string[])[]): Promise<number>;
@@ -324,7 +324,7 @@ export class Disque {
   working(id: string, options?: WorkingOptions): Promise<number>;
   /** Queues jobs now, whatever they wait for. */
   enqueue(...ids: (string | string[])[]): Promise<number>;
-  /** How many jobs of a queue wait on one node. */
+  /** How many jobs of a queue wait in the cluster. Rejects with the code `PARTIAL` while a node does not answer. */
   length(queue: string): Promise<number>;
   /** All that a node knows about a job. */
   show(id: string): Promise<Record<string, unknown> | null>;

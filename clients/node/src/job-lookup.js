@@ -76,6 +76,33 @@ async function latest(cluster, id, deadline, { needsState = false } = {}) {
 }
 
 /**
+ * Throws if the reply to SHOW names a queue that is neither that of `task`, nor one of its partitions.
+ *
+ * @param {Shown | null} job
+ * @param {string | undefined} task
+ */
+function refuseOtherTask(job, task) {
+  const queue = fields((job?.letter ?? job)?.['dead-letter'] ?? null)?.from ?? job?.queue;
+  if (task !== undefined && queue && !`${queue}/`.startsWith(`${task}/`))
+    throw new TypeError(`job ${job?.id} belongs to another task than ${task}; use the handle of that task`);
+}
+
+/**
+ * Like `refuseOtherTask`, for a job that this user can look up.
+ *
+ * @param {Cluster} cluster
+ * @param {string} id
+ * @param {string} task
+ * @param {Deadline} deadline
+ */
+async function checkTask(cluster, id, task, deadline) {
+  const job = await send(cluster, id, ['FOLLOW'], deadline).catch((error) =>
+    [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
+  );
+  refuseOtherTask(job && { ...job, letter: fields(job.letter ?? null) }, task);
+}
+
+/**
  * Leaves out jobs that have certainly ended.
  *
  * @param {Cluster} cluster
@@ -136,4 +163,4 @@ async function send(cluster, id, options, deadline) {
   }
 }
 
-module.exports = { Unanswered, history, latest, possiblyUnfinished, show, showIfPermitted };
+module.exports = { SERVER_WAIT, Unanswered, checkTask, history, latest, possiblyUnfinished, refuseOtherTask, show, showIfPermitted };

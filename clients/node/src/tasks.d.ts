@@ -81,7 +81,7 @@ export interface TaskHandle<Result> {
   readonly id: string;
   /** Waits 30 seconds by default. Rejects with `TimedOut`, `JobFailed`, or `ResultExpired` if no node remembers the job. */
   result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
-  cancel(): Promise<void>;
+  cancel(): Promise<boolean>;
 }
 
 /**
@@ -108,7 +108,7 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
   ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
-  /** The handle of a job that was enqueued earlier, by any process. */
+  /** The handle of a job that was enqueued earlier, by any process. Its methods reject if the server shows that the job belongs to another task. */
   handle<Marker>(id: string): Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>;
   handle<Marker>(id: string): Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>;
 }
@@ -124,12 +124,10 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
-   * Ends the job, and resolves to a boolean: whether it is now cancelled. It is not if it had already succeeded, failed
-   * or expired, or if no node remembers it.
+   * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
+   * if it was replaced, or if no node remembers it.
    */
-  cancel(options?: CancelOptions): Promise<any>; // eslint-disable-line @typescript-eslint/no-explicit-any
-  // Callers may be written for `Promise<void>`, and only `any` is both. Mocking libraries take the last overload.
-  cancel(options?: CancelOptions): Promise<void>;
+  cancel(options?: CancelOptions): Promise<boolean>;
 }
 
 export interface CancelOptions extends CallOptions {

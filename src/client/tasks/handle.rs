@@ -30,12 +30,14 @@ pub struct Handle<R> {
     pub(super) job: Member,
     /// The `enqueue_timeout` of its task.
     timeout: Duration,
+    /// Whether the application has supplied the ID, so that the job may belong to another task.
+    pub(super) is_unchecked: bool,
     result: PhantomData<fn() -> R>,
 }
 
 impl<R> Handle<R> {
     pub(super) fn new(disque: &Disque, job: Member, timeout: Duration) -> Handle<R> {
-        Handle { disque: disque.clone(), job, timeout, result: PhantomData }
+        Handle { disque: disque.clone(), job, timeout, is_unchecked: false, result: PhantomData }
     }
 
     /// Returns the job's ID, from which [`Task::handle`](super::Task::handle) makes a handle in any process.
@@ -50,48 +52,39 @@ impl<R> Handle<R> {
 
     /// Changes the type of the result, as for a batch of different tasks.
     pub fn cast<Other>(&self) -> Handle<Other> {
-        Handle::new(&self.disque, self.job.clone(), self.timeout)
+        Handle { is_unchecked: self.is_unchecked, ..Handle::new(&self.disque, self.job.clone(), self.timeout) }
     }
 
     /// Returns where the job stands, without waiting for it.
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
             Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
-            None => self.call(lookup::status).await,
+            None => {
+                let task = self.task_to_check();
+                self.call(move |client, id| lookup::status(client, id, task.as_deref())).await
+            }
         }
     }
 
-    /// Ends the job. If it is running, its worker aborts it within about five seconds.
+    /// Ends the job, and returns whether it is now cancelled. If it is running, its worker aborts it within about five
+    /// seconds.
     ///
-    /// A job that has failed stays a dead letter, which a redrive would run. This method only logs a warning then;
-    /// see [`Handle::try_cancel`] and [`Handle::discard`].
-    pub async fn cancel(&self) -> Result<(), Error> {
-        self.try_cancel().await.map(drop)
-    }
-
-    /// Like [`Handle::cancel`], but returns whether the job is now cancelled. It is not if it had already succeeded,
-    /// failed or expired, or if no node remembers it.
-    pub async fn try_cancel(&self) -> Result<bool, Error> {
+    /// It is not cancelled if it had already succeeded, failed or expired, if it was replaced, or if no node remembers
+    /// it. A job that has failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
+    pub async fn cancel(&self) -> Result<bool, Error> {
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(self.id(), State::Cancelled);
             return Ok(capture.state(self.id()) == State::Cancelled);
         }
-        let latest = self.call(cancel_latest).await?;
-        if matches!(latest.standing, Standing::DeadLetter(_)) {
-            tracing::warn!(
-                "job {} is not cancelled, since it has failed; discard removes its dead letter",
-                self.id()
-            );
-        }
-        Ok(is_cancelled(&latest))
+        Ok(is_cancelled(&self.call_checked(cancel_latest).await?))
     }
 
     /// Cancels the job, or deletes its dead letter if it has failed, so that no redrive runs it. Returns false if there
     /// was nothing to cancel or delete.
     pub async fn discard(&self) -> Result<bool, Error> {
         match self.disque.shared.capture {
-            Some(_) => self.try_cancel().await,
-            None => self.call(discard_latest).await,
+            Some(_) => self.cancel().await,
+            None => self.call_checked(discard_latest).await,
         }
     }
 
@@ -109,6 +102,23 @@ impl<R> Handle<R> {
             Err(Error::Client(client::Error::JobFailed { reason, .. })) => Err(Error::Failed { id, reason, error: None }),
             outcome => outcome,
         }
+    }
+
+    fn task_to_check(&self) -> Option<String> {
+        self.is_unchecked.then(|| self.job.queue.clone())
+    }
+
+    /// Like [`Handle::call`], but first refuses the job of another task.
+    async fn call_checked<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Client, &JobId) -> Result<T, client::Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let task = self.task_to_check();
+        self.call(move |client, id| {
+            task.map_or(Ok(()), |task| lookup::check_task(client, id, &task))?;
+            work(client, id)
+        })
+        .await
     }
 
     async fn call<T: Send + 'static>(
@@ -171,6 +181,9 @@ impl<R> Handle<R> {
 
     /// Waits for the job's end, and looks it up after the timeout.
     async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
+        if self.is_unchecked {
+            self.call_checked(|_, _| Ok(())).await?;
+        }
         Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
             Ok(Some(end)) => end,
             // The shared WAITJOB has failed. One of its own gives this call the error.
@@ -235,7 +248,7 @@ fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Erro
 fn is_cancelled(latest: &Latest) -> bool {
     match &latest.standing {
         Standing::Unfinished => true,
-        Standing::Ended(reason) => reason == "cancelled" || reason == "replaced",
+        Standing::Ended(reason) => reason == "cancelled",
         Standing::Unknown | Standing::DeadLetter(_) => false,
     }
 }

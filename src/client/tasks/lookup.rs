@@ -61,14 +61,15 @@ pub(super) fn find(client: &mut Client, id: &JobId) -> Result<Found, Error> {
     }
 }
 
-/// Returns the status of the latest job that redrives have made of a job.
-pub(super) fn status(client: &mut Client, id: &JobId) -> Result<Status, Error> {
+/// Returns the status of the latest job that redrives have made of a job, which must belong to `task`.
+pub(super) fn status(client: &mut Client, id: &JobId, task: Option<&str>) -> Result<Status, Error> {
     let answer = client.show_global(id, Follow::Redrives);
     let shown =
         match answer.or_else(|error| if is_unanswered(&error) { Ok(Answer::Unknown) } else { Err(error) })? {
             Answer::Job(shown) => shown,
             Answer::Unknown => return Ok(Status::of_state(State::Unknown)),
         };
+    task.map_or(Ok(()), |task| refuse_other_task(&shown, task))?;
     if status::has_ended(&shown) {
         return Ok(
             letter_of(&shown).map_or_else(|| status::of_ended(&shown), |letter| status::of_letter(&letter))
@@ -93,6 +94,26 @@ pub(super) fn latest(client: &mut Client, id: &JobId) -> Result<Latest, Error> {
         }
         Err(error) if !is_ruled_out(&error) => Err(error),
         Ok(Answer::Unknown) | Err(_) => Ok(Latest { id: *id, standing: Standing::Unknown }),
+    }
+}
+
+/// Like [`refuse_other_task`], for a job that this user can look up.
+pub(super) fn check_task(client: &mut Client, id: &JobId, task: &str) -> Result<(), Error> {
+    match client.show_global(id, Follow::Redrives) {
+        Ok(Answer::Job(shown)) => refuse_other_task(&shown, task),
+        Err(error) if !is_ruled_out(&error) && !is_unanswered(&error) => Err(error),
+        Ok(Answer::Unknown) | Err(_) => Ok(()),
+    }
+}
+
+/// Fails if the reply to SHOW names a queue that is neither that of `task`, nor one of its partitions.
+fn refuse_other_task(shown: &Fields, task: &str) -> Result<(), Error> {
+    let origin = letter_of(shown).as_ref().unwrap_or(shown).get("dead-letter").and_then(Fields::from_reply);
+    match origin.map_or_else(|| shown.text("queue"), |origin| origin.text("from")) {
+        Some(queue) if !format!("{queue}/").starts_with(&format!("{task}/")) => {
+            Err(Error::Invalid("the job belongs to another task; use the handle of that task"))
+        }
+        _ => Ok(()),
     }
 }
 

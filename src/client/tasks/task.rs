@@ -104,8 +104,15 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Returns the handle of a job of this task.
+    /// Returns the handle of a job of this task. Its methods fail with [`Invalid`](client::Error::Invalid) if the server
+    /// shows that the job belongs to another task.
     pub fn handle(self, disque: &Disque, id: JobId) -> Handle<R> {
+        let mut handle = self.own_handle(disque, id);
+        handle.is_unchecked = true;
+        handle
+    }
+
+    fn own_handle(self, disque: &Disque, id: JobId) -> Handle<R> {
         Handle::new(disque, Member { queue: disque.queue_of(self.name), id }, self.declared.enqueue_timeout)
     }
 }
@@ -138,7 +145,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     pub async fn enqueue_many(self, disque: &Disque, data: &[A]) -> Result<Vec<Handle<R>>, Error> {
         let jsons = data.iter().map(|each| self.encode(each)).collect::<Result<_, _>>()?;
         let ids = add_many(disque, self.name, &self.declared, jsons).await?;
-        Ok(ids.into_iter().map(|id| self.handle(disque, id)).collect())
+        Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
     /// Adds a callback: a job that runs once all jobs of `batch` have succeeded. It finds their handles in
@@ -211,7 +218,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         batch: Batch,
     ) -> Result<Handle<R>, Error> {
         let id = add(disque, self.name, &self.declared, (json, batch), options).await?;
-        Ok(self.handle(disque, id))
+        Ok(self.own_handle(disque, id))
     }
 }
 

@@ -75,7 +75,7 @@ fn cancelling_a_forgotten_job_does_not_connect_to_a_frozen_node() -> Result<(), 
     let mut operator = two.connect();
     let connections_before = info_number(&mut operator, "total_connections_received");
     let frozen = freeze(&two);
-    assert!(!block_on(SEND.handle(&disque, Job::for_test(&disque).id()).try_cancel())?);
+    assert!(!block_on(SEND.handle(&disque, Job::for_test(&disque).id()).cancel())?);
     drop(frozen);
     // A connection would be in the node's backlog, which it accepts before this new one.
     let connections = info_number(&mut two.connect(), "total_connections_received") - connections_before;

@@ -73,11 +73,11 @@ fn a_failed_job_is_not_cancelled_but_can_be_discarded() -> Result<(), Error> {
             client.redrive("mail", None)?;
             fail_next(&mut client, "bug");
         }
-        assert_eq!((block_on(handle.try_cancel())?, client.queue_len("mail.dead")?), (false, 1));
+        assert_eq!((block_on(handle.cancel())?, client.queue_len("mail.dead")?), (false, 1));
         assert_eq!((block_on(handle.discard())?, block_on(handle.discard())?), (true, false));
         assert_eq!(client.redrive("mail", None)?, 0);
     }
     let waiting = block_on(SEND.enqueue(&disque, &mail("a")))?;
-    assert_eq!((block_on(waiting.discard())?, block_on(waiting.try_cancel())?), (true, true));
+    assert_eq!((block_on(waiting.discard())?, block_on(waiting.cancel())?), (true, true));
     Ok(())
 }

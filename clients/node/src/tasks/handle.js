@@ -33,21 +33,24 @@ const FINAL_STATES = {
   expired: 'expired',
 };
 
-/** @param {Latest} latest */
-const isCancelled = ({ ended = '' }) => FINAL_STATES[ended] === 'cancelled';
+/** A replaced job is not, since its replacement runs. @param {Latest} latest */
+const isCancelled = ({ ended }) => ended === 'cancelled';
 
 class TaskHandle {
   #disque;
   #enqueueTimeout;
   #isKept;
+  /** The task that the job must belong to, if the application has supplied its ID. */
+  #task;
 
   /**
    * @param {import('../client.js').Disque} disque
    * @param {string} queue
    * @param {string} id
-   * @param {{ timeout?: number | null, keep?: number | null }} [options] The task's `timeout` also limits the handle's calls.
+   * @param {{ timeout?: number | null, keep?: number | null, task?: string }} [options] The task's `timeout` also limits the handle's calls.
    */
-  constructor(disque, queue, id, { timeout, keep } = {}) {
+  constructor(disque, queue, id, { timeout, keep, task } = {}) {
+    this.#task = task;
     this.#enqueueTimeout = timeout;
     this.#isKept = keep === undefined || Number(keep) > 0;
     this.#disque = disque;
@@ -123,6 +126,7 @@ class TaskHandle {
         .latest(this.#disque[CLUSTER], this.id, deadline, { needsState: true })
         .catch((error) => (error instanceof lookup.Unanswered ? null : Promise.reject(error))));
     if (!job) return { state: 'unknown', progress: null, attempt: 0, error: null };
+    lookup.refuseOtherTask(job, this.#task);
     if (!hasEnded(job))
       return {
         state: job.status,
@@ -138,13 +142,10 @@ class TaskHandle {
   async cancel(options) {
     refuseUnknown(options, ['signal', 'discard']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
+    if (this.#task !== undefined) await lookup.checkTask(this.#disque[CLUSTER], this.id, this.#task, deadline);
     const latest = await this.#cancelLatest(deadline);
     if (isCancelled(latest)) return true;
-    if (!(options?.discard && isJobId(this.id))) {
-      const text = `job ${this.id} is not cancelled, since it has failed; { discard: true } deletes its dead letter`;
-      if (latest.letter) process.emitWarning(text, { code: 'DISQUE_CANCEL_TOO_LATE' });
-      return false;
-    }
+    if (!(options?.discard && isJobId(this.id))) return false;
     // The dead letter may exist although this user cannot see it.
     if (await this.#sendCancel(deadLetterId(latest.id), deadline)) return true;
     if (!latest.letter) return false;
@@ -193,11 +194,12 @@ class TaskHandle {
    */
   async #wait(id, until, deadline) {
     const { signal } = deadline;
-    for (let left = Math.max(0, until - performance.now()); ; await sleep(OUTAGE_PAUSE, signal)) {
+    for (; ; await sleep(OUTAGE_PAUSE, signal)) {
       try {
-        return await this.#disque.wait(id, withCall({ timeout: left, signal }, { deadline }));
+        if (this.#task !== undefined) await lookup.checkTask(this.#disque[CLUSTER], id, this.#task, deadline);
+        return await this.#disque.wait(id, withCall({ timeout: Math.max(0, until - performance.now()), signal }, { deadline }));
       } catch (error) {
-        left = until - performance.now() - OUTAGE_PAUSE;
+        const left = until - performance.now() - OUTAGE_PAUSE;
         if (!isOutage(error) || !(left > 0) || signal?.aborted) throw error;
       }
     }

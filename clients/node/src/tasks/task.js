@@ -151,7 +151,8 @@ class Task {
 
   /** @param {string} id */
   handle(id) {
-    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, this.#options);
+    const options = { ...this.#options, task: String(this.queue) };
+    return CAPTURE.current?.handle(this.queue, id) ?? new TaskHandle(this.#disque, this.queue, id, options);
   }
 
   /**

@@ -134,8 +134,8 @@ class Disque:
         return await self._run(self._core.fields(["QSTAT", name]))
 
     async def length(self, queue: str) -> int:
-        """How many jobs of a queue wait on one node."""
-        return int(await self._run(self._core.command(["QLEN", queue], repeatable=True)))
+        """How many jobs of a queue wait in the cluster."""
+        return await self._run(self._core.length(queue))
 
     async def add_many(
         self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]

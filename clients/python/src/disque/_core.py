@@ -32,6 +32,8 @@ LONGEST_WAIT = 30.0
 TIMER_SLACK = 0.01
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
+#: Longest wait of a node for the others, in a command with GLOBAL.
+GLOBAL_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
 
@@ -228,12 +230,17 @@ class Core:
         given: AddOptions = {**options, "keep": timeout + 60 if keep is None else keep}
         id = yield from self.add(queue, body, ADD_TIMEOUT, given)
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
+        if end.state == "open":
+            raise TimeoutError(f"job {id} has not ended yet")
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
             raise JobFailed(id, end.reason)
         # Without KEEP, a job that succeeded is unknown too.
         if end.state == "unknown" and given["keep"]:
             raise JobFailed(id, "unknown")
         return end.result
+
+    def length(self, queue: str) -> Call[int]:
+        return int((yield from self.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))[0])
 
     def on_jobs(self, name: str, ids: Sequence[str]) -> Call[int]:
         if not ids:

@@ -110,9 +110,9 @@ class Disque:
         return self._run(self._core.wait(ids, timeout))
 
     def call(self, queue: str, body: str | bytes, *, timeout: float = 30.0, **options: Unpack[AddOptions]) -> bytes | None:
-        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if nothing came in time.
+        """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if that is nothing.
 
-        Raises `JobFailed` if the job is dead-lettered, expires, is cancelled or is lost.
+        Raises `TimeoutError` if the job has not ended in time, and `JobFailed` if the job is dead-lettered, expires, is cancelled or is lost.
         """
         return self._run(self._core.call(queue, body, timeout, options))
 
@@ -161,8 +161,8 @@ class Disque:
         return self._run(self._core.fields(["QSTAT", name]))
 
     def length(self, queue: str) -> int:
-        """How many jobs of a queue wait on one node."""
-        return int(self._run(self._core.command(["QLEN", queue], repeatable=True)))
+        """How many jobs of a queue wait in the cluster. Raises `Refused` with the code `PARTIAL` while a node does not answer."""
+        return self._run(self._core.length(queue))
 
     def add_many(
         self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]

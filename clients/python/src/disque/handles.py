@@ -41,6 +41,8 @@ class TaskHandle(Generic[R_co]):
 
     #: The task's `enqueue_timeout`, which also bounds the calls of its handles.
     _timeout: Duration | None = None
+    #: The task that the job must belong to, if the application has supplied its ID.
+    _task: str | None = None
 
     def __init__(
         self,
@@ -72,7 +74,7 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self._result(self._capture._look(self.id))
         client = self._producer.blocking()
-        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
+        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept, task=self._task)
         with deadline(self._timeout, seconds(timeout)):
             return self._result(client._run(waiting))
 
@@ -81,7 +83,7 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self.result()
         client = self._producer.asyncio()
-        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept)
+        waiting = _status.wait(client._core, self.id, seconds(timeout), kept=self._is_kept, task=self._task)
         with deadline(self._timeout, seconds(timeout)):
             return self._result(await client._run(waiting))
 
@@ -94,7 +96,7 @@ class TaskHandle(Generic[R_co]):
             return _public(self._capture._look(self.id))
         client = self._producer.blocking()
         with deadline(self._timeout):
-            return _public(client._run(_status.look(client._core, self.id)))
+            return _public(client._run(_status.look(client._core, self.id, task=self._task)))
 
     async def astatus(self) -> TaskStatus:
         """Like `status`, for a coroutine."""
@@ -102,30 +104,30 @@ class TaskHandle(Generic[R_co]):
             return self.status()
         client = self._producer.asyncio()
         with deadline(self._timeout):
-            return _public(await client._run(_status.look(client._core, self.id)))
+            return _public(await client._run(_status.look(client._core, self.id, task=self._task)))
 
-    def cancel(self, *, discard: bool = False) -> Any:
+    def cancel(self, *, discard: bool = False) -> bool:
         """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
 
-        Returns false if the job had already succeeded, failed or expired, or if no node remembers it. A failed job
-        stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result is true.
+        Returns false if the job had already succeeded, failed or expired, if it was replaced, or if no node remembers
+        it. A failed job stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result
+        is true.
 
         Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """
-        # The result is a `bool`. It is declared as `Any`, so that callers written for `None` still pass a type checker.
         if self._capture:
             return self._capture._cancel(self.id, discard=discard)
         client = self._producer.blocking()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept, task=self._task)
         with deadline(self._timeout):
             return client._run(cancelling)
 
-    async def acancel(self, *, discard: bool = False) -> Any:
+    async def acancel(self, *, discard: bool = False) -> bool:
         """Like `cancel`, for a coroutine."""
         if self._capture:
             return self.cancel(discard=discard)
         client = self._producer.asyncio()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept, task=self._task)
         with deadline(self._timeout):
             return await client._run(cancelling)
 

@@ -45,8 +45,8 @@ class Job:
 
     @property
     def attempt(self) -> int:
-        """1 when it is delivered for the first time. It also grows with a snooze, a deploy or a failover; see `failures`."""
-        return self._turn
+        """1 plus `failures`. A snooze, a deploy or a failover uses up no attempt."""
+        return self.failures + 1
 
     @property
     def failures(self) -> int:

@@ -134,14 +134,14 @@ class Task(Generic[P, R_co]):
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, self._add_barriers(options))
-            return self.handle(self._producer.add(self, self.queue, body, options))
+            return self._handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         """Like `enqueue`, for a coroutine."""
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
             body = self._wrap(body, await self._aadd_barriers(options))
-            return self.handle(await self._producer.aadd(self, self.queue, body, options))
+            return self._handle(await self._producer.aadd(self, self.queue, body, options))
 
     def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Enqueue up to 10,000 jobs in one command, all or none, and return their handles in order.
@@ -153,7 +153,7 @@ class Task(Generic[P, R_co]):
         with deadline(options.get("timeout")):
             barriers = self._add_barriers(options) if bodies else []
             bodies = [self._wrap(body, barriers) for body in bodies]
-            return [self.handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Like `enqueue_many`, for a coroutine."""
@@ -161,7 +161,7 @@ class Task(Generic[P, R_co]):
         with deadline(options.get("timeout")):
             barriers = await self._aadd_barriers(options) if bodies else []
             bodies = [self._wrap(body, barriers) for body in bodies]
-            return [self.handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
@@ -173,7 +173,15 @@ class Task(Generic[P, R_co]):
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        """Return the handle of a job that any process has enqueued. It does not check that the job exists."""
+        """Return the handle of a job that any process has enqueued. It does not check that the job exists.
+
+        Its methods raise `ValueError` if the server shows that the job belongs to another task.
+        """
+        handle = self._handle(id)
+        handle._task = self._own_queue
+        return handle
+
+    def _handle(self, id: str) -> TaskHandle[R_co]:
         load = self._conversion.load_result
         is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
@@ -322,7 +330,7 @@ class Task(Generic[P, R_co]):
         if task := self._siblings.get(member.queue) or self._siblings.get(
             _partitions.task_of(member.queue, partitioned)
         ):
-            handle = task.handle(member.id)
+            handle = task._handle(member.id)
             handle.queue = member.queue
             return handle
         return TaskHandle(self._producer, member.id, is_kept=True, queue=member.queue)

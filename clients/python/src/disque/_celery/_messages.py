@@ -39,7 +39,7 @@ def decode(job: Job) -> Message:
     except Exception as error:
         raise ValueError(f"not a Kombu message ({type(error).__name__})") from error
     properties["delivery_tag"] = job.id
-    if job.attempt > 1:
+    if job._turn > 1:
         delivery_info["redelivered"] = True
     return message
 

@@ -8,10 +8,11 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from .._connection._protocol import Call, to_fields, to_text
-from .._core import Core
+from .._core import GLOBAL_WAIT, Core
 from ..errors import Refused, ReplyLost, Unsupported
 from . import _ids
 
@@ -20,8 +21,6 @@ log = logging.getLogger("disque")
 #: The reply to SHOW. It is empty if no node knows the job.
 Fields = dict[str, Any]
 
-#: The most seconds for which the server waits for other nodes.
-_SERVER_WAIT = 1.0
 #: The most seconds in which `possibly_unfinished` begins to ask. WAITJOB is quicker for the remaining jobs.
 _CHECK_SECONDS = 1.0
 
@@ -51,6 +50,21 @@ def latest(core: Core, id: str, *, needs_state: bool) -> Call[Fields]:
 def id_of(job: Mapping[str, Any], first: str) -> str:
     """Return the ID of what `latest` has found. It keeps the caller's spelling if there was no redrive."""
     return first if not job or to_text(job["id"]) == _ids.for_server(first) else to_text(job["id"])
+
+
+def refuse_other_task(job: Mapping[str, Any], task: str | None) -> None:
+    """Raise if the reply to SHOW names a queue that is neither that of `task`, nor one of its partitions."""
+    origin = to_fields((job.get("letter") or job).get("dead-letter"))
+    queue = to_text(origin.get("from") or job.get("queue") or "")
+    if task is not None and queue and not f"{queue}/".startswith(f"{task}/"):
+        raise ValueError(f"job {to_text(job['id'])} belongs to another task than {task}: use the handle of that task")
+
+
+def check_task(core: Core, id: str, task: str | None) -> Call[None]:
+    """Like `refuse_other_task`, for a job that this user can look up."""
+    if task is not None and _ids.is_id(id):
+        with suppress(Refused, Unanswered, Unsupported):
+            refuse_other_task((yield from _send(core, id, "FOLLOW")), task)
 
 
 def is_unfinished(job: Mapping[str, Any]) -> bool:
@@ -92,7 +106,7 @@ def _ask(core: Core, id: str, *options: str) -> Call[Fields]:
 def _send(core: Core, id: str, *options: str) -> Call[Fields]:
     try:
         job = to_fields(
-            (yield from core.command(["SHOW", id, "GLOBAL", *options], patience=_SERVER_WAIT, repeatable=True))
+            (yield from core.command(["SHOW", id, "GLOBAL", *options], patience=GLOBAL_WAIT, repeatable=True))
         )
     except Refused as error:
         if error.code == "PARTIAL":

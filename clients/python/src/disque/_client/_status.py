@@ -1,4 +1,4 @@
-"""Says where a job stands, in this package's names of states, and waits for its end."""
+"""Says where a job stands, and waits for its end."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, cast
 
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
@@ -61,7 +61,7 @@ class Latest(NamedTuple):
     dead_since: int | None = None
 
 
-def look(core: Core, id: str, *, if_unanswered: State = "unknown") -> Call[Snapshot]:
+def look(core: Core, id: str, *, if_unanswered: State = "unknown", task: str | None = None) -> Call[Snapshot]:
     """Where a job stands, or the job that a redrive has made of it.
 
     A caller that would take an unknown job for a forgotten one gives `if_unanswered`: a silent node may have the job.
@@ -72,6 +72,7 @@ def look(core: Core, id: str, *, if_unanswered: State = "unknown") -> Call[Snaps
         job = yield from _lookup.latest(core, id, needs_state=True)
     except _lookup.Unanswered:
         return Snapshot(if_unanswered)
+    _lookup.refuse_other_task(job, task)
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
     return replace(snapshot, redriven_as=None if found == id else found)
@@ -96,11 +97,12 @@ def show(core: Core, id: str) -> Call[dict[str, Any]]:
         return {}
 
 
-def wait(core: Core, id: str, timeout: float, *, kept: bool) -> Call[Snapshot]:
+def wait(core: Core, id: str, timeout: float, *, kept: bool, task: str | None = None) -> Call[Snapshot]:
     """Wait until the job has ended, or the time is over. An outage is raised only if it lasts until then."""
     until = time.monotonic() + timeout
     while True:
         try:
+            yield from _lookup.check_task(core, id, task)
             return (yield from _wait_until(core, id, until, kept=kept))
         except OUTAGES:
             if time.monotonic() + OUTAGE_PAUSE >= until:
@@ -134,18 +136,8 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
 
 
 def _of_unfinished(job: Mapping[str, Any]) -> Snapshot:
-    """Unlike the server, this package calls a job `delayed` only for its own delay, and `retrying` after any NACK."""
-    state: State = "waiting"
-    if job["status"] == b"running":
-        state = "running"
-    elif job["status"] == b"prepared":
-        state = "prepared"
-    elif job.get("nacks"):
-        state = "retrying"
-    elif job["status"] == b"delayed" and job["delay"] and not job["additional-deliveries"]:
-        state = "delayed"
     return Snapshot(
-        state,
+        cast(State, to_text(job["status"])),
         error=_text(job, "last-error"),
         progress=_text(job, "progress"),
         attempt=job.get("attempt", 0),

@@ -10,23 +10,20 @@ from .._connection import _deadline
 from .._connection._context import Assignment
 from .._connection._protocol import Call
 from .._core import Core
-from .._work import log
 from ..errors import OUTAGES
 
-_CANCELLED = ("cancelled", "replaced")
 #: The most seconds by which the look before a cancellation may hold it up.
 LOOK_SECONDS = 0.5
 
 
-def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
+def cancel(core: Core, id: str, *, discard: bool, is_kept: bool, task: str | None) -> Call[bool]:
     """Return whether the job is now cancelled, or its dead letter was deleted."""
+    yield from _lookup.check_task(core, id, task)
     latest = yield from _cancel_latest(core, id, is_kept=is_kept)
-    if latest.reason in _CANCELLED:
+    if latest.reason == "cancelled":
         return True
     has_letter = latest.dead_since is not None
     if not (discard and _ids.is_id(id)):
-        if has_letter:
-            log.warning("job %s is not cancelled, since it has failed; discard=True deletes its dead letter", id)
         return False
     # The dead letter may exist although this user cannot see it.
     if (yield from core.on_jobs("CANCEL", [_ids.of_dead_letter(latest.id)])):
@@ -35,7 +32,7 @@ def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
         return False
     # Either this node has no replica of the dead letter, or a redrive has just taken it.
     again = yield from _cancel_latest(core, id, is_kept=is_kept)
-    return again.id == latest.id or again.reason in _CANCELLED
+    return again.id == latest.id or again.reason == "cancelled"
 
 
 def _cancel_latest(core: Core, id: str, *, is_kept: bool) -> Call[Latest]:

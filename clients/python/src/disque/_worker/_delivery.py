@@ -399,9 +399,9 @@ def _log_failure(job: Job, error: BaseException) -> None:
     elif isinstance(error, ProcessDied):
         log.warning("job %s of %s was interrupted: %s", job.id, job.queue, error)
     elif not isinstance(error, (TryAgain, GiveUp)):
-        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
+        log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
     elif error.__cause__ is not None and not isinstance(error, Snooze):
-        log.warning("job %s of %s failed at attempt %d", job.id, job.queue, job.failures + 1, exc_info=error)
+        log.warning("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
 
 
 def _delay(job: Job, again: TryAgain) -> float | None:

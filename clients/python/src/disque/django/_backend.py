@@ -109,7 +109,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         _transactions.refuse_polling(result_id)
         return self._handle(result_id).status()
 
-    def cancel(self, result_id: str, *, discard: bool = False) -> Any:
+    def cancel(self, result_id: str, *, discard: bool = False) -> bool:
         """End the task as `FAILED`. If it is running, `disque.current_job().cancellation` tells it so.
 
         `TaskHandle.cancel` explains `discard` and what is returned.

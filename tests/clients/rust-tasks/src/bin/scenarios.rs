@@ -95,7 +95,7 @@ impl App {
                     .id()
                     .to_string()
             }
-            ["cancel", task, id] => u8::from(handle(task, id)?.try_cancel().await?).to_string(),
+            ["cancel", task, id] => u8::from(handle(task, id)?.cancel().await?).to_string(),
             ["discard", task, id] => u8::from(handle(task, id)?.discard().await?).to_string(),
             ["status", task, id] => handle(task, id)?.status().await?.state.to_string(),
             ["await_result", task, id, seconds] => {
