@@ -19,7 +19,7 @@ type address struct {
 	usesTLS        bool
 }
 
-var urlStart = regexp.MustCompile(`(?:^|[,;])\s*(?:disque|redis)(s?)://`)
+var urlStart = regexp.MustCompile(`^(?i:disque|redis)([sS]?)://|[,;]\s*(?:disque|redis)(s?)://`)
 
 // notCredentials finds options or another URL before an @, as in host?tls_ca=/openssl@3.
 var notCredentials = regexp.MustCompile(`(?i)[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://`)
@@ -27,8 +27,9 @@ var notCredentials = regexp.MustCompile(`(?i)[?&](?:ssl|tls|password)\w*=|(?:dis
 // parseAddress reads one URL or several. net/url cannot, because a URL may name several hosts and have an unescaped
 // password. Errors quote nothing, because any part of a malformed address may be a password.
 func parseAddress(text string) (parsed address, err error) {
+	text = strings.TrimSpace(text)
 	for _, scheme := range urlStart.FindAllStringSubmatch(text, -1) {
-		parsed.usesTLS = parsed.usesTLS || scheme[1] == "s"
+		parsed.usesTLS = parsed.usesTLS || scheme[1]+scheme[2] != ""
 	}
 	for index, hosts := range urlStart.Split(text, -1) {
 		if index == 0 && hosts == "" && text != "" {
@@ -51,10 +52,15 @@ func parseAddress(text string) (parsed address, err error) {
 		if strings.ContainsAny(hosts, "?=") {
 			return parsed, errors.New("disque: an address takes no options such as ?ssl=true; for TLS, begin with disques://")
 		}
-		for host := range strings.SplitSeq(strings.TrimSuffix(hosts, "/"), ",") {
-			seed, ok := withPort(strings.TrimSpace(host))
+		for node := range strings.SplitSeq(hosts, ",") {
+			host, path, _ := strings.Cut(strings.TrimSpace(node), "/")
+			seed, ok := withPort(host)
 			if !ok {
 				return parsed, errors.New("disque: an address must have the form disque://USER:PASSWORD@HOST:PORT,HOST:PORT")
+			}
+			if path = strings.Trim(path, "/"); path != "" && path != "0" {
+				return parsed, errors.New("disque: an address takes no path or database number but /0; " +
+					"to keep applications apart, use QueuePrefix")
 			}
 			parsed.seeds = append(parsed.seeds, seed)
 		}
@@ -68,7 +74,7 @@ func withPort(text string) (string, bool) {
 		host, port, err = net.SplitHostPort(text + ":" + defaultPort)
 	}
 	number, _ := strconv.ParseUint(port, 10, 32)
-	isValid := err == nil && host != "" && !strings.ContainsAny(host, "/ ") && number > 0 && number < 1<<16
+	isValid := err == nil && host != "" && !strings.ContainsAny(host, "# ") && number > 0 && number < 1<<16
 	return net.JoinHostPort(host, port), isValid
 }
 

@@ -28,6 +28,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal, Read};
 use std::os::unix::ffi::OsStringExt;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::error::ErrorKind;
 
@@ -36,7 +37,7 @@ use options::Options;
 use output::Printer;
 
 use crate::client::connection::reason;
-use crate::client::session::{ConnectError, Session};
+use crate::client::session::{ConnectError, Session, Target};
 use crate::resp::Reply;
 
 /// What the exit code tells a script. Published in `--help`.
@@ -73,7 +74,7 @@ fn start(options: Options) -> io::Result<Exit> {
     }
     let env_password = std::env::var_os("DISQUE_PASSWORD").filter(|password| !password.is_empty());
     let target = match options.target(env_password) {
-        Ok(target) => target,
+        Ok(target) => first_reachable(target, options.other_addresses()),
         Err(fault) => {
             eprintln!("disque: {fault}");
             return Ok(Exit::Usage);
@@ -127,6 +128,20 @@ fn start(options: Options) -> io::Result<Exit> {
         command.push(last);
     }
     batch::once(&mut session, &printer, &command, repeat)
+}
+
+/// Moves the target to the first of its own and the `others` addresses that can be reached, or else to the last.
+fn first_reachable(mut target: Target, others: &[Address]) -> Target {
+    /// How long a host gets before the next is tried, unless `--timeout` says otherwise.
+    const TIMEOUT: Duration = Duration::from_secs(3);
+    for next in others {
+        let mut probe = Session::new(Target { timeout: target.timeout.or(Some(TIMEOUT)), ..target.clone() });
+        if !matches!(probe.connect(None), Err(ConnectError::Unreachable { .. })) {
+            break;
+        }
+        target.address = next.clone();
+    }
+    target
 }
 
 /// What is printed on a terminal without colours when `command` is answered by `reply`, with its final newline. The

@@ -17,7 +17,7 @@ use super::live::{Mode, ReportOptions};
 use super::misplaced;
 use crate::client::connection::{Address, DEFAULT_PORT};
 use crate::client::session::{Credentials, Protocol, Target, Trust};
-use crate::client::url::{ServerUrl, UrlParser};
+use crate::client::url::{ServerUrls, UrlsParser};
 
 /// The default time that `--pipe` waits for the last replies.
 const DEFAULT_PIPE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,8 +59,8 @@ pub(super) struct Options {
     socket: Option<PathBuf>,
 
     /// Server URL: disque://[user:password@]host[:port]; disques:// for TLS
-    #[arg(short, long, value_name = "URL", value_parser = UrlParser, conflicts_with_all = ["host", "port", "socket"])]
-    url: Option<ServerUrl>,
+    #[arg(short, long, value_name = "URL", value_parser = UrlsParser, conflicts_with_all = ["host", "port", "socket"])]
+    url: Option<ServerUrls>,
 
     /// Password; see DISQUE_PASSWORD below
     #[arg(short = 'a', long, value_name = "PASSWORD", allow_hyphen_values = true)]
@@ -204,7 +204,7 @@ impl Options {
     pub(super) fn target(&self, env_password: Option<OsString>) -> Result<Target, &'static str> {
         let (address, of_url) = match (&self.socket, &self.url) {
             (Some(path), _) => (Address::Unix(path.clone()), None),
-            (None, Some(url)) => (url.address.clone(), url.credentials.clone()),
+            (None, Some(url)) => (url.addresses[0].clone(), url.credentials.clone()),
             (None, None) => (self.tcp_address()?, None),
         };
         let (url_user, url_password) =
@@ -223,6 +223,11 @@ impl Options {
             _ => Protocol::Best,
         };
         Ok(Target { address, credentials, protocol, tls: self.trust(), timeout: self.timeout })
+    }
+
+    /// Returns the further hosts of the URL, for the case that the first cannot be reached.
+    pub(super) fn other_addresses(&self) -> &[Address] {
+        self.url.as_ref().map_or(&[], |url| &url.addresses[1..])
     }
 
     fn tcp_address(&self) -> Result<Address, &'static str> {
@@ -250,7 +255,7 @@ impl Options {
         // The arguments of `--cluster` may be URLs too.
         let nodes = self.command.iter().filter(|_| self.cluster.is_some());
         let mut urls =
-            nodes.filter_map(|word| word.to_str()?.parse::<ServerUrl>().ok()).chain(self.url.clone());
+            nodes.filter_map(|word| word.to_str()?.parse::<ServerUrls>().ok()).chain(self.url.clone());
         let wanted = wanted || urls.any(|url| url.is_encrypted);
         wanted.then(|| Trust { authorities: self.cacert.clone(), identity, ..Trust::default() })
     }

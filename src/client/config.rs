@@ -9,13 +9,13 @@ use super::error::Error;
 use super::session::{Credentials, Protocol, Target, Trust};
 use super::sharing::Sharing;
 use super::topology::Topology;
-use super::url::ServerUrl;
+use super::url::ServerUrls;
 
 /// The addresses, password and timeouts of a client.
 ///
 /// [`Config::new`] takes a comma-separated list of URLs or `host:port` pairs, such as `disque://:secret@a,b:7712`.
 /// The first password in the list is used for all nodes, since nodes that are discovered later have only an
-/// address. Write a comma in a password as `%2C`. If any URL uses `disques://`, the connections to all nodes use
+/// address. If any URL uses `disques://`, the connections to all nodes use
 /// TLS. A node that is announced by IP address may present a certificate for the host name of any of these
 /// addresses.
 ///
@@ -46,18 +46,12 @@ pub struct Config {
 impl Config {
     /// Parses a list of addresses, and uses the default timeouts.
     pub fn new(addresses: &str) -> Result<Config, Error> {
-        let mut seeds = Vec::new();
-        let (mut credentials, mut is_encrypted) = (None, false);
-        for (number, part) in (1..).zip(addresses.split(',').map(str::trim)) {
-            let url = if part.contains("://") { part.to_string() } else { format!("disque://{part}") };
-            let url: ServerUrl = url.parse().map_err(|fault: super::url::UrlError| Error::BadAddress {
-                address: format!("(entry {number} of the list)"),
-                reason: fault.to_string(),
-            })?;
-            credentials = credentials.or(url.credentials);
-            is_encrypted |= url.is_encrypted;
-            seeds.push(url.address);
-        }
+        let mut urls = ServerUrls::default();
+        urls.read(addresses).map_err(|fault| Error::BadAddress {
+            address: format!("(entry {} of the list)", urls.addresses.len() + 1),
+            reason: fault.to_string(),
+        })?;
+        let ServerUrls { addresses: seeds, credentials, is_encrypted } = urls;
         Ok(Config {
             seeds,
             credentials,

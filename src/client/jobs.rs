@@ -11,7 +11,8 @@ use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend
 use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
 
-const NOT_REPLACED: &str = "ERR the job with this key has started, and no other can follow it; nothing was replaced";
+const NOT_REPLACED: &str =
+    "ERR the job with this key has started, and no other can follow it; nothing was replaced";
 
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,7 +112,12 @@ impl Client {
     }
 
     /// Reads the reply to ADDJOB, with or without WITHSTATE.
-    pub(super) fn added_job(&self, words: &[Vec<u8>], reply: &Reply, options: &AddOptions) -> Result<JobId, Error> {
+    pub(super) fn added_job(
+        &self,
+        words: &[Vec<u8>],
+        reply: &Reply,
+        options: &AddOptions,
+    ) -> Result<JobId, Error> {
         let id = match reply.elements() {
             Some([_, state]) if options.replaces() && state.bytes() != Some(b"new") => {
                 let (node, text) = (self.node().unwrap_or_default(), NOT_REPLACED.to_owned());

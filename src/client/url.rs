@@ -1,7 +1,8 @@
-//! Parses server URLs of the form `disque://[user:password@]host[:port]`. `redis://` is a synonym, and `disques://`
-//! or `rediss://` enables TLS.
+//! Parses server URLs of the form `disque://[user:password@]host[:port][,host[:port]]`. `redis://` is a synonym, and
+//! `disques://` or `rediss://` enables TLS. The other packages read the same forms (tests/clients/behaviour/table.toml).
 
 use std::fmt;
+use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
 
@@ -16,18 +17,28 @@ pub(crate) struct ServerUrl {
     pub(crate) is_encrypted: bool,
 }
 
+/// A list of servers. The first login counts for all, and so does TLS.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct ServerUrls {
+    /// There is at least one.
+    pub(crate) addresses: Vec<Address>,
+    pub(crate) credentials: Option<Credentials>,
+    pub(crate) is_encrypted: bool,
+}
+
 /// Why a URL was refused. It quotes nothing: in a malformed URL, any part may belong to the password.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum UrlError {
     Scheme,
     NoHost,
     Port,
-    /// The URL has a path, but there are no numbered databases.
+    /// The URL has a path other than `/0`, but there are no numbered databases.
     Path,
     /// The URL has a query, or options after a comma. Ignoring `ssl=true` would send the password in the clear.
     Options,
-    /// The part before the @ has no colon, so it could be either a user or a password.
-    NoColon,
+    /// What looks like a password may be options or another URL, as in `host?tls_ca=/openssl@3`.
+    Ambiguous,
+    Several,
 }
 
 impl fmt::Display for UrlError {
@@ -36,51 +47,82 @@ impl fmt::Display for UrlError {
             UrlError::Scheme => "a server URL begins with disque://, disques://, redis:// or rediss://",
             UrlError::NoHost => "the URL names no host",
             UrlError::Port => "the port must be a number from 1 to 65535",
-            UrlError::Path => {
-                "the URL must end after the host and port (percent-encode / ? # and , in a password)"
+            UrlError::Path => "the URL takes no path or database number but /0",
+            UrlError::Options => "the URL takes no options such as ?ssl=true; for TLS, begin it with disques://",
+            UrlError::Ambiguous => {
+                "an option or another URL stands before an @; for TLS, begin with disques://, put commas between URLs, \
+                 and percent-encode passwords"
             }
-            UrlError::Options => {
-                "the URL takes no options such as ?ssl=true; for TLS, begin it with disques:// (percent-encode ? in a password)"
-            }
-            UrlError::NoColon => "what stands before the @ must be user:password or :password",
+            UrlError::Several => "the URL must name only one host",
         })
     }
 }
 
 impl std::error::Error for UrlError {}
 
-impl std::str::FromStr for ServerUrl {
+impl FromStr for ServerUrl {
     type Err = UrlError;
 
-    fn from_str(url: &str) -> Result<Self, UrlError> {
-        let (scheme, rest) = url.split_once("://").ok_or(UrlError::Scheme)?;
-        let is_one_of = |known: [&str; 2]| known.iter().any(|known| scheme.eq_ignore_ascii_case(known));
-        let is_encrypted = is_one_of(["disques", "rediss"]);
-        if !is_encrypted && !is_one_of(["disque", "redis"]) {
-            return Err(UrlError::Scheme);
-        }
-        let (authority, path) = rest.find(['/', '?', '#']).map_or((rest, ""), |end| rest.split_at(end));
-        if path.contains('?') {
-            return Err(UrlError::Options);
-        }
-        if !matches!(path, "" | "/") {
-            return Err(UrlError::Path);
-        }
-        // Split at the last @, since unescaped passwords often contain one.
-        let (credentials, host_port) = match authority.rsplit_once('@') {
-            Some((user_info, host_port)) => (Some(parse_credentials(user_info)?), host_port),
-            None => (None, authority),
-        };
-        if host_port.contains('=') {
-            return Err(UrlError::Options);
-        }
-        let (host, port) = parse_host_port(host_port)?;
-        Ok(ServerUrl { address: Address::Tcp { host, port }, credentials, is_encrypted })
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        let ServerUrls { addresses, credentials, is_encrypted } = text.parse()?;
+        let [address] = addresses.try_into().map_err(|_| UrlError::Several)?;
+        Ok(ServerUrl { address, credentials, is_encrypted })
     }
 }
 
-/// Parses `--url`. The parsers that come with clap would repeat an invalid value, and so its password, in their
-/// errors.
+impl FromStr for ServerUrls {
+    type Err = UrlError;
+
+    fn from_str(text: &str) -> Result<Self, UrlError> {
+        let mut urls = ServerUrls::default();
+        urls.read(text).map(|()| urls)
+    }
+}
+
+impl ServerUrls {
+    /// Adds the servers of one URL, or of several with commas or semicolons between them. After an error, it has those
+    /// that stand before the fault.
+    pub(super) fn read(&mut self, text: &str) -> Result<(), UrlError> {
+        let mut start = 0;
+        for (at, _) in text.match_indices([',', ';']) {
+            if without_scheme(text[at + 1..].trim_start()).is_some() {
+                self.read_one(text[start..at].trim())?;
+                start = at + 1;
+            }
+        }
+        self.read_one(text[start..].trim())
+    }
+
+    fn read_one(&mut self, url: &str) -> Result<(), UrlError> {
+        let (rest, is_encrypted) = match (without_scheme(url), url.split_once(':')) {
+            (Some(known), _) => known,
+            (None, Some((scheme, rest))) if !scheme.is_empty() && rest.starts_with("//") => {
+                return Err(UrlError::Scheme);
+            }
+            (None, _) => (url, false),
+        };
+        self.is_encrypted |= is_encrypted;
+        // Split at the last @, since unescaped passwords often contain one.
+        let (login, nodes) =
+            rest.rsplit_once('@').map_or((None, rest), |(login, nodes)| (Some(login), nodes));
+        let credentials = login.map(parse_credentials).transpose()?;
+        self.credentials = self.credentials.take().or(credentials);
+        if nodes.contains(['?', '=']) {
+            return Err(UrlError::Options);
+        }
+        for node in nodes.split(',').map(str::trim) {
+            let (host_port, path) = node.split_once('/').unwrap_or((node, ""));
+            let (host, port) = parse_host_port(host_port)?;
+            if !matches!(path.trim_matches('/'), "" | "0") {
+                return Err(UrlError::Path);
+            }
+            self.addresses.push(Address::Tcp { host, port });
+        }
+        Ok(())
+    }
+}
+
+/// Parses `--url` as a [`ServerUrl`].
 #[cfg(feature = "tools")]
 #[derive(Clone)]
 pub(crate) struct UrlParser;
@@ -95,18 +137,67 @@ impl clap::builder::TypedValueParser for UrlParser {
         _: Option<&clap::Arg>,
         value: &std::ffi::OsStr,
     ) -> Result<ServerUrl, clap::Error> {
-        use clap::error::ErrorKind;
-        let text =
-            value.to_str().ok_or_else(|| clap::Error::new(ErrorKind::InvalidUtf8).with_cmd(command))?;
-        text.parse().map_err(|why| {
-            clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--url': {why}\n"))
-                .with_cmd(command)
-        })
+        parse_argument(command, value)
     }
 }
 
-fn parse_credentials(user_info: &str) -> Result<Credentials, UrlError> {
-    let (user, password) = user_info.split_once(':').ok_or(UrlError::NoColon)?;
+/// Parses `--url` as [`ServerUrls`].
+#[cfg(feature = "tools")]
+#[derive(Clone)]
+pub(crate) struct UrlsParser;
+
+#[cfg(feature = "tools")]
+impl clap::builder::TypedValueParser for UrlsParser {
+    type Value = ServerUrls;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &std::ffi::OsStr,
+    ) -> Result<ServerUrls, clap::Error> {
+        parse_argument(command, value)
+    }
+}
+
+/// The parsers that come with clap would repeat an invalid value, and so its password, in their errors.
+#[cfg(feature = "tools")]
+fn parse_argument<T: FromStr<Err = UrlError>>(
+    command: &clap::Command,
+    value: &std::ffi::OsStr,
+) -> Result<T, clap::Error> {
+    use clap::error::ErrorKind;
+    let text = value.to_str().ok_or_else(|| clap::Error::new(ErrorKind::InvalidUtf8).with_cmd(command))?;
+    text.parse().map_err(|why| {
+        clap::Error::raw(ErrorKind::ValueValidation, format!("invalid value for '--url': {why}\n"))
+            .with_cmd(command)
+    })
+}
+
+/// Returns what follows a known scheme, and whether that asks for TLS.
+fn without_scheme(url: &str) -> Option<(&str, bool)> {
+    let (scheme, rest) = url.split_once("://")?;
+    match &*scheme.to_ascii_lowercase() {
+        "disque" | "redis" => Some((rest, false)),
+        "disques" | "rediss" => Some((rest, true)),
+        _ => None,
+    }
+}
+
+/// Without a colon, all of `login` is the password.
+fn parse_credentials(login: &str) -> Result<Credentials, UrlError> {
+    let lower = login.to_ascii_lowercase();
+    let is_option = |text: &str| {
+        let name = text.split_once('=').map_or("", |(name, _)| name);
+        ["ssl", "tls", "password"].iter().any(|start| name.starts_with(start))
+    };
+    if lower.split(['?', '&']).skip(1).any(is_option)
+        || lower.contains("disques://")
+        || lower.contains("rediss://")
+    {
+        return Err(UrlError::Ambiguous);
+    }
+    let (user, password) = login.split_once(':').unwrap_or(("", login));
     let user = Vec::from_iter(percent_decode_str(user));
     let user = if user.is_empty() { None } else { Some(user) };
     Ok(Credentials { user, password: percent_decode_str(password).collect() })
@@ -120,7 +211,7 @@ fn parse_host_port(host_port: &str) -> Result<(String, u16), UrlError> {
         }
         None => host_port.rsplit_once(':').unwrap_or((host_port, "")),
     };
-    if host.is_empty() {
+    if host.is_empty() || host.contains([' ', '#']) {
         return Err(UrlError::NoHost);
     }
     let port = match port {
@@ -181,14 +272,14 @@ mod tests {
     fn each_invalid_url_has_its_error() {
         let fault = |url: &str| url.parse::<ServerUrl>().expect_err(url);
         assert_eq!(fault("http://h"), UrlError::Scheme);
-        assert_eq!(fault("h:7711"), UrlError::Scheme);
+        assert_eq!(fault("disque://a,b"), UrlError::Several);
         assert_eq!(fault("disque://"), UrlError::NoHost);
         assert_eq!(fault("disque://:7711"), UrlError::NoHost);
         assert_eq!(fault("disque://h:0"), UrlError::Port);
         assert_eq!(fault("disque://h:65536"), UrlError::Port);
-        assert_eq!(fault("redis://h/0"), UrlError::Path);
+        assert_eq!(fault("redis://h/1"), UrlError::Path);
         assert_eq!(fault("redis://:p@h/0?ssl=true"), UrlError::Options);
         assert_eq!(fault("redis://h,ssl=true"), UrlError::Options);
-        assert_eq!(fault("disque://secret@h"), UrlError::NoColon);
+        assert_eq!(fault("disque://h?tls_ca=/openssl@3"), UrlError::Ambiguous);
     }
 }

@@ -7,10 +7,11 @@ const DEFAULT_PORT = 7711;
 /** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
 function addresses(nodes) {
   if ([nodes].flat().some((text) => text === null || text === undefined)) throw new TypeError('an address is null or undefined');
-  const urls = [nodes].flat().flatMap((text) => String(text).split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
+  const urls = [nodes].flat().flatMap((text) => String(text).trim().split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
   // Errors quote nothing: any part of a malformed URL may be the password.
   return urls.flatMap((text) => {
-    const [, scheme = 'disque', credentials, hosts] = /^(?:([^:]+):\/\/)?(?:(.*)@)?(.*)$/.exec(text);
+    const [, written = 'disque', credentials, hosts] = /^(?:([^:]+):\/\/)?(?:(.*)@)?(.*)$/s.exec(text);
+    const scheme = written.toLowerCase();
     if (!['disque', 'disques', 'redis', 'rediss'].includes(scheme)) {
       throw new TypeError('invalid address: write host:port or disque://:password@host:port');
     }
@@ -27,11 +28,12 @@ function addresses(nodes) {
     const username = decodeURIComponent(credentials?.slice(0, Math.max(colon, 0)) ?? '') || undefined;
     const password = credentials === undefined ? undefined : decodeURIComponent(credentials.slice(colon + 1));
     const tls = scheme === 'disques' || scheme === 'rediss';
-    return hosts.split(',').map((host) => {
-      const url = `http://${host.trim() || 'localhost'}`;
-      if (!URL.canParse(url)) throw new TypeError('invalid address: expected a host, and a port number up to 65535');
-      const { hostname, port } = new URL(url);
-      return { host: hostname.replace(/^\[|\]$/g, ''), port: Number(port || (/:80$/.test(host) ? 80 : DEFAULT_PORT)), username, password, tls };
+    return hosts.split(',').map((node) => {
+      const [, host, digits, path = ''] = /^([\p{L}\w.-]+|\[[\w:.%]+\])(?::(\d{0,5}))?(\/.*)?$/u.exec(node.trim().replace(/\?$/, '')) ?? [];
+      const port = Number(digits || DEFAULT_PORT);
+      if (!host || port < 1 || port > 65535) throw new TypeError('invalid address: expected a host, and a port number from 1 to 65535');
+      if (!/^\/*0?\/*$/.test(path)) throw new TypeError('invalid address: it takes no path or database number but /0. To keep applications apart, use queuePrefix');
+      return { host: host.replace(/^\[|\]$/g, '').toLowerCase(), port, username, password, tls };
     });
   });
 }

@@ -93,7 +93,8 @@ final class Settings
     {
         preg_match('#^(?:(\w+)://)?(?:(.*)@)?([^/?]*)/?([^?]*)\??(.*)$#s', $url, $parts, PREG_UNMATCHED_AS_NULL);
         [, $scheme, $credentials, $hosts, $path, $query] = $parts;
-        if (!in_array($scheme, [null, 'disque', 'disques', 'redis', 'rediss'], true)) {
+        $scheme = strtolower($scheme ?? 'disque');
+        if (!in_array($scheme, ['disque', 'disques', 'redis', 'rediss'], true)) {
             throw new InvalidArgumentException('Invalid disque URL: it must start with disque:// or disques://');
         }
         // What looks like credentials may be the start of `host?tls_ca=/openssl@3`.

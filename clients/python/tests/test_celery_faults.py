@@ -108,7 +108,7 @@ class Workers(CeleryTest):
         client = self.client(server)
         rules = re.search("`(~shop:.*?)`", pathlib.Path(__file__).parents[1].joinpath("celery.md").read_text())[1]
         client.command("ACL", "SETUSER", "shop", "on", ">secret", *rules.split())
-        url = f"disque://shop:secret@{server.address}/1"
+        url = f"disque://shop:secret@{server.address}/0"
         app = self.app(url, broker_transport_options={"global_keyprefix": "shop:"})
         expired = app.send_task("echo", [1], expires=0.01)
         revoked = app.send_task("echo", [1], countdown=0.5)
@@ -125,7 +125,6 @@ class Workers(CeleryTest):
         eventually(lambda: len(client.dead_letters("shop:celery")) >= len(foreign), "the foreign jobs are dead")
         self.assertCountEqual([letter.body for letter in client.dead_letters("shop:celery")], foreign)
         self.assertEqual(client.show(unprefixed)["state"], "queued")
-        self.assertIn("separates nothing", self.log())
         self.assertIn("mingle", self.log())
         self.check_works(app, exchange="news", routing_key="log.error")
         with self.assertLogs("disque.celery", "WARNING"):

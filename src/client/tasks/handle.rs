@@ -52,7 +52,10 @@ impl<R> Handle<R> {
 
     /// Changes the type of the result, as for a batch of different tasks.
     pub fn cast<Other>(&self) -> Handle<Other> {
-        Handle { is_unchecked: self.is_unchecked, ..Handle::new(&self.disque, self.job.clone(), self.timeout) }
+        Handle {
+            is_unchecked: self.is_unchecked,
+            ..Handle::new(&self.disque, self.job.clone(), self.timeout)
+        }
     }
 
     /// Returns where the job stands, without waiting for it.
@@ -99,7 +102,9 @@ impl<R> Handle<R> {
             return Ok(());
         }
         match self.call(|client, id| client.commit(*id)).await {
-            Err(Error::Client(client::Error::JobFailed { reason, .. })) => Err(Error::Failed { id, reason, error: None }),
+            Err(Error::Client(client::Error::JobFailed { reason, .. })) => {
+                Err(Error::Failed { id, reason, error: None })
+            }
             outcome => outcome,
         }
     }

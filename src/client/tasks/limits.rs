@@ -46,7 +46,8 @@ impl Record {
         let own_backoff = shown.text("backoff");
         let has_backoff = own_backoff.is_some() || policy.has_backoff();
         let is_replaceable = own_backoff.is_none_or(|range| is_default_backoff(range.as_bytes()));
-        let backoff = served.declared.backoff.or((!has_backoff && of_job.is_none()).then_some(DEFAULT_BACKOFF));
+        let backoff =
+            served.declared.backoff.or((!has_backoff && of_job.is_none()).then_some(DEFAULT_BACKOFF));
         // A producer sends today's default with a backoff, unless the queue has one.
         let is_default = |own| own == u64::from(EARLIER_ATTEMPTS) || (own == default && has_backoff);
         let of_worker = match (of_job, served.declared.attempts()) {

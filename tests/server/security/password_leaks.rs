@@ -63,7 +63,7 @@ fn errors_about_urls_show_no_password() {
     for url in [
         "disque://u:hunter2@localhost:0",
         "disque://u:hunter2%@localhost:0",
-        "disque://u:a/hunter2@localhost",
+        "disque://u:a/hunter2@localhost/1",
         "disque://u:hunter2,a@localhost:0",
         "disque:/u:hunter2@localhost:0",
         "disque://localhost?password=hunter2",

@@ -27,7 +27,7 @@ final class DisqueConnector implements ConnectorInterface
         $options = array_intersect_key($config, array_flip(['retry_after', ...Settings::OPTIONS]))
             + array_filter($config, self::asksForTls(...), ARRAY_FILTER_USE_BOTH);
         $settings = new Settings($config['url'], $options, ['retry_after']);
-        if ($settings->path !== '') {
+        if (!in_array($settings->path, ['', '0'], true)) {
             throw new InvalidArgumentException('Invalid disque URL: name the queue with the option queue, not a path');
         }
         // Jobs have no delivery limit, because Laravel applies its own and records the failure.

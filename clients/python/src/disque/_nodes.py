@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
-from urllib.parse import urlsplit
 
 from ._connection import _urls
 
@@ -16,6 +16,7 @@ DEFAULT_PORT = 7711
 AVOID_FOR = 30.0
 #: For this many seconds after a failure, a node is not worth leaving another for.
 JUST_FAILED = 5.0
+_HOST = re.compile(r"([\w.-]+|\[[\w:.%]+\])(?::([0-9]{0,5}))?")
 
 
 @dataclass(frozen=True)
@@ -66,14 +67,17 @@ def nodes_of(url: _urls.Url) -> list[Address]:
     if url.query or "=" in url.location:
         raise ValueError("invalid address: it takes no options such as ?ssl=true. For TLS, begin with disques://")
     found = []
-    for host in url.location.split(","):
-        try:
-            parts = urlsplit(f"//{host.strip()}")
-            port = parts.port or DEFAULT_PORT
-        except ValueError:
-            raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
+    for node in url.location.split(","):
+        host, _, path = node.strip().partition("/")
+        if not (parts := _HOST.fullmatch(host)) or not 0 < (port := int(parts[2] or DEFAULT_PORT)) < 65536:
+            raise ValueError("invalid address: expected a host, and a port number from 1 to 65535")
+        if path.strip("/") not in ("", "0"):
+            raise ValueError(
+                "invalid address: it takes no path or database number but /0. "
+                "To keep applications apart, use queue_prefix, or global_keyprefix in Celery"
+            )
         tls = url.scheme in ("disques", "rediss")
-        found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
+        found.append(Address(parts[1].strip("[]").lower(), port, url.username, url.password, tls))
     return found
 
 

@@ -509,7 +509,6 @@ class Transport(virtual.Transport):
             self._closed = threading.Event()
             self.disque = self.bindings.disque = self._open_client()
             self.threads = Threads(self.disque, self._open_client, self._closed)
-        _celery_settings.warn_of_database_number(self.client.hostname or "", "broker_transport_options")
         with self.disque._core.deadline_of_add(replication_timeout(self.disque)):
             self.disque._run(self.disque._core.command(["PING"], repeatable=True))
         return super().establish_connection()

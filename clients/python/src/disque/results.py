@@ -94,7 +94,6 @@ class Backend(KeyValueStoreBackend):  # type: ignore[misc]
         return isinstance(exc, (*OUTAGES, OutOfMemory))
 
     def _command(self, *words: Word) -> Any:
-        _celery_settings.warn_of_database_number(self.url or "", "result_backend_transport_options")
         patience = replication_timeout(self.disque) if words[0] == "ADDJOB" else 0
         with _deadline.within(self._command_timeout() if _has_deadlines.get() else 0):
             return self.disque._run(self.disque._core.command(words, patience=patience, repeatable=True))

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import functools
 import inspect
-import logging
 import os
 import re
 import ssl
@@ -29,13 +27,19 @@ def seeds(url: str, use_ssl: object) -> list[Address]:
     """The nodes in `url`. They use TLS if the scheme, the query or the `use_ssl` setting asks for it."""
     if use_ssl and not isinstance(use_ssl, (bool, Mapping)):
         raise ValueError("broker_use_ssl and redis_backend_use_ssl must be a boolean or a dict")
-    nodes = [node for part in _urls.parse(url) for node in nodes_of(replace(part, query=""))]
+    nodes = [node for part in _urls.parse(url) for node in nodes_of(_for_client(part))]
     query = _query_options(url)
     if not use_ssl and not query:
         return nodes
     given = {name: value for name, value in query.items() if value}
     options = _tls_options({**(use_ssl if isinstance(use_ssl, Mapping) else {}), **given})
     return [replace(node, tls=True, tls_options=options) for node in nodes]
+
+
+def _for_client(url: _urls.Url) -> _urls.Url:
+    """In Celery, a URL without a host means this machine."""
+    host = "localhost" if url.location[:1] in ("", "/", ":") else ""
+    return replace(url, location=host + url.location, query="")
 
 
 def refuse_tls_in(transport_options: Mapping[str, object], setting: str) -> None:
@@ -68,17 +72,6 @@ def keep_urls_whole_on_failover(connection: Any) -> None:
 
     if connection.alt and _is_disque_url(connection.alt[0]):
         connection.switch = switch_to
-
-
-@functools.cache
-def warn_of_database_number(url: str, options_name: str) -> None:
-    """Once per process and URL."""
-    if any(part.location.partition("/")[2].strip("/").isdigit() for part in _urls.parse(url)):
-        logging.getLogger("disque.celery").warning(
-            "the database number in %s separates nothing; to keep applications apart, set global_keyprefix in %s",
-            _urls.redact(url),
-            options_name,
-        )
 
 
 def restore_backend_url(conf: Mapping[str, Any], redacted: str) -> str:

@@ -30,7 +30,7 @@ class Url:
 def parse(text: str) -> list[Url]:
     """Split one URL, or several with commas or semicolons between them. Nothing is validated."""
     urls = []
-    for part in _SEPARATOR.split(text):
+    for part in _SEPARATOR.split(text.strip()):
         scheme, separator, rest = part.partition("://")
         if not separator:
             scheme, rest = "disque", part
@@ -40,7 +40,7 @@ def parse(text: str) -> list[Url]:
             username, password = "", username
         location, _, query = rest.partition("?")
         login = unquote(username) or None, unquote(password) if at else None
-        urls.append(Url(scheme, *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials))))
+        urls.append(Url(scheme.lower(), *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials))))
     return urls
 
 
