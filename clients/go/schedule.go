@@ -57,7 +57,7 @@ type MissedTicks string
 // The values of [Missed].
 const (
 	MissedOne  MissedTicks = "one"  // One job makes up for all of them. This is the default.
-	MissedAll  MissedTicks = "all"  // Each tick gets its job.
+	MissedAll  MissedTicks = "all"  // Each tick gets its job. Without [Overlap], they run in order.
 	MissedSkip MissedTicks = "skip" // None does.
 )
 
@@ -111,9 +111,12 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	if declared.timing.name != "" {
 		declared.name += ":" + declared.timing.name
 	}
-	// With a key, the server skips a tick while the previous job is unfinished.
-	if !declared.timing.overlaps {
-		declared.job.key, declared.job.window, declared.job.replaces = declared.name, 0, false
+	// With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
+	if job := &declared.job; !declared.timing.overlaps {
+		job.key, job.window, job.replaces = declared.name, 0, false
+		if declared.timing.missed == MissedAll {
+			job.key, job.group = "", cmp.Or(job.group, declared.name)
+		}
 	}
 	return declared, nil
 }

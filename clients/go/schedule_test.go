@@ -42,12 +42,15 @@ func TestAScheduleHasItsTimingAndTheOptionsOfItsTask(t *testing.T) {
 		return "", nil
 	})
 	task.Schedule(worker, "daily", Cron("0 9 29 2 *"), TimeZone("Europe/Berlin"), Missed(MissedSkip), Overlap(), ScheduleName("a"))
+	task.Schedule(worker, "each", Cron("0 9 29 2 *"), Missed(MissedAll), ScheduleName("b"))
 	task.Schedule(worker, "status", Every(time.Second))
 	s.run(worker)
 	check(t, "tick", receive(t, ticks), "status disque-task:report")
 	daily := s.schedule("report:a")
 	check(t, "daily", fmt.Sprintln(daily["schedule"], daily["tz"], daily["missed"], daily["dedup"]), "0 9 29 2 * Europe/Berlin skip <nil>\n")
 	checkContains(t, daily, "max-deliveries:2")
+	each := s.schedule("report:b")
+	check(t, "all ticks", fmt.Sprintln(each["dedup"], each["group"]), "<nil> disque-task:report:b\n")
 	check(t, "key", s.schedule("report").text("dedup"), "disque-task:report")
 }
 

@@ -31,6 +31,19 @@ async function deploy(t, address, ...schedules) {
 }
 
 describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
+  test('with missed all, the ticks share a group instead of a key', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    worker.schedule(
+      worker.task('q', () => {}),
+      { name: 'a', cron: '@yearly', missed: 'all' },
+    );
+    serve(t, worker);
+    await hasSchedules(disque, 'a');
+    const { dedup, group } = (await disque.schedule('disque-task:q:a')).options;
+    assert.deepEqual([dedup, group], [undefined, 'disque-task:q:a']);
+  });
+
   test('they return after the server has lost its data, and a pause stays', async (t) => {
     const { server, address, disque } = await single(t);
     await disque.setSchedule('disque-task:q:b', { cron: '@yearly', queue: 'q', body: 'null' });

@@ -5,7 +5,7 @@ from unittest import mock
 import disque
 from disque import asyncio as aio
 from disque._worker._reconciler import Reconciler
-from servers import eventually
+from servers import PATIENCE, eventually
 from support import statistic
 from workers import WorkerTest
 
@@ -43,6 +43,16 @@ class Rounds(SchedulesTest):
         reconciler.is_start = True
         round()
         return round
+
+    def test_with_missed_all_each_tick_gets_a_job_and_they_run_in_order(self):
+        worker = disque.Worker(self.node.address)
+        worker.schedule(worker.task(queue="q")(lambda: None), cron=YEARLY, missed="all")
+        self.disque._run(Reconciler(worker._schedules).round(self.disque._core, ["q"]))
+        ids = [self.disque.run_schedule("disque-task:q") for _ in range(3)]
+        self.assertEqual(len(set(ids)), 3)
+        for id in ids:
+            self.assertEqual([job.id for job in self.disque.fetch("q", count=3, timeout=PATIENCE)], [id])
+            self.disque.ack(id)
 
     def test_an_old_version_does_not_undo_a_newer_one_that_runs(self):
         old = self.started(kept="1", removed="1")

@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { DECLARATION } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { duration } = require('../words.js');
 
@@ -28,10 +29,12 @@ class PeriodicTasks {
     const fullName = `${PREFIX}${task.queue}${name === undefined ? '' : `:${name}`}`;
     if (this.#declared.has(fullName))
       throw new TypeError(`two schedules of the task ${task.queue} need different names`);
-    // With a key, the server skips a tick while the previous job is unfinished.
+    // With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
+    const group = task[DECLARATION].options.group ?? fullName;
+    const apart = missed === 'all' ? { key: null, window: null, replace: false, group } : { key: fullName };
     this.#declared.set(fullName, {
       name: fullName,
-      job: task.successor(data, overlap ? {} : { key: fullName }),
+      job: task.successor(data, overlap ? {} : apart),
       timing: { cron, every, tz, missed },
     });
   }

@@ -54,7 +54,10 @@ class Periodic:
     @property
     def job_options(self) -> AddOptions:
         options = {name: value for name, value in self.options.items() if name != "timeout"}
-        if not self.overlap and options.get("key") is None:
+        if not self.overlap and self.missed == "all":
+            # A key would let only one of the missed ticks through. A group keeps them apart, and in order.
+            options |= {"key": None, "window": None, "replace": False, "group": options.get("group") or self.full_name}
+        elif not self.overlap and options.get("key") is None:
             options["key"] = self.full_name
         return cast(AddOptions, options)
 

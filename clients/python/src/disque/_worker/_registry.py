@@ -254,7 +254,7 @@ class Functions(Generic[F]):
 
         The worker keeps the schedule set in the server while it runs. `name` tells several of one task apart.
         Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
-        `missed` says how many jobs make up for ticks that the cluster has missed.
+        `missed` says how many jobs make up for ticks that the cluster has missed. With `all`, no tick is skipped.
         """
         if isinstance(task, Task) and task.queue != task._own_queue:
             raise ValueError("a schedule takes no partition; schedule a task that enqueues a job for each customer")
