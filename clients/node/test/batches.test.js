@@ -55,47 +55,25 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(task.enqueue(null, { after: [Promise.resolve(forgotten)] }), /await/);
   });
 
-  test('a barrier that is its own task waits for the members of its group', async (t) => {
-    const { address, disque } = await single(t);
-    const worker = new Worker(address);
-    const release = latch();
-    const order = [];
-    const member = worker.task('member', async (number) => void (await release, order.push(number)));
-    const finish = worker.task('finish', (name) => void order.push(name));
+  test('a barrier is refused if its group has jobs of another task', async (t) => {
+    const worker = new Worker((await single(t)).address);
+    const [member, finish] = ['member', 'finish'].map((name) => worker.task(name, (data) => data));
     serve(t, worker);
     await member.enqueueMany([1, 2], { group: 'g' });
-    const barrier = await finish.enqueue('end', { group: 'g', barrier: true });
-    await wasOfferedTwice(disque, barrier);
-    release.resolve();
-    await barrier.result();
-    assert.deepEqual(order, [1, 2, 'end']);
+    const options = { group: 'g', barrier: true };
+    await assert.rejects(finish.enqueue('end', options), /in member: enqueue it with \{ after/);
+    assert.equal(await (await member.enqueue('end', options)).result(), 'end');
   });
 
-  for (const enqueuer of ['the worker', 'another process']) {
-    test(`a barrier that is a successor waits for a group that ${enqueuer} has enqueued`, async (t) => {
-      const { address, disque } = await single(t);
-      await disque.setPolicy('member', { groupInFlight: 0 });
-      const worker = new Worker(address);
-      const [release, finished] = [latch(), latch()];
-      const order = [];
-      const finish = worker.task('finish', () => finished.resolve(order.push('end')));
-      worker.task('member', async (name) =>
-        name === 'quick' ? finish.successor(null, { group: 'g', barrier: true }) : order.push(await release),
-      );
-      await (enqueuer === 'the worker' ? worker.disque : disque)
-        .task('member')
-        .enqueueMany(['slow', 'quick'], { group: 'g' });
-      serve(t, worker);
-      const hasWaited = async () =>
-        String(await disque.command('JSCAN', 'BUSYLOOP', 'QUEUE', 'finish', 'REPLY', 'all')).includes(
-          'waits for its batch',
-        );
-      await eventually(async () => order.length > 0 || hasWaited(), 'the barrier is offered');
-      release.resolve('slow');
-      await finished;
-      assert.deepEqual(order, ['slow', 'end']);
-    });
-  }
+  test('a barrier is refused as the successor of another task of its group', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    const finish = worker.task('finish', () => {});
+    worker.task('member', () => finish.successor(null, { group: 'g', barrier: true }), { maxAttempts: 1 });
+    const member = await disque.task('member').enqueue(null, { group: 'g' });
+    serve(t, worker);
+    await assert.rejects(member.result(), /would not wait/);
+  });
 
   test('data that looks like a callback or a barrier stays data', async (t) => {
     const { address } = await single(t);

@@ -408,13 +408,11 @@ describe('a worker', { concurrency: 4 }, () => {
     const [good, bad] = await index.enqueueMany(docs(2));
     const states = ({ batch }) => Promise.all(batch.map(async (member) => (await member.status()).state));
     const report = task({}, (_, jobs) => jobs.map(states), 'report');
-    const callbacks = await Promise.all([[good], [good, bad]].map((after) => report.enqueue({}, { after })));
-    const refused = await report.enqueue({}, { after: [bad], onlyIfSucceeded: true });
-    const member = await index.enqueue({ id: 0 }, { group: 'g' });
-    const last = worker.task('last', async () => (await member.status()).state);
-    const barrier = await last.enqueue(null, { group: 'g', barrier: true });
+    const callbacks = await Promise.all([[good], [good, bad]].map((after) => report.enqueue({}, { after, onlyIfSucceeded: false })));
+    const refused = await report.enqueue({}, { after: [bad] });
+    const barrier = index.handle(await worker.disque.add(index.queue, { $barrier: true }, { keep: 600_000 }));
     serve(t, worker);
-    assert.deepEqual(await results([...callbacks, barrier]), [['succeeded'], ['succeeded', 'failed'], 'succeeded']);
+    assert.deepEqual(await results([...callbacks, barrier]), [['succeeded'], ['succeeded', 'failed'], null]);
     assert.deepEqual(await ends([refused]), ['failed']);
   });
 

@@ -314,10 +314,10 @@ test('successors, callbacks and final hooks', async (t) => {
 
 test('a barrier waits for its group in its own partition', async (t) => {
   const { disque, worker } = await setUp(t);
-  const [sync, finish] = ['sync', 'finish'].map((name) => worker.task(name, partitionOf, PARTITIONED));
+  const sync = worker.task('sync', partitionOf, PARTITIONED);
   for (const partition of 'ab') await sync.enqueue(null, { partition, group: 'g' });
   await disque.pauseFor(sync.queueOf('b'), 600_000);
-  const barrier = (partition) => finish.enqueue(null, { partition, group: 'g', barrier: true });
+  const barrier = (partition) => sync.enqueue(null, { partition, group: 'g', barrier: true });
   const [held, free] = [await barrier('b'), await barrier('a')];
   serve(t, worker);
   assert.equal(await free.result(), 'a');

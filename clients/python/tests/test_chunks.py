@@ -503,12 +503,12 @@ class Threads(ChunkTest):
         index = self.task(lambda docs: [disque.GiveUp() if doc.id else 0 for doc in docs])
         good, bad = index.enqueue_many(docs(2))
         report = self.task(outcomes, "report")
-        callbacks = [report.after(batch).enqueue(Doc(0)) for batch in ([good], [good, bad])]
-        refused = report.after([bad], only_if_succeeded=True).enqueue(Doc(0))
-        member = index.using(group="g").enqueue(Doc(0))
-        barrier = self.worker.task(queue="last")(lambda: member.status().state).using(group="g", barrier=True).enqueue()
+        callbacks = [report.after(batch, only_if_succeeded=False).enqueue(Doc(0)) for batch in ([good], [good, bad])]
+        refused = report.after([bad]).enqueue(Doc(0))
+        barrier = self.disque.add(index.queue, '{"$barrier":true}', keep=600)
         self.start()
-        self.assertEqual(results([*callbacks, barrier]), [["succeeded"], ["succeeded", "failed"], "succeeded"])
+        self.assertEqual(results(callbacks), [["succeeded"], ["succeeded", "failed"]])
+        self.assertEqual(self.await_ends([index.handle(barrier)]), ["succeeded"])
         self.assertEqual(self.await_ends([refused]), ["failed"])
 
     def test_schedules_successors_and_the_outbox_add_items(self):

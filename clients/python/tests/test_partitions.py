@@ -313,11 +313,11 @@ class Threads(WorkerTest):
         eventually(lambda: sorted(finals) == ["after d", "b"], "the hook and the successor have run")
 
     def test_a_barrier_waits_for_its_group_in_its_own_partition(self):
-        sync, finish = self.task(partition), self.task(partition, "finish")
+        sync = self.task(partition)
         for key in "ab":
             sync.using(partition=key, group="g").enqueue()
         self.disque.pause_for(sync.queue_of("b"), 600)
-        held, free = (finish.using(partition=key, group="g", barrier=True).enqueue() for key in "ba")
+        held, free = (sync.using(partition=key, group="g", barrier=True).enqueue() for key in "ba")
         self.start()
         self.assertEqual(free.result(PATIENCE), "a")
         self.assertRaises(TimeoutError, held.result, 0.2)

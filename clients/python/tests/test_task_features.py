@@ -360,17 +360,14 @@ class Threads(WorkerTest):
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])
 
-    def test_a_barrier_waits_for_the_other_tasks_of_its_group(self):
-        release = threading.Event()
-        member = self.worker.task(queue="member", group="run-7")(lambda: release.wait())
-        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: release.is_set())
+    def test_a_barrier_is_refused_if_its_group_has_jobs_of_another_task(self):
+        member = self.worker.task(queue="member", group="run-7")(lambda: None)
+        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: None)
         member.enqueue()
-        barrier = finish.enqueue()
+        self.assertRaisesRegex(ValueError, r"in member: enqueue it with after\(", finish.enqueue)
+        barrier = member.using(barrier=True).enqueue()
         self.start()
-        self.addCleanup(release.set)
-        eventually(lambda: barrier.status().is_finished or self.put_off(barrier) > 1, "it has been delivered")
-        release.set()
-        self.assertTrue(barrier.result(PATIENCE))
+        self.assertIsNone(barrier.result(PATIENCE))
 
     def test_schedules_follow_the_code(self):
         ticks = []

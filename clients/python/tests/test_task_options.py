@@ -2,7 +2,6 @@
 
 import asyncio
 import collections
-import threading
 import uuid
 
 import disque
@@ -44,20 +43,13 @@ class Threads(WorkerTest):
         self.disque.enqueue(handle.id)
         self.assertEqual(handle.status().state, "waiting")
 
-    def test_a_barrier_that_is_a_successor_waits_for_its_group(self):
-        release, seen = threading.Event(), []
-        self.disque.set_policy("member", group_in_flight=0)
-        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: seen.append(release.is_set()))
-        self.worker.task(queue="member")(lambda is_slow: release.wait() if is_slow else finish.successor())
+    def test_a_barrier_is_refused_as_the_successor_of_another_task_of_its_group(self):
+        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: None)
+        self.worker.task(queue="member", max_attempts=1)(lambda: finish.successor())
         # Another producer, so that the worker's own knows nothing of the group.
-        member = disque.Worker(self.node.address).task(queue="member", group="run-7")(lambda is_slow: None)
-        member.enqueue(True), member.enqueue(False)
+        member = disque.Worker(self.node.address).task(queue="member", group="run-7")(lambda: None).enqueue()
         self.start()
-        self.addCleanup(release.set)
-        eventually(lambda: seen or (self.disque.queue("finish") or {}).get("jobs-out", 0) > 1, "it is put off")
-        release.set()
-        eventually(lambda: seen, "it has run")
-        self.assertEqual(seen, [True])
+        self.assertRaisesRegex(disque.JobFailed, "would not wait", member.result, PATIENCE)
 
     def test_many_tasks_are_enqueued_at_once_or_not_at_all(self):
         @self.worker.task(priority=3)

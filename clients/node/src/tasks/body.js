@@ -1,7 +1,7 @@
 // The body of a task's job: its data as plain JSON, or one of two reserved shapes.
 //
 //   {"$after": [[queue, id], …], "$body": data}   a callback, which runs when those jobs have ended
-//   {"$barrier": true}                            marks the end of a group in its queue, and runs no function
+//   {"$barrier": true}                            from a producer of 0.12.0: the end of a group, which runs no function
 //
 // A callback with `onlyIfSucceeded` has a suffix. Its body is then no JSON, so a worker that lacks the option fails instead of running it.
 
@@ -15,7 +15,6 @@ const { TYPED } = require('../markers.js');
 /** @typedef {[queue: string, id: string]} Member */
 /** @typedef {{ members: Member[], onlyIfSucceeded?: boolean }} Batch What a callback waits for. */
 
-const BARRIER_BODY = '{"$barrier":true}';
 const ONLY_IF_SUCCEEDED = ' only-if-succeeded';
 
 /**
@@ -68,4 +67,4 @@ function batchOf({ after: handles, onlyIfSucceeded }) {
   return { members: /** @type {Member[]} */ (members), onlyIfSucceeded: onlyIfSucceeded ?? true };
 }
 
-module.exports = { BARRIER_BODY, encodeBody, decodeBody, batchOf, isMarkedAsTyped };
+module.exports = { encodeBody, decodeBody, batchOf, isMarkedAsTyped };

@@ -8,12 +8,12 @@ const { parseExactly } = require('../integers.js');
 const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
-const { given, warnOnce, withCall } = require('../options.js');
+const { given, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
-const { BARRIER_BODY, batchOf, encodeBody } = require('./body.js');
+const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
 const { describePath, findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
@@ -25,11 +25,10 @@ const { runSteps } = require('./steps.js');
 /**
  * @typedef {import('../client.js').Disque} Disque
  * @typedef {import('./options.js').Options} Options
- * @typedef {import('./body.js').Member} Member
  * @typedef {import('./body.js').Batch} Batch
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean, chunking?: import('./chunks.js').Chunking }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ task: string, queue: string }} Predecessor The grouped job that has returned a successor: the queue of its task, and its own.
+ * @typedef {{ queue: string }} Predecessor The grouped job that has returned a successor.
  * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
  */
 
@@ -213,12 +212,11 @@ class Task {
       if (this.#schema || changes[at].length > 0) jsons[at] = await runSteps(this.#check(json, changes[at]));
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
-    const barriers = options.group == null ? [] : await this.#joinGroup(queue, options, deadline, predecessor);
-    const awaited = barriers.length > 0 ? { ...batch, members: [...(batch?.members ?? []), ...barriers] } : batch;
-    const adding = await this.#addOptions(queue, options, deadline, awaited);
+    if (options.group != null) this.#checkGroup(queue, options, predecessor);
+    const adding = await this.#addOptions(queue, options, deadline, batch);
     const hasGeneratedKey = isResent && Reflect.get(adding, CALL).window;
     const marker = this.#schema && !hasGeneratedKey ? TYPED : '';
-    return { bodies: jsons.map((json) => encodeBody(json + marker, awaited)), options: adding };
+    return { bodies: jsons.map((json) => encodeBody(json + marker, batch)), options: adding };
   }
 
   /**
@@ -271,37 +269,21 @@ class Task {
   }
 
   /**
-   * Records the queue of a member. For a barrier, adds one to each other queue of its group, and resolves to those.
+   * Records the queue of a member. Refuses a barrier whose group is known to have jobs that it would not wait for.
    * A group counts among the partitions with the same key.
    *
    * @param {string} ownQueue
    * @param {Options} options
-   * @param {Deadline | undefined} deadline
-   * @param {Predecessor} [predecessor]
-   * @returns {Promise<Member[]>}
+   * @param {Predecessor} [predecessor] Another process may have enqueued it.
    */
-  async #joinGroup(ownQueue, { group, barrier }, deadline, predecessor) {
+  #checkGroup(ownQueue, { group, barrier }, predecessor) {
     const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
     groupsByClient.set(this.#disque, groups);
-    const partition = String(ownQueue).slice(String(this.queue).length);
-    const name = `${partition} ${group}`;
-    if (!barrier) {
-      groups.add(name, ownQueue);
-      return [];
-    }
-    // Another process may have enqueued the group. The job that returns the barrier is then the only member that this one knows.
-    if (predecessor?.queue.slice(predecessor.task.length) === partition) groups.add(name, predecessor.queue);
-    const queues = [...new Set([...groups.of(name), ...(predecessor ? [predecessor.queue] : [])])];
-    if (queues.length === 0) {
-      const text = `task ${this.queue}: a barrier waits only within its own queue. To wait for other tasks, enqueue it with { after: handles }`;
-      warnOnce('DISQUE_MISLEADING_OPTION', text);
-    }
-    /** @type {(queue: string) => Promise<Member>} */
-    const addBarrier = async (queue) => [
-      queue,
-      await this.#disque.add(queue, BARRIER_BODY, await this.#addOptions(queue, { group, barrier }, deadline)),
-    ];
-    return Promise.all(queues.filter((queue) => queue !== ownQueue).map(addBarrier));
+    const name = `${String(ownQueue).slice(String(this.queue).length)} ${group}`;
+    if (!barrier) return groups.add(name, ownQueue);
+    const other = [...groups.of(name), predecessor?.queue ?? ownQueue].find((queue) => queue !== ownQueue);
+    const advice = 'enqueue it with { after: handles } instead, or give each task its own group';
+    if (other) throw new TypeError(`a barrier of ${this.queue} would not wait for the jobs of its group in ${other}: ${advice}`);
   }
 }
 

@@ -190,8 +190,6 @@ class Core:
 
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
-        if then._prepare:
-            then.body, then._prepare = (yield from then._prepare(self)), None
         words = [*ack_words([id], token, result), "THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout)]
 
         def send(options: AddOptions) -> Call[Any]:

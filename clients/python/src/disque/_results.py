@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from . import _markers
 from ._client import _tracing
 from ._client._options import AddOptions, Duration, add_timeout, check_options
-from ._connection._protocol import Call
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -28,8 +26,6 @@ class Then:
 
     #: The task, if `Task.successor` has made this.
     _task: Any = None
-    #: Adds the jobs that the successor must wait for, and returns its final body.
-    _prepare: Callable[[Any], Call[str]] | None = None
 
     def __init__(
         self,

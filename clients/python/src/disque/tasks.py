@@ -7,16 +7,14 @@ import copy
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from . import _markers
 from ._client import _rerun, _resending
-from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions, refuse_rerun
-from ._connection._protocol import Call
-from ._core import Core
+from ._client._options import JobOptions, refuse_rerun
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
@@ -133,14 +131,12 @@ class Task(Generic[P, R_co]):
         """
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
-            body = self._wrap(body, self._add_barriers(options))
             return self._handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         """Like `enqueue`, for a coroutine."""
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
-            body = self._wrap(body, await self._aadd_barriers(options))
             return self._handle(await self._producer.aadd(self, self.queue, body, options))
 
     def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
@@ -151,25 +147,20 @@ class Task(Generic[P, R_co]):
         """
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            barriers = self._add_barriers(options) if bodies else []
-            bodies = [self._wrap(body, barriers) for body in bodies]
             return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Like `enqueue_many`, for a coroutine."""
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            barriers = await self._aadd_barriers(options) if bodies else []
-            bodies = [self._wrap(body, barriers) for body in bodies]
             return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
         body, options = self._body(args, kwargs), self._add_options()
-        then = Then(self.queue, self._wrap(body), **options)
+        self._check_group(_running_member())
+        then = Then(self.queue, _batches.wrap(self._batch, body), **options)
         then._task = self
-        if queues := self._other_queues_of_group(options, _running_member()):
-            then._prepare = functools.partial(self._wait_for_barriers, queues, body)
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
@@ -198,7 +189,8 @@ class Task(Generic[P, R_co]):
             _rerun.check(options, is_callback=self._batch is not None)
         if body.endswith(_markers.TYPED) and _resending.window_for(self.options, {}):
             body = body.removesuffix(_markers.TYPED)
-        return body, options
+        self._check_group()
+        return _batches.wrap(self._batch, body), options
 
     def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Mapping[str, Any]:
         """Return the arguments by name. `Signature.bind` is slow, and not needed if all are given in order."""
@@ -229,36 +221,11 @@ class Task(Generic[P, R_co]):
             if not isinstance(call, (tuple, Mapping)):
                 raise TypeError(f"each call must be a tuple or a dict of arguments, not a {type(call).__name__}")
             bodies.append(self._body(call, {}) if isinstance(call, tuple) else self._body((), dict(call)))
-        return bodies
+        self._check_group()
+        return [_batches.wrap(self._batch, body) for body in bodies]
 
-    def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
-        return _batches.wrap(_batches.extend(self._batch, barriers) if barriers else self._batch, body)
-
-    def _other_queues_of_group(self, options: Mapping[str, Any], predecessor: Job | None = None) -> list[str]:
-        return self._producer.other_queues_of_group(self._own_queue, self.queue, options, predecessor)
-
-    def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
-        return [
-            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._other_queues_of_group(options)
-        ]
-
-    async def _aadd_barriers(self, options: Mapping[str, Any]) -> list[Member]:
-        return [
-            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._other_queues_of_group(options)
-        ]
-
-    def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
-        """Add a barrier to each of these queues, and return a body that waits for them."""
-        barriers, options = [], cast(AddOptions, self._barrier_options())
-        for queue in queues:
-            barriers.append(Member(queue, (yield from core.add(queue, _batches.BARRIER, ADD_TIMEOUT, options))))
-        return self._wrap(body, barriers)
-
-    def _barrier_options(self) -> dict[str, Any]:
-        """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
-        return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
+    def _check_group(self, predecessor: Job | None = None) -> None:
+        self._producer.check_group(self._own_queue, self.queue, self.options, predecessor)
 
     def _parse(self, job: Job) -> dict[str, Any]:
         try:

@@ -19,7 +19,7 @@ from ..errors import AccessDenied, Unsupported
 from ..jobs import Job
 from . import _redrives
 
-#: The body of a job that only marks the end of a group in one queue.
+#: The body with which producers of 0.12.0 mark the end of a group in one queue.
 BARRIER = '{"$barrier":true}'
 #: Follows the envelope. The body is then no JSON, so a worker that lacks the option fails instead of running it.
 ONLY_IF_SUCCEEDED = " only-if-succeeded"
@@ -46,7 +46,7 @@ class Batch(NamedTuple):
 _NO_BATCH = Batch()
 
 
-def extend(batch: Batch | None, members: Sequence[Member], *, only_if_succeeded: bool = False) -> Batch:
+def extend(batch: Batch | None, members: Sequence[Member], *, only_if_succeeded: bool) -> Batch:
     batch = batch or _NO_BATCH
     return Batch([*batch.members, *members], batch.only_if_succeeded or only_if_succeeded)
 

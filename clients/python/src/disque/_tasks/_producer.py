@@ -17,7 +17,6 @@ from .._core import Core
 from ..jobs import Job
 from . import _capture
 from ._capture import Runnable
-from ._task_options import warn
 
 C = TypeVar("C", client.Disque, aio.Disque)
 
@@ -111,27 +110,20 @@ class Producer:
         blocking = self.blocking()
         return blocking._run(_features.commit(blocking._core, id))
 
-    def other_queues_of_group(
-        self, task: str, queue: str, options: Mapping[str, Any], predecessor: Job | None = None
-    ) -> list[str]:
-        """Note the group of a job. For a barrier, return the other queues in which its group has been used.
+    def check_group(self, task: str, queue: str, options: Mapping[str, Any], predecessor: Job | None) -> None:
+        """Note the group of a job. Refuse a barrier whose group is known to have jobs that it would not wait for.
 
         `queue` is that of `task` or of one of its partitions. A group counts among partitions with the same key.
         `predecessor` is the grouped job that returns this one. Another process may have enqueued that.
         """
         if (group := options.get("group")) is None or _capture.active:
-            return []
-        queues = self._queues_of_group(group, partition := queue.removeprefix(task))
+            return
+        queues = self._queues_of_group(group, queue.removeprefix(task))
         if not options.get("barrier"):
             queues.add(queue)
-            return []
-        if predecessor:
-            if predecessor.queue.removeprefix(predecessor._task_queue) != partition:
-                queues = queues.copy()  # The queues of other customers are not remembered.
-            queues.add(predecessor.queue)
-        if not queues:
-            warn(task, "a barrier does not wait for other tasks that another process has enqueued. Use after()")
-        return sorted(queues - {queue})
+        elif others := {*queues, predecessor.queue if predecessor else queue} - {queue}:
+            advice = "enqueue it with after(handles) instead, or give each task its own group"
+            raise ValueError(f"a barrier of {task} would not wait for the jobs of its group in {min(others)}: {advice}")
 
     def _client(self, kind: type[C]) -> C:
         own = self._clients.get(None) or self._clients.setdefault(None, self._open())
