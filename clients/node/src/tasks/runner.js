@@ -11,7 +11,6 @@ const { stringifyExactly } = require('../integers.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
 const { NO_RESULT } = require('../markers.js');
-const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
@@ -255,15 +254,11 @@ class TaskRunner {
   async #data(job, onMismatch) {
     const data = parseBody(job);
     if (!this.#schema) return data;
-    const { value, problem, unknown, findShadowed } = await applySchema(this.#schema, job.text, 'worker');
+    const { value, problem, unknown } = await applySchema(this.#schema, job.text, 'worker');
     const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${nameOf(job)}: ${why}`);
     if (problem) throw await mismatch(problem);
-    if (!unknown?.length) return value;
     // A newer worker may know the field. The body of a plain job, such as a webhook's, often has more than its task wants.
-    const loss = describeLoss(unknown);
-    const verdict = (await this.#wasEnqueuedAsTask(job)) && (await mismatch(loss));
-    if (verdict && (verdict instanceof Snooze || (await findShadowed?.()))) throw verdict;
-    warnOnce('DISQUE_FIELD_DROPPED', `task ${nameOf(job)} runs a job, although ${loss}`, `dropped ${nameOf(job)}`);
+    if (unknown?.length && (await this.#wasEnqueuedAsTask(job))) throw await mismatch(describeLoss(unknown));
     return value;
   }
 

@@ -76,7 +76,6 @@ class Task(Generic[P, R_co]):
         self._batch: Batch | None = None
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
-        self._deploy_window: Callable[[], float] = lambda: 0.0
         self._worker: _capture.Hooked | None = None
         self._on_final_failure: Hook | None = None
 
@@ -257,13 +256,13 @@ class Task(Generic[P, R_co]):
             return self._signature.bind(*given.args, **given.kwargs)
 
     def _known_arguments(self, job: Job, error: UnknownField) -> inspect.BoundArguments:
-        """Return the arguments without their unknown fields, or raise `Snooze`. It blocks while it asks the server."""
+        """Return the arguments without their unknown fields, if it is a plain job. It blocks while it asks the server."""
         self._allow_unknown_field(job, error)
         return self._arguments(job, "load-known")
 
     def _allow_unknown_field(self, job: Job, error: UnknownField) -> None:
         client = self._producer.blocking()
-        client._run(_rules.allow_unknown_field(client._core, job, error, self._deploy_window()))
+        client._run(_rules.allow_unknown_field(client._core, job, error))
 
     def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
         try:

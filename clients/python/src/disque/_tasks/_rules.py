@@ -17,7 +17,7 @@ from ..errors import OUTAGES, AccessDenied, ProcessDied, Refused, Unsupported
 from ..jobs import Job
 from . import _batches
 from ._retry_rule import RetryRule
-from ._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, range_of, warn
+from ._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, range_of
 
 #: The fields of SHOW. Empty if the job could not be shown.
 Shown = Mapping[str, Any]
@@ -168,18 +168,14 @@ def has_lost_its_lease(shown: Shown) -> bool:
     return bool(history and history[-1]["cause"] == b"timeout")
 
 
-def allow_unknown_field(
-    core: Core, job: Job, error: NeedsNewerWorker, window: float, *, is_typed: bool = False
-) -> Call[None]:
-    """Raise `Snooze` while a newer worker may come that knows the field. Otherwise the job is to run without it."""
+def allow_unknown_field(core: Core, job: Job, error: NeedsNewerWorker) -> Call[None]:
+    """Raise `error`, unless this is a plain job. Its body, such as a webhook's, often has more than the task wants."""
     try:
-        is_typed = is_typed or _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
-        verdict = (yield from leave_for_newer_worker(core, job, error, window)) if is_typed else None
+        is_typed = _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
     except OUTAGES:
         raise Snooze from None
-    if isinstance(verdict, Snooze):
-        raise verdict
-    warn(job._task_queue, "a job runs without a field of its body, because the annotation lacks that field")
+    if is_typed:
+        raise error
 
 
 def _has_generated_key(core: Core, job: Job) -> Call[bool]:

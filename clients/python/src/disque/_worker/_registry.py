@@ -216,7 +216,7 @@ class Functions(Generic[F]):
                 self._concurrency[task.queue] = concurrency
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
-            task._siblings, task._deploy_window = self._tasks, lambda: self.deploy_window
+            task._siblings = self._tasks
             task._worker, task._on_final_failure = self, on_final_failure
             return task
 

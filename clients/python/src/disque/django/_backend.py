@@ -78,7 +78,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"the OPTIONS of the task backend {alias!r} are invalid: {error}") from None
         self._producer = Producer(lambda: self.disque)
         self._records = _records.Records(self.disque, f"{settings.queue_prefix}django.results")
-        self._runner = Runner(type(self), alias, settings, self._records, self.disque)
+        self._runner = Runner(type(self), alias, settings, self._records)
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         return self._enqueue(task, args, kwargs, None)
@@ -137,7 +137,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         autodiscover_modules("tasks")
         for name, limit in _concurrency.by_queue(self.alias, names).items():
             worker._concurrency[settings.queue_prefix + name] = limit
-        self._runner.limited_queues, self._runner.deploy_window = worker._concurrency, worker.deploy_window
+        self._runner.limited_queues = worker._concurrency
         if not queues:
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker

@@ -24,12 +24,10 @@ from .._core import Core
 from .._results import LONGEST_RESULT
 from .._tasks import _rules
 from .._tasks._capture import Hooked
-from .._tasks._conversion import UnknownField
 from .._tasks._rules import Shown, TaskRules, Verdict
 from .._tasks._task_options import warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
-from ..client import Disque
 from ..errors import AccessDenied, DisqueError
 from ..jobs import Job
 from . import _arguments, _records
@@ -72,14 +70,12 @@ class Runner(TaskRules):
 
     records_results = True
 
-    def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records, disque: Disque) -> None:
+    def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
         super().__init__({})
         self._sender = sender
         self._alias = alias
         self._settings = settings
         self._records = records
-        self._disque = disque
-        self.deploy_window = 0.0
         #: The queues for which the worker has a `concurrency`. `None` without a worker.
         self.limited_queues: Collection[str] | None = None
 
@@ -100,7 +96,7 @@ class Runner(TaskRules):
             raise GiveUp("it has failed before")
         try:
             _arguments.check(result.task, result.args, result.kwargs)
-            args, kwargs = self._load_arguments(job, result)
+            args, kwargs = _arguments.convert("load", result.task, result.args, result.kwargs)
         except TypeError as error:
             raise NeedsNewerWorker(f"the arguments do not fit {result.task.module_path}: {error}") from None
         if concurrency_of(result.task) and self.limited_queues is not None and job.queue not in self.limited_queues:
@@ -241,14 +237,6 @@ class Runner(TaskRules):
         missing = job.nacks + attempt.expired_leases - len(result.worker_ids)
         result.worker_ids.extend([UNKNOWN_WORKER] * missing)
         return result
-
-    def _load_arguments(self, job: Job, result: TaskResult) -> _arguments.Arguments:
-        try:
-            return _arguments.convert("load", result.task, result.args, result.kwargs)
-        except UnknownField as error:
-            client = self._disque
-            client._run(_rules.allow_unknown_field(client._core, job, error, self.deploy_window, is_typed=True))
-        return _arguments.convert("load-known", result.task, result.args, result.kwargs)
 
     def _begin(self, result: TaskResult, worker: str) -> None:
         now = timezone.now()
