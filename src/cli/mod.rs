@@ -36,7 +36,7 @@ use format::{Colour, Format};
 use options::Options;
 use output::Printer;
 
-use crate::client::connection::reason;
+use crate::client::connection::{Address, reason};
 use crate::client::session::{ConnectError, Session, Target};
 use crate::resp::Reply;
 

@@ -145,7 +145,7 @@ fn a_client_goes_on_at_another_node_when_its_own_dies() {
     one.child.kill().expect("it runs");
     one.wait();
     // The address of the second node is known from the first alone.
-    client.queue_len("q").expect("there is another node");
+    client.queue_stat("q").expect("there is another node");
     assert_eq!(client.node(), Some(format!("127.0.0.1:{}", two.port)));
 }
 

@@ -194,10 +194,10 @@ fn only_one_client_of_a_pool_waits_for_a_frozen_node() -> Result<(), Error> {
     let config = config(&[&one]).reply_timeout(Duration::from_secs(3)).refresh(Duration::MAX);
     let pool = Pool::new(&config, 3);
     let [mut first, mut idle, mut unused] = [(); 3].map(|()| pool.get(PATIENCE).expect("one is free"));
-    first.queue_len("q")?;
-    idle.queue_len("q")?;
+    first.queue_stat("q")?;
+    idle.queue_stat("q")?;
     let _frozen = freeze(&one);
-    first.queue_len("q")?;
+    first.queue_stat("q")?;
     for client in [&mut idle, &mut unused] {
         client.add_job_with("q", "x", &AddOptions::new().replicate(1))?;
         assert_eq!(client.node(), Some(format!("127.0.0.1:{}", two.port)));

@@ -49,7 +49,7 @@ fn failover_verifies_an_ip_address_against_the_name_of_the_seed() {
         !client.other_nodes().is_empty()
     });
     drop(first);
-    client.queue_len("q").expect("the other node is verified");
+    client.queue_stat("q").expect("the other node is verified");
     assert_eq!(client.node(), Some(format!("127.0.0.1:{second_port}")));
 
     let without_name = config(&format!("127.0.0.1:{second_port}"));

@@ -76,6 +76,21 @@ fn the_end_of_the_grace_period_reaches_the_handler() -> Result<(), Error> {
 }
 
 #[test]
+fn a_handler_that_returns_at_a_shutdown_gives_its_job_back() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    let (id, worker) = (client.add_job("q", "x")?, worker(&server).grace(Duration::ZERO));
+    let stop = worker.stop_handle();
+    worker.run_with(|_, context| {
+        stop.stop();
+        assert_eq!(context.check(), Err(Aborted::Shutdown));
+        Ok::<(), Error>(())
+    })?;
+    assert_eq!((client.queue_len("q")?, client.show(&id)?.and_then(|job| job.number("nacks"))), (1, Some(0)));
+    Ok(())
+}
+
+#[test]
 fn a_worker_that_lost_the_lease_does_not_give_back_the_job_of_another() -> Result<(), Error> {
     let server = Server::start(&[]);
     let mut client = client(&server);

@@ -58,7 +58,7 @@ fn every_holder_shows_progress_until_the_attempt_ends() -> Result<(), Error> {
     }
     let id = running_job(&mut holders[0], "silent", &AddOptions::new().retry(Duration::from_secs(1)))?;
     holders[0].progress(&id, "half")?;
-    let is_queued = |holder: &mut Client| holder.queue_len("silent").expect("QLEN") == 1;
+    let is_queued = |holder: &mut Client| !holder.peek("silent", 1).expect("QPEEK").is_empty();
     wait_until("the lease ends", || {
         // The other holder queues the job if the first one is late, and tells it so.
         is_queued(&mut holders[0]) || is_queued(&mut holders[1]) && shown(&mut holders[0], &id).is_none()

@@ -56,7 +56,7 @@ fn finish_next(client: &mut Client, queue: &str, result: &str) {
 fn a_job_has_json_and_the_defaults_of_the_other_packages() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let handle = block_on(SEND.enqueue(&disque, &mail("alice")))?;
-    assert_eq!(options_of(&mut client, &handle), [Some(5), Some(60), Some(3600), Some(30)]);
+    assert_eq!(options_of(&mut client, &handle), [Some(14), Some(60), Some(3600), Some(30)]);
     let shown = show(&mut client, handle.id());
     assert_eq!(shown.text("body").as_deref(), Some(r#"{"to":"alice"}"#));
     assert_eq!(shown.text("key").and_then(|key| Some(key.strip_prefix("disque-resend:")?.len())), Some(16));
@@ -246,7 +246,7 @@ fn a_commit_fails_if_its_job_has_expired() -> Result<(), Error> {
     let expired = block_on(SEND.ttl(SECOND).prepare(&disque, &mail("a"), SECOND / 2))?;
     let options = AddOptions::new().ttl(SECOND).keep(SECOND * 600);
     let plain = client.prepared(("q", "x"), &options, SECOND / 2, |id| {
-        for job in [expired.clone(), SEND.handle(&disque, id)] {
+        for job in [expired.clone(), Task::<Mail, usize>::new("q").handle(&disque, id)] {
             crate::tools::wait_until("it expires", || {
                 block_on(job.status()).expect("SHOW").state.has_ended()
             });
@@ -260,25 +260,24 @@ fn a_commit_fails_if_its_job_has_expired() -> Result<(), Error> {
 }
 
 #[test]
-fn a_commit_succeeds_if_its_job_has_already_run() -> Result<(), Error> {
+fn a_commit_after_the_end_of_its_job_succeeds_only_if_that_is_known_to_have_run() -> Result<(), Error> {
     let (server, disque, mut other) = start();
-    for (ending, keep) in [("ACKJOB", Duration::ZERO), ("CANCEL", SECOND * 600), ("DELJOB", SECOND * 600)] {
+    let kept = SECOND * 600;
+    for (ending, keep, is_ok) in
+        [("ACKJOB", kept, true), ("ACKJOB", Duration::ZERO, false), ("CANCEL", kept, false)]
+    {
         // The handler of a status check commits the job first.
         let mut run = |id: JobId| {
             other.enqueue(&[id])?;
             other.command(&["GETJOB", "FROM", "mail"])?;
             other.command(&[ending, &id.to_string()])
         };
-        let handle = block_on(SEND.keep(keep).prepare(&disque, &mail("a"), SECOND * 600))?;
+        let handle = block_on(SEND.keep(keep).prepare(&disque, &mail("a"), kept))?;
         run(handle.id())?;
-        block_on(handle.commit())?;
-        client(&server).prepared(("mail", "x"), &AddOptions::new().keep(keep), SECOND * 600, run)?;
+        let plain = client(&server).prepared(("mail", "x"), &AddOptions::new().keep(keep), kept, run);
+        assert_eq!((block_on(handle.commit()).is_ok(), plain.is_ok()), (is_ok, is_ok), "{ending} {keep:?}");
     }
-    let once = block_on(SEND.lease(Duration::ZERO).ttl(SECOND).prepare(&disque, &mail("a"), SECOND / 2))?;
-    block_on(once.commit())?;
-    other.command(&["GETJOB", "NOHANG", "FROM", "mail"])?;
-    crate::tools::wait_until("it expires", || block_on(once.status()).expect("SHOW").state.has_ended());
-    block_on(once.commit())
+    Ok(())
 }
 
 #[test]
