@@ -125,12 +125,12 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 	s.server.ask("QCONF", "SET", "ruled", "retry", "2m", "ttl", "36h", "keep", "10m", "max-deliveries", 7)
 	ruled := NewTask[string, string]("ruled")
 	for want, job := range map[string]*Handle[string]{
-		"60 720 3600 5": enqueue(s, echo, ""),
-		"60 722 3600 5": enqueue(s, echo, "", Delay(2*time.Hour)),
-		"60 3 3600 5":   enqueue(s, echo, "", Delay(2*time.Hour), TTL(time.Hour)),
-		"60 1 3600 5":   enqueue(s, echo, "", Delay(10*time.Minute), TTL(time.Hour)),
-		"30 0 3600 5":   enqueue(s, echo, "", TTL(5*time.Minute)),
-		"60 723 3600 5": enqueue(s, echo, "", At(time.Now().Add(3*time.Hour))),
+		"60 720 3600 14": enqueue(s, echo, ""),
+		"60 722 3600 14": enqueue(s, echo, "", Delay(2*time.Hour)),
+		"60 3 3600 14":   enqueue(s, echo, "", Delay(2*time.Hour), TTL(time.Hour)),
+		"60 1 3600 14":   enqueue(s, echo, "", Delay(10*time.Minute), TTL(time.Hour)),
+		"30 0 3600 14":   enqueue(s, echo, "", TTL(5*time.Minute)),
+		"60 723 3600 14": enqueue(s, echo, "", At(time.Now().Add(3*time.Hour))),
 		"120 36 600 0":  enqueue(s, ruled, ""),
 		"9 2 30 3":      enqueue(s, ruled, "", Lease(9*time.Second), TTL(2*time.Hour), Keep(30*time.Second), MaxAttempts(3)),
 	} {
@@ -160,7 +160,8 @@ func TestALostReplyIsResentOnlyWhereThatAddsNoSecondJob(t *testing.T) {
 		want             error
 	}{
 		"generated":    {nil, 2, 3, nil},
-		"own":          {[]Option{Key("k")}, 1, 2, nil},
+		"own":          {[]Option{Key("k")}, 1, 1, ErrReplyLost},
+		"window":       {[]Option{Key("k"), Window(time.Hour)}, 1, 2, nil},
 		"always":       {nil, 9, 3, ErrReplyLost},
 		"at-most-once": {[]Option{Lease(0)}, 1, 1, ErrReplyLost},
 		"short-keep":   {[]Option{Keep(5 * time.Second)}, 1, 1, ErrReplyLost},

@@ -77,7 +77,7 @@ func TestAJobKnowsItsMaximumOfAttempts(t *testing.T) {
 	}
 	s.run(worker)
 	for want, job := range map[int]*Handle[int]{
-		5: enqueue(s, usual, 0),
+		14: enqueue(s, usual, 0),
 		7: enqueue(s, ruled, 0),
 		9: enqueue(s, three, 0, MaxAttempts(9)),
 		0: enqueue(s, three, 0, MaxAttempts(0)),

@@ -88,9 +88,6 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 		return false, nil
 	}
 	err = h.client.produce(ctx, h.timeout, func(ctx context.Context) error {
-		if err := h.checkTask(ctx); err != nil {
-			return err
-		}
 		count, err := h.client.ask(ctx, "CANCEL", h.id)
 		if isCancelled = count == int64(1); isCancelled || err != nil {
 			return err

@@ -64,7 +64,7 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 }
 
 // Find returns the handle of the job with this ID, as in another process than the one that has added it.
-// Its methods fail if the server shows that the job belongs to another task.
+// Status and Result fail if the server shows that the job belongs to another task.
 func (t *Task[Data, Result]) Find(client *Client, id string) *Handle[Result] {
 	return &Handle[Result]{client, id, t.settings.enqueueTimeout, t.queueAt(client)}
 }

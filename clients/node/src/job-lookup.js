@@ -163,4 +163,14 @@ async function send(cluster, id, options, deadline) {
   }
 }
 
-module.exports = { SERVER_WAIT, Unanswered, checkTask, history, latest, possiblyUnfinished, refuseOtherTask, show, showIfPermitted };
+module.exports = {
+  SERVER_WAIT,
+  Unanswered,
+  checkTask,
+  history,
+  latest,
+  possiblyUnfinished,
+  refuseOtherTask,
+  show,
+  showIfPermitted,
+};

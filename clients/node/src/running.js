@@ -75,7 +75,8 @@ class Running {
  * @param {Job} job
  */
 function throwIfCutShort(job) {
-  const aborted = job[STATE].controller?.signal.reason;
+  const controller = /** @type {AbortController | undefined} */ (job[STATE].controller);
+  const aborted = controller?.signal.reason;
   if (aborted?.reason === 'shutdown') throw aborted;
 }
 

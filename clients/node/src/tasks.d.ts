@@ -108,7 +108,7 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
   ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
-  /** The handle of a job that was enqueued earlier, by any process. Its methods reject if the server shows that the job belongs to another task. */
+  /** The handle of a job that was enqueued earlier, by any process. `status` and `result` reject if the server shows that it is another task's. */
   handle<Marker>(id: string): Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>;
   handle<Marker>(id: string): Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>;
 }

@@ -38,7 +38,10 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
       // Only its own node has a dead letter with one replica.
       await disque.setPolicy('one*', { replicate: 1 });
       for (const queue of ['one', 'all']) await disque.nack(await disque.add(queue, String(index)), { dead: true });
-      await eventually(async () => (await disque.length('one.dead')) && disque.length('all.dead'), 'they are dead');
+      await eventually(
+        async () => (await disque.command('QLEN', 'one.dead')) && disque.command('QLEN', 'all.dead'),
+        'they are dead',
+      );
     }
     // A dead letter is queued before its replicas are made.
     const first = client(t, nodes[0].address);
@@ -168,7 +171,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     const { address, disque } = await single(t);
     const id = await disque.add('q', 'x', { maxDeliveries: 1, backoff: 600_000 });
     const worker = new Worker(address, { grace: 0 }).handle('q', async (job) => {
-      if (job.attempt <= 2) throw new Snooze('busy', { delay: [10, -1][job.attempt - 1] });
+      if (job.additionalDeliveries < 2) throw new Snooze('busy', { delay: [10, -1][job.additionalDeliveries] });
       worker.stop();
       await once(job.signal, 'abort');
       job.signal.throwIfAborted();
@@ -217,7 +220,7 @@ describe('applications', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects((await failing.enqueue()).result(), JobFailed);
     await assert.rejects(disque.call('echo', 'not JSON'), JobFailed);
     const deliveries = async (queue) => (await disque.deadLetters(queue))[0].deliveries;
-    assert.deepEqual([await deliveries('failing'), await deliveries('echo')], [5, 1]);
+    assert.deepEqual([await deliveries('failing'), await deliveries('echo')], [14, 1]);
     const later = await echo.enqueue(1, { delay: 600_000 });
     await assert.rejects(later.result({ timeout: 1 }), TimedOut);
     await echo.handle(later.id).cancel();

@@ -4,12 +4,9 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
 import { GiveUp, Worker } from '../src/index.js';
-import { cluster, eventually } from './servers.js';
+import { cluster } from './servers.js';
 import { client, latch, single } from './setup.js';
 import { serve } from './workers.js';
-
-const wasOfferedTwice = (disque, { id }) =>
-  eventually(async () => (await disque.show(id))['additional-deliveries'] >= 2, 'the callback has waited');
 
 describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
   test('a callback runs once, when its members of any task have ended in any way', async (t) => {
@@ -30,7 +27,9 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
       ...(await disque.task('double').enqueueMany(Array(600).keys())),
       await disque.task('broken').enqueue(),
     ];
-    const callback = await disque.task('sum').enqueue('total', { after: members, maxAttempts: 1 });
+    const callback = await disque
+      .task('sum')
+      .enqueue('total', { after: members, onlyIfSucceeded: false, maxAttempts: 1 });
     await members
       .at(-1)
       .result()
@@ -44,7 +43,7 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
     const nodes = await cluster(t, 3);
     const worker = new Worker(nodes[0].address);
     const task = worker.task('q', (_, job) => job.batch.length);
-    const fanOut = worker.task('fan-out', () => task.successor(null, { after: [forgotten] }));
+    const fanOut = worker.task('fan-out', () => task.successor(null, { after: [forgotten], onlyIfSucceeded: false }));
     const forgotten = task.handle('D-00000000-AAAAAAAAAAAAAAAAAAAAAA-_-05a1');
     const chained = latch();
     worker.around(async (job, next) => (await next(), job.batch.length > 0 && chained.resolve(job.batch[0].id)));

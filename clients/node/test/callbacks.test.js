@@ -59,11 +59,12 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     const { address, disque } = await single(t);
     const { task, member } = setUp(t, address);
     const after = await member.enqueueMany([1, 2]);
+    const options = { after, onlyIfSucceeded: false };
     const callbacks = [
-      await task.enqueue(null, { after }),
-      await task.enqueue(null, { after, lease: 0 }),
-      ...(await task.enqueueMany([1, 2], { after })),
-      task.handle(await disque.chain(await disque.add('first', 'x'), task.successor(null, { after }))),
+      await task.enqueue(null, options),
+      await task.enqueue(null, { ...options, lease: 0 }),
+      ...(await task.enqueueMany([1, 2], options)),
+      task.handle(await disque.chain(await disque.add('first', 'x'), task.successor(null, options))),
     ];
     await disque.ack(after[0].id);
     for (const callback of callbacks)
@@ -109,14 +110,14 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     assert.equal((await task.handle(callbacks[0].id).result())[1], 'succeeded');
   });
 
-  test('with onlyIfSucceeded a callback gives up, and so do its dependents', async (t) => {
+  test('by default a callback gives up, and so do its dependents', async (t) => {
     const { address, disque } = await single(t);
     const { task, member } = setUp(t, address);
     const [[good, cancelled, dead], [unknown]] = [await member.enqueueMany([1, 2, 3]), forgotten(1)];
-    const enqueue = (...after) => task.enqueue(null, { after, onlyIfSucceeded: true });
+    const enqueue = (...after) => task.enqueue(null, { after });
     const [passing, failing] = [await enqueue(good), await enqueue(good, unknown, cancelled, dead)];
     const [unsure, dependent] = [await enqueue(good, unknown), await enqueue(passing, failing)];
-    const cleanup = await task.enqueue(null, { after: [failing] });
+    const cleanup = await task.enqueue(null, { after: [failing], onlyIfSucceeded: false });
     await disque.nack(dead.id, { dead: true });
     await disque.ack(good.id);
     await cancelled.cancel();
@@ -182,13 +183,13 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     // If a node needs more than a second for SHOW, the worker rightly waits after all, so the test tries again.
     await eventually(async () => {
       const before = waits;
-      const quick = await task.enqueue(null, { after: forgotten(3) });
+      const quick = await task.enqueue(null, { after: forgotten(3), onlyIfSucceeded: false });
       await eventually(async () => (await quick.status()).state === 'succeeded', 'the callback has run');
       waits = await commands(disque, 'waitjob');
       return waits === before + 1;
     }, 'a callback needs only one WAITJOB');
     const member = { queue: 'member', id: await elsewhere.add('member', 'x', { replicate: 1, keep: 60_000 }) };
-    const early = await task.enqueue(null, { after: [member, ...forgotten(1)] });
+    const early = await task.enqueue(null, { after: [member, ...forgotten(1)], onlyIfSucceeded: false });
     await disque.enqueue(early.id);
     await eventually(async () => (await commands(disque, 'waitjob')) > waits + 1, 'the worker waits for the member');
     await elsewhere.ack(member.id);

@@ -16,7 +16,7 @@ test('every node reports a cancellation as one', { timeout: 120_000 }, async (t)
     for (const [n, other] of unkept.entries()) {
       const { id } = await own.enqueue(null, { replicate: 1, key: `k${n}`, keep: 0 });
       assert.equal(await other.handle(id).cancel(), true);
-      await eventually(async () => (await clients[0].length('q')) === 0, 'its holder has ended it');
+      await eventually(async () => (await clients[0].command('QLEN', 'q')) === 0, 'its holder has ended it');
       assert.equal(await other.handle(id).cancel(), false);
     }
   });

@@ -182,7 +182,7 @@ describe('a worker', { concurrency: 4 }, () => {
     const finals = [];
     const last = worker.task('last', () => void finals.push('successor'));
     const outcomes = (_, jobs) => {
-      if (jobs[0].attempt > 1) return jobs.map(({ failures }) => failures);
+      if (jobs[0].attempt > 1 || jobs[0].additionalDeliveries > 0) return jobs.map(({ failures }) => failures);
       const retries = [fail(new Error()), new Snooze('', { delay: 0 }), new TryAgain('', { delay: 0 })];
       return [sleep(1, 'done'), last.successor(), new GiveUp('no'), new RangeError(), ...retries];
     };
@@ -228,7 +228,7 @@ describe('a worker', { concurrency: 4 }, () => {
         seen.push(jobs.map(({ failures }) => failures));
         if (ids(items).includes(37)) throw new Thrown();
       };
-      const handles = await task({ chunk: 64, giveUpOn: RangeError }, outcomes).enqueueMany(docs(200));
+      const handles = await task({ chunk: 64, giveUpOn: RangeError, maxAttempts: 5 }, outcomes).enqueueMany(docs(200));
       const errors = serve(t, worker);
       const states = await ends(handles);
       assert.deepEqual(
@@ -256,7 +256,7 @@ describe('a worker', { concurrency: 4 }, () => {
   test('a thrown Snooze applies to all, and shrinks nothing', async (t) => {
     const { worker, task, sizes } = await setUp(t);
     const outcomes = (_, jobs) =>
-      jobs[0].attempt === 1 ? fail(new Snooze('', { delay: 0 })) : jobs.map((job) => job.failures);
+      jobs[0].additionalDeliveries === 0 ? fail(new Snooze('', { delay: 0 })) : jobs.map((job) => job.failures);
     const handles = await task({ chunkWait: NEVER }, outcomes).enqueueMany(docs(10));
     serve(t, worker);
     assert.deepEqual([await results(handles), sizes()], [Array(10).fill(0), [10, 10]]);
@@ -408,7 +408,9 @@ describe('a worker', { concurrency: 4 }, () => {
     const [good, bad] = await index.enqueueMany(docs(2));
     const states = ({ batch }) => Promise.all(batch.map(async (member) => (await member.status()).state));
     const report = task({}, (_, jobs) => jobs.map(states), 'report');
-    const callbacks = await Promise.all([[good], [good, bad]].map((after) => report.enqueue({}, { after, onlyIfSucceeded: false })));
+    const callbacks = await Promise.all(
+      [[good], [good, bad]].map((after) => report.enqueue({}, { after, onlyIfSucceeded: false })),
+    );
     const refused = await report.enqueue({}, { after: [bad] });
     const barrier = index.handle(await worker.disque.add(index.queue, { $barrier: true }, { keep: 600_000 }));
     serve(t, worker);

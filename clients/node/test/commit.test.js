@@ -7,11 +7,15 @@ import { single } from './setup.js';
 
 test('the commit of an ended job is reported, and a repeated one is not', async (t) => {
   const { disque } = await single(t);
-  const warn = t.mock.method(process, 'emitWarning', () => {});
-  await disque.prepared('q', 'x', (id) => disque.wait(id), { prepared: 1000, ttl: 2000, keep: 60_000 });
-  assert.equal(warn.mock.callCount(), 1);
+  const ended = (reason) => (error) => error.name === 'CommitUnconfirmed' && error.cause.reason === reason;
+  const expiring = { prepared: 1000, ttl: 2000, keep: 60_000 };
+  await assert.rejects(
+    disque.prepared('q', 'x', (id) => disque.wait(id), expiring),
+    ended('expired'),
+  );
   await disque.prepared('q', 'x', (id) => disque.enqueue(id));
-  assert.equal(warn.mock.callCount(), 1);
-  await disque.prepared('q', 'x', (id) => disque.cancel(id));
-  assert.equal(warn.mock.callCount(), 2);
+  await assert.rejects(
+    disque.prepared('q', 'x', (id) => disque.cancel(id)),
+    ended('unknown'),
+  );
 });

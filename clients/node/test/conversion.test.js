@@ -263,14 +263,14 @@ test('the reader learns why a result was not stored', async (t) => {
   assert.equal(await disque.call('q', {}, { json: true }), undefined);
 });
 
-test('a job with an unknown field runs without it after the deploy window', async (t) => {
+test('a job with an unknown field becomes a dead letter after the deploy window', async (t) => {
   const { address, disque } = await single(t);
   const worker = new Worker(address, { deployWindow: 1000 });
-  worker.task('q', (data, job) => [data, job.additionalDeliveries > 0], { schema: z.object({}) });
+  worker.task('q', () => 'ran', { schema: z.object({}) });
   serve(t, worker);
   const [newer, data] = [disque.task('q', { schema: z.object({ to: z.string() }) }), { to: 'a' }];
   const handles = [...(await newer.enqueueMany([data])), await newer.enqueue(data, { key: 'k', after: [] })];
-  for (const handle of handles) assert.deepEqual(await handle.result(), [{}, true]);
+  for (const handle of handles) await assert.rejects(handle.result(), { name: 'JobFailed', message: /would drop.*to/ });
 });
 
 test('a transform applies once, and may rename or remove fields', async (t) => {

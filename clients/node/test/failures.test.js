@@ -71,7 +71,7 @@ describe('failures', { concurrency: true, timeout: 60_000 }, () => {
     await assert.rejects(disque.call('cancelled', 'x'), { name: 'JobFailed', reason: 'cancelled' });
     await assert.rejects(disque.call('nobody', 'x', { ttl: 1000 }), { name: 'JobFailed', reason: 'expired' });
     assert.equal(await disque.call('silent', 'x'), undefined);
-    assert.equal(await disque.call('nobody', 'x', { timeout: 10 }), undefined);
+    await assert.rejects(disque.call('nobody', 'x', { timeout: 10 }), { name: 'TimedOut' });
     await stop();
   });
 

@@ -93,7 +93,7 @@ describe('beside RC1', { concurrency: true, timeout: 60_000 }, () => {
 
   test('a status is unsupported, and a callback runs', async (t) => {
     const { callback, member, endOf } = await setUp(t);
-    const handle = await callback.enqueue(null, { after: [member] });
+    const handle = await callback.enqueue(null, { after: [member], onlyIfSucceeded: false });
     await assert.rejects(handle.status(), Unsupported);
     assert.equal(await endOf(handle), 'acknowledged');
   });

@@ -62,7 +62,7 @@ test('the worker warns of a lost policy before its first job', async (t) => {
 test('a Retry-After of 0 uses up no attempt', async (t) => {
   const { disque, worker } = await setUp(t);
   const run = async (_, job) => {
-    if (job.attempt > 1) return job.failures;
+    if (job.additionalDeliveries > 0) return job.failures;
     await disque.pauseFor(job.queue, 0);
     throw new Snooze('rate limited', { delay: 0 });
   };

@@ -305,7 +305,7 @@ test('successors, callbacks and final hooks', async (t) => {
     await task('sync', partitionOf).enqueue(null, { partition: 'a' }),
     await fails.enqueue(null, { partition: 'b' }),
   ];
-  const callback = await report.enqueue(null, { partition: 'c', after });
+  const callback = await report.enqueue(null, { partition: 'c', after, onlyIfSucceeded: false });
   await first.enqueue(null, { partition: 'd' });
   serve(t, worker);
   assert.deepEqual(await callback.result(), ['c', 'sync/a', 'a', 'failed']);

@@ -11,7 +11,7 @@ import { start } from './servers.js';
 const SECRET = 'hunter2';
 const hidesSecret = (value) => !inspect(value, { depth: null, showHidden: true }).includes(SECRET);
 
-for (const url of ['http://:PW@h', 'disque://user:PW', 'disque://:PW', ' disques://:PW@h', 'disque+tls://:PW@h']) {
+for (const url of ['http://:PW@h', 'disque://user:PW', 'disque://:PW', 'disques://:PW@h/1', 'disque+tls://:PW@h']) {
   test(`'${url}' is refused without quoting the password`, () => {
     assert.throws(
       () => new Disque(url.replace('PW', SECRET)),

@@ -91,7 +91,7 @@ export const literal: { state: 'ok' } = await (
   await worker.task<number, { state: 'ok' }>('literal', () => ({ state: 'ok' }), {}).enqueue(1)
 ).result();
 await worker.task<number>('explicit', (number, job: Job) => void [number.toFixed(), job], { lease: null }).enqueue(1);
-const handle: TaskHandle<number> = { id: 'D-1', result: async () => 1, cancel: async () => {} };
+const handle: TaskHandle<number> = { id: 'D-1', result: async () => 1, cancel: async () => true };
 export const double: Task<string, number> = {
   queue: 'q',
   enqueue: async () => handle,
@@ -180,20 +180,11 @@ export async function outboxes(pool: Pool) {
   await outbox.enqueue(client, ship, { order: 17 }, { prepared: 1 });
 }
 
-export async function cancelling(real: import('../src/index.js').JobHandle): Promise<void> {
-  const isCancelled = await real.cancel({ discard: true });
-  const double: typeof real = { ...real, cancel: async () => {} };
-  const later: () => Promise<void> = () => double.cancel();
-  if (isCancelled && !(await real.cancel())) await later();
-  return real.cancel();
-}
-
-export function cancellingWithoutResult(handle: import('../src/index.js').JobHandle): Promise<void | void[]>[] {
-  const cancel = () => handle.cancel();
-  const wrapper: typeof handle = { ...handle, cancel: (options) => handle.cancel(options) };
-  const one: Promise<void>[] = [cancel(), wrapper.cancel().catch(() => {}), handle.cancel().finally(() => {})];
-  const all: Promise<void[]> = Promise.all([handle].map((each) => each.cancel()));
-  return [...one, all];
+export async function cancelling(real: import('../src/index.js').JobHandle): Promise<boolean> {
+  const double: typeof real = { ...real, cancel: async () => false };
+  // @ts-expect-error A double says whether it has cancelled, too.
+  void ({ ...real, cancel: async () => {} } satisfies typeof real);
+  return (await real.cancel({ discard: true })) || double.cancel();
 }
 
 // Only a partitioned task names its queues, with or without a schema or its code.

@@ -114,20 +114,20 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     );
   });
 
-  test('snoozes raise the attempt, but are no failures', async (t) => {
+  test('a snooze is neither an attempt nor a failure', async (t) => {
     const worker = new Worker((await single(t)).address);
     const seen = [];
     const task = worker.task('q', async (_, job) => {
       seen.push([job.attempt, job.failures, (await task.handle(job.id).status()).attempt]);
-      if (job.attempt < 4) throw job.attempt === 2 ? new Error('no') : new Snooze('busy', { delay: 0 });
+      if (seen.length < 4) throw seen.length === 2 ? new Error('no') : new Snooze('busy', { delay: 0 });
     });
     serve(t, worker);
     await (await task.enqueue()).result();
     assert.deepEqual(seen, [
       [1, 0, 1],
-      [2, 0, 1],
-      [3, 1, 2],
-      [4, 1, 2],
+      [1, 0, 1],
+      [2, 1, 2],
+      [2, 1, 2],
     ]);
   });
 
@@ -302,7 +302,7 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     serve(t, worker);
     const task = disque.task('q', { maxAttempts: 1 });
     const misfit = await task.enqueue('text');
-    const callback = await task.enqueue(1, { after: [misfit] });
+    const callback = await task.enqueue(1, { after: [misfit], onlyIfSucceeded: false });
     await eventually(async () => /^NeedsNewerWorker/.test((await misfit.status()).error), 'it waits');
     await reaches(callback, 'delayed');
     await misfit.cancel();
@@ -332,7 +332,7 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
       (await disque.wait(ids)).map(({ reason }) => reason),
       Array(6).fill('dead'),
     );
-    assert.deepEqual(Object.fromEntries(runs), { raw: 1, 'own 3': 3, remote: 1, 'own 5': 5, default: 5, policy: 7 });
+    assert.deepEqual(Object.fromEntries(runs), { raw: 1, 'own 3': 3, remote: 1, 'own 5': 5, default: 14, policy: 7 });
   });
 
   test("a task's backoff and lease hold for other producers", async (t) => {

@@ -33,10 +33,10 @@ test('failover verifies an IP address against the name of the seed', async (t) =
     async () => String(await disque.command('INFO', 'cluster')).includes('reachable_nodes:1'),
     'the nodes meet',
   );
-  await disque.length('q');
+  await disque.command('QLEN', 'q');
   await first.kill();
   await disque.add('q', 'x', { replicate: 1 });
-  assert.equal(await client(t, `localhost:${second.port}`, { tls }).length('q'), 1);
+  assert.equal(await client(t, `localhost:${second.port}`, { tls }).command('QLEN', 'q'), 1);
 });
 
 test('certificates are verified in both directions', async (t) => {

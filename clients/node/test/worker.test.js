@@ -108,7 +108,7 @@ test('what is not done in time is given back', async (t) => {
   worker.stop();
   await run;
   const [job] = await disque.fetch('q');
-  assert.deepEqual([job.nacks, job.attempt], [0, 2]);
+  assert.deepEqual([job.nacks, job.attempt], [0, 1]);
   letGo();
 });
 

@@ -76,8 +76,8 @@ class Threads(WorkerTest):
 
         @self.worker.on("q")
         async def handle(job):
-            if job.attempt <= 2:
-                raise disque.Snooze(delay=[0.01, -1][job.attempt - 1])
+            if job.additional_deliveries < 2:
+                raise disque.Snooze(delay=[0.01, -1][job.additional_deliveries])
             started.set()
             await job.cancellation.wait_async()
             job.cancellation.check()

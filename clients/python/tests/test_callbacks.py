@@ -76,7 +76,7 @@ class Callbacks(WorkerTest):
 
     def test_the_server_holds_a_callback_however_it_is_enqueued(self):
         members = self.member.enqueue_many([(), ()])
-        task = self.report.after(members)
+        task = self.report.after(members, only_if_succeeded=False)
         callbacks = [
             task.enqueue(),
             task.using(lease=0).enqueue(),
@@ -87,7 +87,7 @@ class Callbacks(WorkerTest):
         ]
         self.start()
         self.disque.ack(members[0].id)
-        self.assertEqual({each.status() for each in callbacks}, {disque.TaskStatus("waiting")})
+        self.assertEqual({each.status() for each in callbacks}, {disque.TaskStatus("delayed")})
         members[1].cancel()
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])
@@ -101,10 +101,10 @@ class Callbacks(WorkerTest):
         self.enter(mock.patch.multiple("disque._client._after", MAX_MEMBERS=2, MAX_MEMBERS_PER_COMMAND=3))
         self.enter(mock.patch("disque._tasks._batches.CHUNK", 2))
         member, forgotten = self.member.enqueue(), self.member.handle(FORGOTTEN)
-        task = self.report.after([member, forgotten])
+        task = self.report.after([member, forgotten], only_if_succeeded=False)
         at_the_limit, *callbacks = [
             task.enqueue(),
-            task.after([self.member.handle(FORGOTTEN.replace("A", "B"))]).enqueue(),
+            task.after([self.member.handle(FORGOTTEN.replace("A", "B"))], only_if_succeeded=False).enqueue(),
             *task.enqueue_many([(), ()]),
             task.using(group="g", attributes={"disque-after": "server"}).enqueue(),
             task.using(attributes={f"a{n}": "b" for n in range(16)}).enqueue(),
@@ -130,15 +130,15 @@ class Callbacks(WorkerTest):
         self.start()
         self.assert_polls_until_the_end(self.report.handle(callbacks[0].id), member)
 
-    def test_only_if_succeeded_gives_up_and_so_do_its_dependents(self):
+    def test_by_default_a_callback_gives_up_and_so_do_its_dependents(self):
         good, cancelled, dead = self.member.enqueue_many([(), (), ()])
         forgotten = self.member.handle(FORGOTTEN)
 
         def after(*members):
-            return self.report.using(max_attempts=5).after(members, only_if_succeeded=True).enqueue()
+            return self.report.using(max_attempts=5).after(members).enqueue()
 
         passing, failing, unsure = after(good), after(good, forgotten, cancelled, dead), after(good, forgotten)
-        dependent, cleanup = after(passing, failing), self.report.after([failing]).enqueue()
+        dependent, cleanup = after(passing, failing), self.report.after([failing], only_if_succeeded=False).enqueue()
         self.start()
         self.disque.nack(dead.id, dead=True)
         self.disque.ack(good.id)
@@ -164,11 +164,11 @@ class InACluster(WorkerTest):
         self.nodes = self.cluster()
         self.disque = self.client(self.nodes[0])
         self.worker = disque.Worker(self.nodes[0].address)
-        self.report = self.worker.task(queue="report")(lambda: disque.current_job().attempt)
+        self.report = self.worker.task(queue="report")(lambda: disque.current_job().additional_deliveries + 1)
         self.forgotten = [self.report.handle(f"D-00000000-{n:024}-0001") for n in range(3)]
 
     def test_forgotten_members_need_no_long_wait(self):
-        callback = self.report.after(self.forgotten).enqueue()
+        callback = self.report.after(self.forgotten, only_if_succeeded=False).enqueue()
         with mock.patch("disque._core.Core.wait", autospec=True, side_effect=disque._core.Core.wait) as wait:
             self.start()
             eventually(lambda: callback.status().is_finished, "it has run")
@@ -179,7 +179,7 @@ class InACluster(WorkerTest):
         self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
         elsewhere = self.client(self.nodes[1])
         member = self.report.handle(elsewhere.add("member", "x", replicate=1))
-        callback = self.report.after([self.forgotten[0], member, self.forgotten[1]]).enqueue()
+        callback = self.report.after([self.forgotten[0], member, self.forgotten[1]], only_if_succeeded=False).enqueue()
         self.disque.enqueue(callback.id)
         self.start()
         eventually(lambda: self.disque.show(callback.id)["additional-deliveries"] > 0, "it is put off")

@@ -140,7 +140,7 @@ class Control(ServerTest):
         server.kill()
         self.assertRaises(connection.recoverable_connection_errors, connection.drain_events, timeout=PATIENCE)
         server.start()
-        eventually(lambda: self.client(server).length(ANNOUNCEMENTS), "it is announced again")
+        eventually(lambda: self.client(server).command("QLEN", ANNOUNCEMENTS), "it is announced again")
         self.broadcast(server, "ping")
         eventually(lambda: connection.transport.control.waiting, "the command has arrived")
         connection.drain_events(timeout=PATIENCE)

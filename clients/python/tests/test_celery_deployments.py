@@ -29,7 +29,7 @@ class LoadBalancer(CeleryTest):
         for node in self.nodes:
             client = self.client(node)
             client.nack(client.add("q", node.address, replicate=3), dead=True)
-            eventually(lambda client=client: client.length("q.dead"), "it is dead")
+            eventually(lambda client=client: client.command("QLEN", "q.dead"), "it is dead")
         # A dead letter is queued before its replicas are made.
         scan = ("JSCAN", "BUSYLOOP", "QUEUE", "q.dead", "STATE", "active", "STATE", "queued")
         clients = [self.client(node) for node in self.nodes]
@@ -52,7 +52,7 @@ class LoadBalancer(CeleryTest):
             for client in clients:
                 client.command("QPURGE", "kombu.bindings/x")
             connection.transport.bindings.announce_soon()
-            eventually(lambda: all(client.length("kombu.bindings/x") for client in clients), "all have it")
+            eventually(lambda: all(client.command("QLEN", "kombu.bindings/x") for client in clients), "all have it")
 
 
 class OneServer(CeleryTest):
@@ -185,7 +185,7 @@ def long():
             node.kill()
         node.start()
         [job] = client.fetch("q", timeout=PATIENCE)
-        self.assertEqual((job.id, job.nacks, client.length("q")), (left, 0, 0))
+        self.assertEqual((job.id, job.nacks, client.command("QLEN", "q")), (left, 0, 0))
 
 
 class Cluster(CeleryTest):
@@ -211,7 +211,7 @@ class Cluster(CeleryTest):
             kombu.Queue("q", kombu.Exchange("x", "fanout"), auto_delete=True)(connection).declare()
             returning.command("CLUSTER", "LEAVING", "no")
             announce = connection.transport.bindings.announce_soon
-            eventually(lambda: announce() or returning.length("kombu.bindings/x"), "it has the binding")
+            eventually(lambda: announce() or returning.command("QLEN", "kombu.bindings/x"), "it has the binding")
 
     def test_the_size_of_a_queue_covers_all_nodes(self):
         nodes = self.cluster()

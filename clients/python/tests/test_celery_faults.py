@@ -259,7 +259,7 @@ class Backend(CeleryTest):
         with ThreadPoolExecutor(6) as threads:
             list(threads.map(finish, range(6)))
         # QLEN GLOBAL would fail if a node were silent for a second.
-        self.assertEqual(sum(self.client(node).length("celery") for node in nodes), 1)
+        self.assertEqual(sum(self.client(node).command("QLEN", "celery") for node in nodes), 1)
         with apps[0].connection() as connection:
             self.assertEqual(connection.SimpleQueue("celery").get(timeout=PATIENCE).payload[0], [list(range(size))])
 

@@ -259,7 +259,8 @@ class Threads(ChunkTest):
         def outcomes(docs):
             errors = [disque.GiveUp("no"), KeyError(), OSError(), disque.Snooze(delay=0), disque.TryAgain(delay=0)]
             first, jobs = ["done", last.successor(1), *errors], disque.current_jobs()
-            return [first[doc.id] if job.attempt == 1 else job.failures for doc, job in zip(docs, jobs, strict=True)]
+            pairs = zip(docs, jobs, strict=True)
+            return [job.failures if job.nacks or job.additional_deliveries else first[doc.id] for doc, job in pairs]
 
         hook = lambda fields, error: finals.append((fields["id"], type(error)))  # noqa: E731
         handles = self.task(outcomes, give_up_on=KeyError, on_final_failure=hook).enqueue_many(docs(7))
@@ -310,7 +311,7 @@ class Threads(ChunkTest):
         self.with_slots(1)
         for queue, error in (("a", OSError()), ("b", disque.GiveUp()), ("c", KeyError())):  # noqa: B007
             failures, sizes = [], []
-            handles = self.task(outcomes, queue, chunk=64, give_up_on=KeyError).enqueue_many(docs(200))
+            handles = self.task(outcomes, queue, chunk=64, give_up_on=KeyError, max_attempts=5).enqueue_many(docs(200))
             stop = self.start()
             states = self.await_ends(handles)
             stop()
@@ -333,7 +334,7 @@ class Threads(ChunkTest):
 
     def test_a_raised_snooze_applies_to_all_and_shrinks_nothing(self):
         def outcomes(docs):
-            if disque.current_job().attempt == 1:
+            if not disque.current_job().additional_deliveries:
                 self.disque.pause_for(disque.current_job().queue, 0.01)
                 raise disque.Snooze(delay=0)
             return [job.failures for job in disque.current_jobs()]

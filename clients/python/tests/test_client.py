@@ -82,7 +82,7 @@ class Blocking(unittest.TestCase):
         worker.start()
         self.assertEqual(self.disque.call("sums", "1 2"), b"3")
         worker.join()
-        self.assertIsNone(self.disque.call("sums", "nobody", timeout=0.05))
+        self.assertRaises(TimeoutError, self.disque.call, "sums", "nobody", timeout=0.05)
 
     def test_a_call_fails_if_its_job_is_lost(self) -> None:
         with ThreadPoolExecutor() as threads, disque.Disque(self.server.address, rounds=20) as caller:

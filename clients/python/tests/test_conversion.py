@@ -238,14 +238,15 @@ class Threads(WorkerTest):
         body = '{"charge": {"cents": 5, "more": 1}}'
         self.assertEqual(self.disque.call("pay", body, ttl=7 * 86_400, max_deliveries=3), b"5")
 
-    def test_a_typed_job_with_more_fields_runs_after_the_deploy_window(self):
+    def test_a_typed_job_with_more_fields_fails_after_the_deploy_window(self):
         self.task(Charge, self.worker)
         self.start()
         newer, tip = self.task(Tip), Tip(cents=5, waiter="a")
         handles = [newer.enqueue(tip), *newer.enqueue_many([(tip,)]), newer.using(key="k").after([]).enqueue(tip)]
         eventually(lambda: all("field 'waiter'" in (each.status().error or "") for each in handles), "they wait")
         self.worker.deploy_window = 0.001
-        self.assertEqual([each.result(PATIENCE) for each in handles], [5, 5, 5])
+        for each in handles:
+            self.assertRaisesRegex(disque.JobFailed, "field 'waiter'", each.result, PATIENCE)
 
     def test_a_result_is_filtered_or_replaced_with_the_reason(self):
         class User(BaseModel):

@@ -235,7 +235,9 @@ class Backend(WorkerTest):
         started = mock.Mock()
         signals.worker_started.connect(receiver := lambda **details: started(details["backend"].alias))
         self.addCleanup(signals.worker_started.disconnect, receiver)
-        callback = disque.django.after([fail.enqueue(), price.enqueue(ID)], summarize).enqueue()
+        callback = disque.django.after(
+            [fail.enqueue(), price.enqueue(ID)], summarize, only_if_succeeded=False
+        ).enqueue()
         self.start()
         self.assertEqual(finished(callback).return_value, ["FAILED", "SUCCESSFUL"])
         eventually(self.disque.schedules, "the schedule is set")

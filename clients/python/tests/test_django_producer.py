@@ -101,7 +101,7 @@ class Transactions(BackendTest):
             self.assertRaises(TypeError, echo.enqueue, object())
             self.assertEqual((self.disque.queue("default"), announced), (None, []))
         self.assertEqual((self.disque.length("default"), announced), (2, [each.id for each in results]))
-        self.assertEqual((self.backend.status(results[2].id).state, results[2].status), ("waiting", "READY"))
+        self.assertEqual((self.backend.status(results[2].id).state, results[2].status), ("delayed", "READY"))
         self.assertIs(type(results[0]), TaskResult)
         self.start()
         self.assertEqual(finished(results[2]).return_value, [[1], 2])

@@ -215,7 +215,7 @@ class RetriesOfGroups(Failures):
     def test_a_snooze_in_a_group_uses_up_no_attempt(self):
         @self.worker.task(max_attempts=1)
         async def waits():
-            if disque.current_job().attempt < 3:
+            if disque.current_job().additional_deliveries < 2:
                 await in_task_group(disque.Snooze(delay=0.01))()
 
         self.start()

@@ -46,9 +46,10 @@ class Blocking(ServerTest):
         self.assertRaises(ValueError, self.disque.prepared("q", "x", key="k").__enter__)
 
     def test_commit_of_an_ended_job_is_reported(self):
-        with self.assertLogs("disque"), self.disque.prepared("q", "x", check_after=1, ttl=2, keep=60) as id:
+        has_expired = self.assertRaisesRegex(disque.CommitUnconfirmed, r"\(expired\), so add it again")
+        with has_expired, self.disque.prepared("q", "x", check_after=1, ttl=2, keep=60) as id:
             self.disque.wait(id, timeout=PATIENCE)
-        with self.assertLogs("disque"), self.disque.prepared("q", "x") as id:
+        with self.assertRaises(disque.CommitUnconfirmed), self.disque.prepared("q", "x") as id:
             self.disque.cancel(id)
         with self.assertNoLogs("disque"), self.disque.prepared("q", "x") as id:
             self.disque.enqueue(id)

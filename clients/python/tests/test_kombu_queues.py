@@ -45,7 +45,7 @@ class DeleteIfEmpty(KombuTest):
         queue = self.declare(here)
         queue.delete(if_empty=True)
         queue.exchange.delete()
-        self.assertEqual(self.client(nodes[1]).length("q"), 1)
+        self.assertEqual(self.client(nodes[1]).command("QLEN", "q"), 1)
         self.assertTrue(self.is_bound(queue))
         eventually(lambda: queue.queue_declare(passive=True).message_count == 1, "the other node is counted")
 

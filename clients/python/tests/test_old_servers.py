@@ -90,7 +90,7 @@ class BesideRc1(Relayed):
         self.enter(mock.patch("disque._client._after.MAX_MEMBERS", 0))
         self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
         members = [self.failed_member(), self.member.handle(FORGOTTEN), last := self.member.enqueue()]
-        handle = self.callback.after(members).enqueue()
+        handle = self.callback.after(members, only_if_succeeded=False).enqueue()
         self.start()
         self.assert_waits(handle)
         self.disque.ack(last.id)

@@ -78,7 +78,7 @@ class Threads(WorkerTest):
 
     def test_a_retry_after_of_0_uses_up_no_attempt(self):
         def run():
-            if (job := disque.current_job()).attempt == 1:
+            if (job := disque.current_job()).additional_deliveries == 0:
                 self.disque.pause_for(job.queue, 0)
                 raise disque.Snooze(delay=0)
             return job.failures

@@ -306,7 +306,7 @@ class Threads(WorkerTest):
             return [partition(), done.queue, done.result() == {2}, failed.status().state]
 
         members = [self.task(double).using(partition="a").enqueue(1), fails.using(partition="b").enqueue()]
-        callback = self.task(report, "report").using(partition="c").after(members).enqueue()
+        callback = self.task(report, "report").using(partition="c").after(members, only_if_succeeded=False).enqueue()
         first.using(partition="d").enqueue()
         self.start()
         self.assertEqual(callback.result(PATIENCE), ["c", "sync/a", True, "failed"])

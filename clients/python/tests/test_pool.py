@@ -106,7 +106,7 @@ class FrozenNode(ServerTest):
         # Not earlier, or a stall of the node would move the client to another.
         client._core.pool.reply_timeout = 1
         nodes[0].process.send_signal(signal.SIGSTOP)
-        self.assertEqual(client.length("q"), 0)
+        self.assertIsNone(client.queue("q"))
         client.add("q", "x", replicate=1)
 
     def test_a_lease_survives_a_node_that_forwards_its_renewal_to_a_frozen_holder(self):

@@ -92,7 +92,7 @@ class Threads(ServerTest):
         # The client asks as early as ever whether the node is alive, but waits longer for the answer.
         self.enter(mock.patch("disque._connection._pool.SILENCE", 2 * PATIENCE))
         self.assertRaisesRegex(disque.NotEnoughCopies, "Timeout", self.enqueue, task.using(enqueue_timeout=2))
-        self.assertEqual(observer.length("q"), 1)
+        self.assertEqual(observer.command("QLEN", "q"), 1)
 
     def test_a_task_whose_reply_is_lost_has_one_job(self):
         node = self.server()
@@ -212,7 +212,7 @@ class CutOffNode(ServerTest):
             self.client(self.nodes[0]).add("q", "{}", timeout=1)
             disque.Worker(self.address).task(queue="q", enqueue_timeout=1)(lambda: None).enqueue()
             asyncio.run(aio.Worker(self.address).task(queue="q", enqueue_timeout=1)(lambda: None).aenqueue())
-            self.assertEqual(self.client(self.nodes[0]).length("q"), 0)
+            self.assertEqual(self.client(self.nodes[0]).command("QLEN", "q"), 0)
             worker, done = disque.Worker(self.address, threads=2), threading.Semaphore(0)
             worker.on("q")(lambda job: done.release())
             thread = threading.Thread(target=worker.run)
@@ -230,4 +230,4 @@ class CutOffNode(ServerTest):
         client = self.client(self.nodes[0])
         self.assertRaises(disque.NotEnoughCopies, client.add, "q", "x", timeout=0.1)
         client.add("q", "x", replicate=1)
-        self.assertEqual(self.client(self.nodes[0]).length("q"), 1)
+        self.assertEqual(self.client(self.nodes[0]).command("QLEN", "q"), 1)

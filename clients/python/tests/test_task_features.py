@@ -221,12 +221,12 @@ class Threads(WorkerTest):
         def task():
             job = disque.current_job()
             seen.append((job.attempt, job.failures, task.handle(job.id).status().attempt))
-            if job.attempt < 4:
-                raise (disque.TryAgain if job.attempt == 2 else disque.Snooze)(delay=0)
+            if len(seen) < 4:
+                raise (disque.TryAgain if len(seen) == 2 else disque.Snooze)(delay=0)
 
         self.start()
         task.enqueue().result(PATIENCE)
-        self.assertEqual(seen, [(1, 0, 1), (2, 0, 1), (3, 1, 2), (4, 1, 2)])
+        self.assertEqual(seen, [(1, 0, 1), (1, 0, 1), (2, 1, 2), (2, 1, 2)])
 
     def test_a_task_sees_the_id_of_its_handle(self):
         task = self.worker.task(queue="q")(lambda: disque.current_job().id)
@@ -351,11 +351,11 @@ class Threads(WorkerTest):
             return [label, *(each.status().state for each in disque.current_batch())]
 
         batch = [slow.enqueue(), quick.enqueue(0), quick.enqueue(1), quick.handle("D-00000000-" + "A" * 24 + "-0001")]
-        callback = finish.after(batch).enqueue("done")
+        callback = finish.after(batch, only_if_succeeded=False).enqueue("done")
         self.start()
         self.addCleanup(release.set)
         batch[2].result(PATIENCE)
-        self.assertEqual(callback.status().state, "waiting")
+        self.assertEqual(callback.status().state, "delayed")
         release.set()
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])

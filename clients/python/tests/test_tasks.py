@@ -128,7 +128,7 @@ class Threads(WorkerTest):
         with self.assertRaises(disque.JobFailed) as failure:
             divide.enqueue(0).result(PATIENCE)
         [letter] = self.disque.dead_letters("divide")
-        self.assertEqual((failure.exception.reason, letter.deliveries, json.loads(letter.body)), ("dead", 5, {"a": 0}))
+        self.assertEqual((failure.exception.reason, letter.deliveries, json.loads(letter.body)), ("dead", 14, {"a": 0}))
         self.assertIn("return 1 / a", letter.last_error)
 
     def test_a_busy_task_starves_no_other(self):

@@ -123,7 +123,7 @@ class Threads(unittest.TestCase):
             begun.wait()
             self.worker.stop()
             [job] = self.disque.fetch("q", timeout=PATIENCE)
-        self.assertEqual((job.nacks, job.attempt), (0, 2))
+        self.assertEqual((job.nacks, job.attempt), (0, 1))
 
     def test_a_wrong_password_ends_it(self) -> None:
         locked = Server("--requirepass", "sekret")

@@ -79,7 +79,7 @@ impl<R> Handle<R> {
             capture.set_state(self.id(), State::Cancelled);
             return Ok(capture.state(self.id()) == State::Cancelled);
         }
-        Ok(is_cancelled(&self.call_checked(cancel_latest).await?))
+        Ok(is_cancelled(&self.call(cancel_latest).await?))
     }
 
     /// Cancels the job, or deletes its dead letter if it has failed, so that no redrive runs it. Returns false if there
@@ -87,7 +87,7 @@ impl<R> Handle<R> {
     pub async fn discard(&self) -> Result<bool, Error> {
         match self.disque.shared.capture {
             Some(_) => self.cancel().await,
-            None => self.call_checked(discard_latest).await,
+            None => self.call(discard_latest).await,
         }
     }
 
@@ -111,19 +111,6 @@ impl<R> Handle<R> {
 
     fn task_to_check(&self) -> Option<String> {
         self.is_unchecked.then(|| self.job.queue.clone())
-    }
-
-    /// Like [`Handle::call`], but first refuses the job of another task.
-    async fn call_checked<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&mut Client, &JobId) -> Result<T, client::Error> + Send + 'static,
-    ) -> Result<T, Error> {
-        let task = self.task_to_check();
-        self.call(move |client, id| {
-            task.map_or(Ok(()), |task| lookup::check_task(client, id, &task))?;
-            work(client, id)
-        })
-        .await
     }
 
     async fn call<T: Send + 'static>(
@@ -186,8 +173,8 @@ impl<R> Handle<R> {
 
     /// Waits for the job's end, and looks it up after the timeout.
     async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
-        if self.is_unchecked {
-            self.call_checked(|_, _| Ok(())).await?;
+        if let Some(task) = self.task_to_check() {
+            self.call(move |client, id| lookup::check_task(client, id, &task)).await?;
         }
         Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
             Ok(Some(end)) => end,

@@ -104,8 +104,8 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Returns the handle of a job of this task. Its methods fail with [`Invalid`](client::Error::Invalid) if the server
-    /// shows that the job belongs to another task.
+    /// Returns the handle of a job of this task. Its status and its result fail with
+    /// [`Invalid`](client::Error::Invalid) if the server shows that the job belongs to another task.
     pub fn handle(self, disque: &Disque, id: JobId) -> Handle<R> {
         let mut handle = self.own_handle(disque, id);
         handle.is_unchecked = true;

@@ -41,7 +41,9 @@ CASES = {
     "waiting": lambda: divide.enqueue(1, divisor=10),
     "succeeded": lambda: finished(divide.using(queue_name="served").enqueue(1, divisor=10).id),
     "failed": lambda: finished(divide.using(queue_name="served").enqueue(1, divisor=0).id),
-    "callback": lambda: disque.django.after([divide.enqueue(1, divisor=10)], report, only_if_succeeded=False).enqueue("größe ✓"),
+    "callback": lambda: disque.django.after([divide.enqueue(1, divisor=10)], report, only_if_succeeded=False).enqueue(
+        "größe ✓"
+    ),
     "after a success": lambda: disque.django.after(
         [divide.enqueue(1, divisor=10)], report, only_if_succeeded=True
     ).enqueue("größe ✓"),

@@ -142,7 +142,6 @@ class TaskHandle {
   async cancel(options) {
     refuseUnknown(options, ['signal', 'discard']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
-    if (this.#task !== undefined) await lookup.checkTask(this.#disque[CLUSTER], this.id, this.#task, deadline);
     const latest = await this.#cancelLatest(deadline);
     if (isCancelled(latest)) return true;
     if (!(options?.discard && isJobId(this.id))) return false;
@@ -197,7 +196,10 @@ class TaskHandle {
     for (; ; await sleep(OUTAGE_PAUSE, signal)) {
       try {
         if (this.#task !== undefined) await lookup.checkTask(this.#disque[CLUSTER], id, this.#task, deadline);
-        return await this.#disque.wait(id, withCall({ timeout: Math.max(0, until - performance.now()), signal }, { deadline }));
+        return await this.#disque.wait(
+          id,
+          withCall({ timeout: Math.max(0, until - performance.now()), signal }, { deadline }),
+        );
       } catch (error) {
         const left = until - performance.now() - OUTAGE_PAUSE;
         if (!isOutage(error) || !(left > 0) || signal?.aborted) throw error;

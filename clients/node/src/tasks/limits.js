@@ -6,7 +6,14 @@
 const { deliveryNumber } = require('../attempts.js');
 const { CLUSTER, POLICIES, STATE } = require('../internal.js');
 const { fields } = require('../replies.js');
-const { DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, boundsOf, isDefaultBackoff } = require('./options.js');
+const {
+  DEFAULT_ATTEMPTS,
+  DEFAULT_BACKOFF,
+  EARLIER_ATTEMPTS,
+  OWN_OPTIONS,
+  boundsOf,
+  isDefaultBackoff,
+} = require('./options.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque

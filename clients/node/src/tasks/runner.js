@@ -194,8 +194,7 @@ class TaskRunner {
     }
     if (!(returned instanceof Then)) return result;
     const prepare = /** @type {any} */ (returned)[PREPARE];
-    const ofGroup =
-      prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job) } : {};
+    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job) } : {};
     return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
   }
 

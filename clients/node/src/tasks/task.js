@@ -283,7 +283,8 @@ class Task {
     if (!barrier) return groups.add(name, ownQueue);
     const other = [...groups.of(name), predecessor?.queue ?? ownQueue].find((queue) => queue !== ownQueue);
     const advice = 'enqueue it with { after: handles } instead, or give each task its own group';
-    if (other) throw new TypeError(`a barrier of ${this.queue} would not wait for the jobs of its group in ${other}: ${advice}`);
+    if (other)
+      throw new TypeError(`a barrier of ${this.queue} would not wait for the jobs of its group in ${other}: ${advice}`);
   }
 }
 

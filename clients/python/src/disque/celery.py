@@ -409,7 +409,7 @@ class Channel(virtual.Channel):
     def _size(self, queue: str) -> int:
         # Remote control and replies declare such queues all the time, and must not wait for a frozen node.
         if queue in self._transport.transient:
-            return sum(map(self.disque.length, self.control.server_names(queue)))
+            return sum(_celery_queues.local_length(self.disque, name) for name in self.control.server_names(queue))
         return _celery_queues.length(self.disque, self.prefix + queue)
 
     def _purge(self, queue: str) -> int:

@@ -118,7 +118,7 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self._capture._cancel(self.id, discard=discard)
         client = self._producer.blocking()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept, task=self._task)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
         with deadline(self._timeout):
             return client._run(cancelling)
 
@@ -127,7 +127,7 @@ class TaskHandle(Generic[R_co]):
         if self._capture:
             return self.cancel(discard=discard)
         client = self._producer.asyncio()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept, task=self._task)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
         with deadline(self._timeout):
             return await client._run(cancelling)
 

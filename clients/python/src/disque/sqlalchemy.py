@@ -135,7 +135,7 @@ class Outbox:
         with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
             if sending.attributes:
                 options["attributes"] = sending.attributes
-            yield {"queue": task.queue, "job": _format.encode(task.queue, task._wrap(body), options)}
+            yield {"queue": task.queue, "job": _format.encode(task.queue, body, options)}
 
     def _flush(self, driver: Driver) -> Call[None]:
         if capture := _capture.active:

@@ -165,7 +165,7 @@ class Task(Generic[P, R_co]):
     def handle(self, id: str) -> TaskHandle[R_co]:
         """Return the handle of a job that any process has enqueued. It does not check that the job exists.
 
-        Its methods raise `ValueError` if the server shows that the job belongs to another task.
+        Its status and its result raise `ValueError` if the server shows that the job belongs to another task.
         """
         handle = self._handle(id)
         handle._task = self._own_queue
@@ -256,7 +256,7 @@ class Task(Generic[P, R_co]):
             return self._signature.bind(*given.args, **given.kwargs)
 
     def _known_arguments(self, job: Job, error: UnknownField) -> inspect.BoundArguments:
-        """Return the arguments without their unknown fields, if it is a plain job. It blocks while it asks the server."""
+        """Return the arguments of a plain job without their unknown fields. It blocks while it asks the server."""
         self._allow_unknown_field(job, error)
         return self._arguments(job, "load-known")
 

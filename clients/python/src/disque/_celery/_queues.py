@@ -27,6 +27,11 @@ def length(disque: Disque, queue: str) -> int:
     return int(reply[0])
 
 
+def local_length(disque: Disque, queue: str) -> int:
+    """How many messages wait on the node in use."""
+    return int(disque._run(disque._core.command(["QLEN", queue], repeatable=True)))
+
+
 def purge(disque: Disque, queue: str) -> int:
     """Cancel the messages that no worker has. A partial result is raised once all states have been tried."""
     count = 0

@@ -40,7 +40,9 @@ def parse(text: str) -> list[Url]:
             username, password = "", username
         location, _, query = rest.partition("?")
         login = unquote(username) or None, unquote(password) if at else None
-        urls.append(Url(scheme.lower(), *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials))))
+        urls.append(
+            Url(scheme.lower(), *login, location, query, is_ambiguous=bool(_NO_CREDENTIALS.search(credentials)))
+        )
     return urls
 
 

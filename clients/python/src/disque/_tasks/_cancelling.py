@@ -16,9 +16,8 @@ from ..errors import OUTAGES
 LOOK_SECONDS = 0.5
 
 
-def cancel(core: Core, id: str, *, discard: bool, is_kept: bool, task: str | None) -> Call[bool]:
+def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
     """Return whether the job is now cancelled, or its dead letter was deleted."""
-    yield from _lookup.check_task(core, id, task)
     latest = yield from _cancel_latest(core, id, is_kept=is_kept)
     if latest.reason == "cancelled":
         return True

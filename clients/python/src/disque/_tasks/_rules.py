@@ -73,7 +73,9 @@ class TaskRules:
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
             return Verdict(is_final=not (yield from _reaches_server_limit(core, job, shown)))
-        backoff = None if OWN_OPTIONS in job.attributes else self._backoff(shown, (yield from core.policies.of(job.queue)))
+        backoff = (
+            None if OWN_OPTIONS in job.attributes else self._backoff(shown, (yield from core.policies.of(job.queue)))
+        )
         if backoff is None:
             return Verdict(False)
         first, longest = backoff
