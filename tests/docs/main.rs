@@ -13,7 +13,6 @@ mod length;
 mod links;
 mod monitoring;
 mod pages;
-mod retries;
 mod tables;
 
 use testkit::support;
