@@ -97,7 +97,7 @@ class Declarations(unittest.TestCase):
         with capture() as captured:
             self.assertRaisesRegex(TypeError, "one item by position", index.enqueue, id=1)
             self.assertRaisesRegex(TypeError, "give enqueue_many a list", index.enqueue, docs(2))
-            self.assertRaisesRegex(TypeError, "must have fields", index.enqueue, None)
+            self.assertRaisesRegex(TypeError, "a None that its annotation excludes", index.enqueue, None)
             self.assertRaisesRegex(TypeError, "does not fit", index.enqueue, 7)
             self.assertRaisesRegex(TypeError, "lacks the field 'id'", insert.enqueue, {})
             self.assertRaisesRegex(TypeError, "unexpected field 'x'", insert.enqueue, {"id": 1, "x": 2})

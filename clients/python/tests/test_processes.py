@@ -83,7 +83,7 @@ class Threads(WorkerTest):
         self.command(grace=0)
         first = self.enqueue("pid").result(PATIENCE)
         with self.assertRaisesRegex(disque.JobFailed, "time-limit"):
-            self.enqueue("hang").result(PATIENCE)
+            self.enqueue("hang", max_attempts=2).result(PATIENCE)
         [letter] = self.disque.dead_letters("hang")
         self.assertEqual([each.reason for each in self.disque.history(letter.id)], ["JobAborted: time-limit"] * 2)
         self.assertNotEqual(self.enqueue("pid").result(PATIENCE), first)

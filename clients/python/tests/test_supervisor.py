@@ -73,7 +73,7 @@ class Command(WorkerTest):
 
     def test_a_frozen_process_is_killed(self):
         self.command()
-        self.assertRaisesRegex(disque.JobFailed, "time-limit", self.enqueue("freeze").result, PATIENCE)
+        self.assertRaisesRegex(disque.JobFailed, "time-limit", self.enqueue("freeze", max_attempts=1).result, PATIENCE)
 
     def test_the_applications_logging_and_signal_handlers_work(self):
         code = """

@@ -49,7 +49,7 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):
         _chunks.check_lease(task.options)
         return cast("ChunkedTask[Item, R_co]", task)
 
-    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = False) -> ChunkedTask[Item, R_co]:
+    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = True) -> ChunkedTask[Item, R_co]:
         """Like `Task.after`. The function gets the handles with `current_batch(job)`."""
         return cast("ChunkedTask[Item, R_co]", super().after(batch, only_if_succeeded=only_if_succeeded))
 
