@@ -43,7 +43,7 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 		if a.policy, err = a.client.policy(ctx, a.queue); err != nil {
 			return err
 		}
-		a.settings = a.withDefaults(a.policy)
+		a.settings = a.withDefaults(a.policy, &a.client.dialer.versions)
 		var added []any
 		if a.isBatch {
 			added, err = a.sendMany(ctx)

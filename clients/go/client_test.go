@@ -125,21 +125,22 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 	s.server.ask("QCONF", "SET", "ruled", "retry", "2m", "ttl", "36h", "keep", "10m", "max-deliveries", 7)
 	ruled := NewTask[string, string]("ruled")
 	for want, job := range map[string]*Handle[string]{
-		"60 720 3600 14": enqueue(s, echo, ""),
-		"60 722 3600 14": enqueue(s, echo, "", Delay(2*time.Hour)),
-		"60 3 3600 14":   enqueue(s, echo, "", Delay(2*time.Hour), TTL(time.Hour)),
-		"60 1 3600 14":   enqueue(s, echo, "", Delay(10*time.Minute), TTL(time.Hour)),
-		"30 0 3600 14":   enqueue(s, echo, "", TTL(5*time.Minute)),
-		"60 723 3600 14": enqueue(s, echo, "", At(time.Now().Add(3*time.Hour))),
-		"120 36 600 0":  enqueue(s, ruled, ""),
-		"9 2 30 3":      enqueue(s, ruled, "", Lease(9*time.Second), TTL(2*time.Hour), Keep(30*time.Second), MaxAttempts(3)),
+		"60 none 3600 14": enqueue(s, echo, ""),
+		"60 none 60 14":   enqueue(s, echo, "", Delay(2*time.Hour), Keep(time.Minute)),
+		"60 3 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(time.Hour)),
+		"60 7 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(5*time.Hour)),
+		"30 0 3600 14":    enqueue(s, echo, "", TTL(5*time.Minute)),
+		"60 4 3600 14":    enqueue(s, echo, "", At(time.Now().Add(3*time.Hour)), TTL(time.Hour)),
+		"120 36 600 0":    enqueue(s, ruled, ""),
+		"9 2 30 3":        enqueue(s, ruled, "", Lease(9*time.Second), TTL(2*time.Hour), Keep(30*time.Second), MaxAttempts(3)),
 	} {
 		shown := s.server.show(job.ID())
-		hours := math.Round(float64(shown.number("ttl")) / 3600)
-		check(t, "lease, hours of TTL, keep and attempts", fmt.Sprint(shown["retry"], hours, shown["keep"], shown.number("max-deliveries")), want)
+		var hours any = math.Round(float64(shown.number("ttl")) / 3600)
+		if shown.number("ttl") > 1<<30 {
+			hours = "none"
+		}
+		check(t, "lease, hours of TTL, keep and attempts", fmt.Sprintf("%v %v %v %v", shown["retry"], hours, shown["keep"], shown.number("max-deliveries")), want)
 	}
-	enqueue(s, echo, "", Delay(50*time.Minute), TTL(time.Hour))
-	check(t, "warnings", strings.Count(s.log.String(), "expires soon after it is due"), 1)
 
 	options := []Option{Key("k"), Window(time.Hour), Priority(-3), Group("g"), Replicate(1), Sync(), Backoff(time.Second, time.Minute)}
 	first := enqueue(s, echo, "a", options...)

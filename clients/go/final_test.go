@@ -78,11 +78,11 @@ func TestAJobKnowsItsMaximumOfAttempts(t *testing.T) {
 	s.run(worker)
 	for want, job := range map[int]*Handle[int]{
 		14: enqueue(s, usual, 0),
-		7: enqueue(s, ruled, 0),
-		9: enqueue(s, three, 0, MaxAttempts(9)),
-		0: enqueue(s, three, 0, MaxAttempts(0)),
-		1: enqueue(s, three, 0, Lease(0)),
-		3: three.Find(s.client, text(s.server.ask("ADDJOB", "three", "0", 0, "KEEP", 60))),
+		7:  enqueue(s, ruled, 0),
+		9:  enqueue(s, three, 0, MaxAttempts(9)),
+		0:  enqueue(s, three, 0, MaxAttempts(0)),
+		1:  enqueue(s, three, 0, Lease(0)),
+		3:  three.Find(s.client, text(s.server.ask("ADDJOB", "three", "0", 0, "KEEP", 60))),
 	} {
 		check(t, "attempts", must(job.Result(s.ctx)), want)
 	}

@@ -17,7 +17,8 @@ const (
 	defaultGrace          = 30 * time.Second
 	defaultKeep           = time.Hour
 	defaultLease          = time.Minute
-	defaultTTL            = 30 * day
+	// oldServerTTL is sent to a server of 0.12.0, where a job without a TTL would expire after a day.
+	oldServerTTL = 30 * day
 )
 
 // earlierAttempts is the default that queued jobs of 0.12.0 have. They have no default backoff.
@@ -175,7 +176,7 @@ func Lease(lease time.Duration) Option {
 	return Option{"Lease", forJobs, checkDuration(lease), func(s *settings) { s.lease = &lease }}
 }
 
-// TTL is the time after which an unfinished job is deleted, 30 days by default. It includes a shorter [Delay].
+// TTL is how long after it is due an unfinished job is deleted. There is none by default.
 func TTL(ttl time.Duration) Option {
 	err := errors.Join(checkDuration(ttl), require(ttl != 0, "it must be above 0"))
 	return Option{"TTL", forJobs, err, func(s *settings) { s.ttl = &ttl }}

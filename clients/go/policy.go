@@ -2,6 +2,7 @@ package disque
 
 import (
 	"context"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -70,7 +71,7 @@ func (p policy) duration(option *time.Duration, field string, fallback time.Dura
 }
 
 // withDefaults fills in the options that neither the application nor the queue's policy has set.
-func (s settings) withDefaults(policy policy) settings {
+func (s settings) withDefaults(policy policy, versions *versionCheck) settings {
 	if s.maxAttempts == nil && !policy.has("max-deliveries") {
 		s.maxAttempts = new(defaultAttempts)
 	}
@@ -80,14 +81,18 @@ func (s settings) withDefaults(policy policy) settings {
 	if s.keep == nil && !policy.has("keep") {
 		s.keep = new(defaultKeep)
 	}
-	ttl := policy.duration(s.ttl, "ttl", defaultTTL)
 	if s.lease == nil && !policy.has("retry") {
+		s.lease = new(defaultLease)
 		// With a short TTL, the job would expire before a lease of a minute has ended.
-		s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+		if ttl := policy.duration(s.ttl, "ttl", 0); ttl > 0 {
+			s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+		}
 	}
 	// The server counts a TTL from the command.
-	if s.ttl == nil && !policy.has("ttl") || s.ttl != nil && ttl <= s.delay {
-		s.ttl = new(s.delay + ttl)
+	if s.ttl != nil {
+		s.ttl = new(s.delay + min(*s.ttl, math.MaxInt64-s.delay))
+	} else if !policy.has("ttl") && versions.needsTTL() {
+		s.ttl = new(s.delay + oldServerTTL)
 	}
 	// The server runs a job at most once only if it has one replica.
 	if s.lease != nil && *s.lease == 0 && s.replicas == 0 {

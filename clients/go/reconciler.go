@@ -256,7 +256,7 @@ func (r *reconciler) setOne(ctx context.Context, wanted *schedule, found fields)
 	if err != nil {
 		return err
 	}
-	name, words := wanted.name, wanted.words(wanted.job.withDefaults(policy))
+	name, words := wanted.name, wanted.words(wanted.job.withDefaults(policy, &r.client.dialer.versions))
 	if found == nil && r.paused[name] {
 		r.toPause[name] = true
 	}

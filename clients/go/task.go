@@ -101,9 +101,6 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		}
 		add.data = append(add.data, encoded)
 	}
-	if ttl := chosen.ttl; ttl != nil && *ttl/2 < chosen.delay && chosen.delay < *ttl {
-		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", add.task)
-	}
 	return add, nil
 }
 

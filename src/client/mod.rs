@@ -344,7 +344,10 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     let naming = config.name.as_ref().map(|name| vec!["CLIENT", "SETNAME", name]);
     let requests = Vec::from_iter(std::iter::once(vec!["HELLO", "2"]).chain(naming));
     match session.request_many(&requests, config.connect_timeout) {
-        Ok(replies) => version::warn_if_old(session.address(), &replies[0]),
+        Ok(replies) => {
+            version::warn_if_old(session.address(), &replies[0]);
+            config.topology.record_version(session.address(), &replies[0]);
+        }
         Err(lost) => return Err(attempt_failed(config, session.address(), lost.to_string())),
     }
     let mut current = Current { session, greeting, greeted: Instant::now(), registration: None };

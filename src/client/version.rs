@@ -1,4 +1,4 @@
-//! Says once per process if a server is too old for this client.
+//! Reads the version of a server, and says once per process if a server is too old for this client.
 
 use std::io::Write as _;
 use std::sync::Once;
@@ -8,11 +8,13 @@ use super::{Fields, Reply};
 
 /// The major and minor version of the oldest server that this client supports.
 const OLDEST: [u64; 2] = [0, 12];
+/// Before this version, a job without a TTL expires after a day.
+const FIRST_WITHOUT_TTL: [u64; 2] = [0, 13];
 
 /// Writes a warning to standard error if a node's reply to `HELLO 2` shows that it is too old.
 pub(super) fn warn_if_old(node: &Address, hello: &Reply) {
     static WARNING: Once = Once::new();
-    if let Some(version) = old_version(hello) {
+    if let Some(version) = version_before(OLDEST, hello) {
         WARNING.call_once(|| {
             let text = "but this package needs 0.12.0 or later; upgrade the server";
             _ = writeln!(std::io::stderr(), "disque: the server at {node} runs version {version}, {text}");
@@ -20,13 +22,17 @@ pub(super) fn warn_if_old(node: &Address, hello: &Reply) {
     }
 }
 
-fn old_version(hello: &Reply) -> Option<String> {
+pub(super) fn needs_ttl(hello: &Reply) -> bool {
+    version_before(FIRST_WITHOUT_TTL, hello).is_some()
+}
+
+fn version_before(first: [u64; 2], hello: &Reply) -> Option<String> {
     if let Reply::Error(text) = hello {
         return text.starts_with(b"ERR wrong number of arguments").then(|| "1.0-rc1".to_owned());
     }
     let version = Fields::from_reply(hello)?.text("version")?;
     let numbers: Vec<u64> = version.split('.').take(2).map(str::parse).collect::<Result<_, _>>().ok()?;
-    (numbers[..] < OLDEST[..]).then_some(version)
+    (numbers[..] < first[..]).then_some(version)
 }
 
 #[cfg(test)]
@@ -38,9 +44,9 @@ mod tests {
         let hello =
             |version: &str| Reply::Array(["version", version].map(|word| Reply::Text(word.into())).into());
         for (version, is_old) in [("0.9.0", true), ("0.11.0", true), ("0.12.0", false), ("1.0.0", false)] {
-            assert_eq!(old_version(&hello(version)).is_some(), is_old, "{version}");
+            assert_eq!(version_before(OLDEST, &hello(version)).is_some(), is_old, "{version}");
         }
-        let refusal = |text: &str| old_version(&Reply::Error(text.into()));
+        let refusal = |text: &str| version_before(OLDEST, &Reply::Error(text.into()));
         assert_eq!(refusal("ERR wrong number of arguments for 'hello' command").as_deref(), Some("1.0-rc1"));
         assert_eq!(refusal("NOPERM no"), None);
     }

@@ -73,10 +73,21 @@ class Cluster {
     const tls = typeof options.tls === 'object' && options.tls ? given(options.tls) : {};
     if (options.tls) validateTls(tls);
     const seeds = addresses(nodes).map((seed) => ({ ...seed, tls: seed.tls || Boolean(options.tls) }));
-    this.#settings = { connectTimeout, replyTimeout, poolSize, tls, seedHosts: seeds.map(({ host }) => host) };
+    this.#settings = {
+      connectTimeout,
+      replyTimeout,
+      poolSize,
+      tls,
+      seedHosts: seeds.map(({ host }) => host),
+      nodesNeedingTtl: new Set(),
+    };
     this.#router = new Router(seeds, this.#settings, options, this.#calls);
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
     this.#raw = new RawCommands(positive('poolSize', poolSize));
+  }
+
+  get needsTtl() {
+    return this.#settings.nodesNeedingTtl.size > 0;
   }
 
   get replyTimeout() {

@@ -21,6 +21,7 @@ const { tlsOptions } = require('./tls.js');
  * @property {number} poolSize
  * @property {import('./tls.js').TlsOptions} tls
  * @property {string[]} seedHosts
+ * @property {Set<string>} nodesNeedingTtl The nodes that let a job without a TTL expire, as 0.12.0 does.
  * @property {string} [name] For CLIENT SETNAME.
  */
 
@@ -105,7 +106,7 @@ class Connection {
     this.#client = template.duplicate(/** @type {any} */ (options));
     // During the handshake the same error also rejects connect().
     this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
-    this.greeting = this.#handshake(`${host}:${port}`, connectTimeout, settings.name);
+    this.greeting = this.#handshake(`${host}:${port}`, connectTimeout, settings);
     this.greeting.catch(() => {});
   }
 
@@ -117,14 +118,14 @@ class Connection {
   /**
    * @param {string} node
    * @param {number} timeout
-   * @param {string} [name]
+   * @param {Settings} settings
    */
-  async #handshake(node, timeout, name) {
+  async #handshake(node, timeout, { name, nodesNeedingTtl }) {
     try {
       const hello = this.#connect().then(() => {
         // A refusal of the name does no harm.
         if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
-        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node);
+        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node, nodesNeedingTtl);
         return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
       });
       const reply = await this.#track(hello, timeout);

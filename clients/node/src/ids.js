@@ -33,7 +33,7 @@ function deadLetterId(id) {
 /** An ID ends with the minutes of its TTL, rounded to odd or even, up to 45 days. @param {string} id */
 const ttlMinutes = (id) => Number.parseInt(id.slice(-4), 16);
 
-/** Whether the TTL is above the server's default of a day. @param {string} id */
+/** Whether the job has no TTL, or one above a day. @param {string} id */
 const hasLongTtl = (id) => ttlMinutes(id) > 24 * 60 + 1;
 
 module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId, ttlMinutes };

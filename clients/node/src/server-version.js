@@ -1,4 +1,4 @@
-// Warns of a server that is too old for this package.
+// Reads the version of a server, and warns of one that is too old for this package.
 
 'use strict';
 
@@ -6,27 +6,30 @@ const { warnOnce } = require('./options.js');
 const { fields } = require('./replies.js');
 
 const OLDEST = '0.12.0';
+/** Before this version, a job without a TTL expires after a day. */
+const FIRST_WITHOUT_TTL = '0.13.0';
 
 /**
  * A process warns only once.
  *
  * @param {Promise<any>} hello The reply to `HELLO 2`.
  * @param {string} node
+ * @param {Set<string>} nodesNeedingTtl Is updated.
  */
-async function checkVersion(hello, node) {
-  const version = await hello.then(outdatedVersion, (error) =>
+function checkVersion(hello, node, nodesNeedingTtl) {
+  /** @type {(version: string | undefined, isRc1?: boolean) => void} */
+  const note = (version, isRc1 = false) => {
+    const isBefore = (/** @type {string} */ other) =>
+      isRc1 || (version ?? other).localeCompare(other, 'en', { numeric: true }) < 0;
+    nodesNeedingTtl[isBefore(FIRST_WITHOUT_TTL) ? 'add' : 'delete'](node);
+    const text = `the server at ${node} runs version ${version}, but this package needs ${OLDEST} or later; upgrade the server`;
+    if (isBefore(OLDEST)) warnOnce('DISQUE_OLD_SERVER', text, 'old server');
+  };
+  hello.then(
+    (reply) => note(Array.isArray(reply) ? fields(reply)?.version : undefined),
     // The HELLO of Disque 1.0-rc1 takes no arguments.
-    /wrong number of arguments/.test(error?.message) ? '1.0-rc1' : undefined,
+    (error) => /wrong number of arguments/.test(error?.message) && note('1.0-rc1', true),
   );
-  if (!version) return;
-  const text = `the server at ${node} runs version ${version}, but this package needs ${OLDEST} or later; upgrade the server`;
-  warnOnce('DISQUE_OLD_SERVER', text, 'old server');
-}
-
-/** @param {unknown} reply */
-function outdatedVersion(reply) {
-  const version = String((Array.isArray(reply) && fields(reply)?.version) || OLDEST);
-  return version.localeCompare(OLDEST, 'en', { numeric: true }) < 0 ? version : undefined;
 }
 
 module.exports = { checkVersion };

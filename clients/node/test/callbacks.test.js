@@ -135,12 +135,12 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
   });
 
-  test('only the default TTL outlasts the members', async (t) => {
+  test('a callback has no TTL unless it names one', async (t) => {
     const { disque } = await single(t);
     const [task, day] = [disque.task('report'), 86_400_000];
     const after = [await task.enqueue(null, { delay: 10 * day })];
     const days = async ({ id }) => Math.round((await disque.show(id)).ttl / 86_400);
-    assert.equal(await days(await task.enqueue(null, { after })), 70);
+    assert.ok((await days(await task.enqueue(null, { after }))) > 10_000);
     assert.equal(await days(await task.enqueue(null, { after, ttl: day })), 1);
   });
 

@@ -16,17 +16,20 @@ const fail = () => Promise.reject(new RangeError('no'));
 const reaches = (handle, state) =>
   eventually(async () => (await handle.status()).state === state, `the job is ${state}`);
 
+/** A job without a TTL shows one of decades. */
+const ttlIn = (unit, { ttl }) => (ttl > 2 ** 30 ? null : Math.round(ttl / unit));
+
 describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
-  test('a task waits for 30 days after it is due, unless it has a ttl', async (t) => {
+  test('a task has no ttl unless it names one, which counts from when it is due', async (t) => {
     const { disque } = await single(t);
     const task = disque.task('q');
-    const days = async (id) => Math.round(((await disque.show(id)).ttl * 1000) / DAY);
+    const days = async (id) => ttlIn(86_400, await disque.show(id));
     const cases = [
-      [{}, 30],
-      [{ delay: 40 * DAY }, 70],
-      [{ at: new Date(Date.now() + 40 * DAY) }, 70],
-      [{ ttl: 3 * DAY, delay: DAY }, 3],
-      [{ ttl: null }, 1],
+      [{}, null],
+      [{ delay: 40 * DAY }, null],
+      [{ at: new Date(Date.now() + 40 * DAY) }, null],
+      [{ ttl: 3 * DAY, delay: DAY }, 4],
+      [{ ttl: null }, null],
     ];
     for (const [options, expected] of cases) {
       assert.equal(await days((await task.enqueue(1, options)).id), expected);
@@ -38,19 +41,19 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     }
   });
 
-  test("the default lease and TTL give way to the queue's policy and to a short TTL", async (t) => {
+  test("the default lease gives way to the queue's policy and to a short TTL", async (t) => {
     const { disque } = await single(t);
     const settings = async (queue, options) => {
-      const { retry, ttl } = await disque.show((await disque.task(queue).enqueue(1, options)).id);
-      return [retry, Math.round(ttl / 3600)];
+      const shown = await disque.show((await disque.task(queue).enqueue(1, options)).id);
+      return [shown.retry, ttlIn(3600, shown)];
     };
-    assert.deepEqual(await settings('q'), [60, 720]);
-    assert.deepEqual(await settings('q', { lease: 7000 }), [7, 720]);
+    assert.deepEqual(await settings('q'), [60, null]);
+    assert.deepEqual(await settings('q', { lease: 7000 }), [7, null]);
     assert.deepEqual(await settings('q', { ttl: 20_000 }), [2, 0]);
     for (const [policy, expected] of [
       [{ ttl: '90d' }, [60, 2160]],
       [{ ttl: '1m30s' }, [9, 0]],
-      [{ retry: 0 }, [0, 720]],
+      [{ retry: 0 }, [0, null]],
     ]) {
       await disque.deletePolicy('q*');
       await disque.setPolicy('q*', policy);

@@ -10,8 +10,8 @@ use Generator;
 /**
  * Adds many jobs to one queue, all or none: it stores them as prepared jobs, and then commits them with ENQUEUE.
  *
- * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and the server ends them
- * when their status checks stay unanswered.
+ * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and stay until someone
+ * cancels them or a TTL ends.
  *
  * @internal
  */

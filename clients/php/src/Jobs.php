@@ -15,6 +15,8 @@ use Throwable;
  */
 final class Jobs
 {
+    /** For a server of 0.12.0, where a job without a TTL would expire after a day. */
+    private const OLD_SERVER_TTL = 30 * 86400;
     /** The least delay of a copy until its NACK sets the real one. A worker that got it earlier would lose it again. */
     private const HOLD_SECONDS = 30;
     /** The least delay of a job that returns to the front of its queue, so that workers reach the jobs behind it. */
@@ -182,7 +184,8 @@ final class Jobs
     {
         $maxDeliveries = $this->maxDeliveries > 0 ? $this->maxDeliveries + $extraDeliveries : 0;
         $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
-        $options = [...$options, 'TTL', self::duration($this->settings->ttl + max(0, $delay))];
+        $ttl = $this->settings->ttl ?? ($this->connection->needsTtl() ? self::OLD_SERVER_TTL : null);
+        $options = $ttl === null ? $options : [...$options, 'TTL', self::duration($ttl + max(0, $delay))];
         return $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
     }
 

@@ -26,7 +26,8 @@ final class Settings
     public readonly string $path;
     /** @var array<string, string> PHP's SSL context options */
     public readonly array $tls;
-    public readonly float $ttl;
+    /** Seconds that a job lives after it is due, or null for no limit. */
+    public readonly ?float $ttl;
     public readonly float $probeTimeout;
     /** The start of every queue's name on the server. */
     public readonly string $prefix;
@@ -46,7 +47,7 @@ final class Settings
         $options = array_replace($options, ...array_column($urls, 'query'));
         // Environment variables that are unset or empty arrive as null or an empty string.
         $this->options = array_filter($options, fn (mixed $value): bool => $value !== null && $value !== '');
-        $this->ttl = $this->seconds('ttl', 30 * 86400, 1);
+        $this->ttl = isset($this->options['ttl']) ? $this->seconds('ttl', 0, 1) : null;
         $this->probeTimeout = $this->seconds('probe_timeout', 0.25, 0.001);
         $this->deadline = isset($this->options['deadline']) ? $this->seconds('deadline', 0, 0.1) : null;
         // The name `prefix` is taken: a Laravel connection may have kept it from SQS.

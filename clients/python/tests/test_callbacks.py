@@ -92,10 +92,11 @@ class Callbacks(WorkerTest):
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])
 
-    def test_only_the_default_ttl_outlasts_the_members(self):
+    def test_a_callback_has_no_ttl_unless_it_names_one(self):
         task = self.report.after([self.member.using(delay=10 * 86_400).enqueue()])
         callbacks = [task.enqueue(), task.using(ttl=86_400).enqueue()]
-        self.assertEqual([round(self.disque.show(each.id)["ttl"] / 86_400) for each in callbacks], [70, 1])
+        endless, named = (round(self.disque.show(each.id)["ttl"] / 86_400) for each in callbacks)
+        self.assertEqual((endless > 10_000, named), (True, 1))
 
     def test_a_worker_waits_where_the_server_cannot(self):
         self.enter(mock.patch.multiple("disque._client._after", MAX_MEMBERS=2, MAX_MEMBERS_PER_COMMAND=3))

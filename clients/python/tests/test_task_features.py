@@ -125,14 +125,15 @@ class WithoutAServer(ServerTest):
 class Producers(WorkerTest):
     def test_defaults_give_way_to_the_task_and_to_its_queue(self):
         def settings(id):
-            return round(self.disque.show(id)["ttl"] / 86_400), self.disque.show(id)["retry"]
+            shown = self.disque.show(id)  # A job without a TTL shows one of decades.
+            return None if shown["ttl"] > 2**30 else round(shown["ttl"] / 86_400), shown["retry"]
 
         task, limited, brief = (self.worker.task(queue=queue)(lambda: None) for queue in ("q", "limited", "brief"))
         self.disque.set_policy("limited", ttl="2d", retry=7)
         self.disque.set_policy("brief", ttl=90)
         variants = [task, task.using(delay=40 * DAY), task.using(ttl=3 * DAY), task.using(ttl=None, lease=None)]
         variants += [task.using(ttl=50), limited, brief]
-        expected = [(30, 60), (70, 60), (3, 60), (1, 300), (0, 5), (2, 7), (0, 9)]
+        expected = [(None, 60), (None, 60), (3, 60), (None, 300), (0, 5), (2, 7), (0, 9)]
         self.assertEqual([settings(each.enqueue().id) for each in variants], expected)
         successors = [self.disque.chain(task.enqueue().id, each.successor()) for each in variants]
         self.assertEqual([settings(id) for id in successors], expected)

@@ -3,6 +3,7 @@
 //!
 //! All of this needs SHOW. Without it, the server's own limits apply.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use super::adding::RESEND_PREFIX;
@@ -18,8 +19,8 @@ const NEEDS_NEWER_WORKER: &str = "NeedsNewerWorker: since ";
 /// The bounds of the pause before such a job is offered again.
 const DEPLOY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const DEPLOY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The server's default TTL, in seconds.
-const PLAIN_TTL: i64 = 86_400;
+/// In seconds, the TTLs above the default of 0.12.0. SHOW gives a job without a TTL more.
+const LONG_TTL: Range<i64> = 86_401..1 << 30;
 const NO_LIMIT: u64 = u64::MAX;
 
 /// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
@@ -130,15 +131,18 @@ fn backoff((first, longest): (Duration, Duration), job: &Job) -> Duration {
 /// This wants clear signs, since a plain job would otherwise be kept from running.
 pub(super) fn was_enqueued_as_task(client: &mut Client, job: &Job, node: &Peer) -> bool {
     show(client, job, node).is_none_or(|shown| {
-        let signs =
-            [shown.get("max-deliveries").is_some(), shown.get("keep").is_some(), has_long_ttl(&shown)];
-        shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
-            || signs.into_iter().filter(|sign| *sign).count() > 1
+        let has = |field| shown.get(field).is_some();
+        let signs = [has("max-deliveries") || has("backoff"), has("keep"), has_long_ttl(&shown)];
+        has_generated_key(&shown) || signs.into_iter().filter(|sign| *sign).count() > 1
     })
 }
 
 fn has_long_ttl(shown: &Fields) -> bool {
-    shown.number("ttl") > Some(PLAIN_TTL)
+    shown.number("ttl").is_some_and(|ttl| LONG_TTL.contains(&ttl))
+}
+
+fn has_generated_key(shown: &Fields) -> bool {
+    shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
 }
 
 /// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only
@@ -163,7 +167,10 @@ pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Lea
     };
     // A job that no task has enqueued comes from no newer version of that task.
     let is_plain = record.is_some_and(|Record { shown, has_queue_limit, .. }| {
-        !has_queue_limit && shown.get("max-deliveries").is_none() && !has_long_ttl(&shown)
+        !has_queue_limit
+            && shown.get("max-deliveries").is_none()
+            && !has_long_ttl(&shown)
+            && !has_generated_key(&shown)
     });
     if is_plain || waited >= run.deploy_window || !job.id().is_at_least_once() {
         return Failure::from(why).for_good();

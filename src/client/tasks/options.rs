@@ -2,7 +2,7 @@
 //! defaults here.
 
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::callbacks::Member;
@@ -18,8 +18,8 @@ pub(super) const DEFAULT_BACKOFF: (Duration, Duration) = (Duration::from_secs(1)
 /// The default that queued jobs of 0.12.0 have. They have no default backoff.
 pub(super) const EARLIER_ATTEMPTS: u32 = 5;
 const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
-/// With the server's default of one day, a weekend without workers would delete jobs.
-const DEFAULT_TTL: Duration = Duration::from_secs(30 * 86_400);
+/// For a server of 0.12.0, where a job without a TTL would expire after a day.
+const OLD_SERVER_TTL: Duration = Duration::from_secs(30 * 86_400);
 const DEFAULT_LEASE: Duration = Duration::from_secs(60);
 const LEASE_MIN: Duration = Duration::from_secs(1);
 /// The attribute that tells a worker not to apply its task's options to a job, and its value.
@@ -78,37 +78,43 @@ impl Declared {
 }
 
 /// The fields that a queue's policy sets.
-#[derive(Default)]
-pub(super) struct Policy(BTreeMap<String, String>);
+pub(super) struct Policy {
+    fields: BTreeMap<String, String>,
+    /// Whether a job without a TTL gets [`OLD_SERVER_TTL`].
+    needs_ttl: bool,
+}
 
 impl Policy {
     pub(super) fn duration(&self, field: &str) -> Option<Duration> {
-        to_duration(self.0.get(field)?.as_bytes())
+        to_duration(self.fields.get(field)?.as_bytes())
     }
 
     pub(super) fn has_backoff(&self) -> bool {
-        self.0.contains_key("backoff")
+        self.fields.contains_key("backoff")
     }
 
     pub(super) fn max_deliveries(&self) -> Option<u64> {
-        self.0.get("max-deliveries")?.parse().ok()
+        self.fields.get("max-deliveries")?.parse().ok()
     }
 
-    /// Adds the default TTL of a callback, which outlasts its members. An ID has its job's TTL, up to 45 days.
+    /// Adds the TTL of a callback on a server of 0.12.0, which outlasts its members. An ID has its job's TTL, up to 45 days.
     pub(super) fn with_ttl_beyond(&self, members: &[Member], stated: AddOptions) -> AddOptions {
         let minutes = members.iter().map(|member| u64::from(member.id.ttl_minutes())).max();
-        let ttl = minutes.map(|minutes| default_ttl(&stated) + Duration::from_secs(60 * minutes));
-        stated.or("TTL", ttl.filter(|_| !self.0.contains_key("ttl")), AddOptions::ttl)
+        let ttl = minutes.map(|minutes| OLD_SERVER_TTL + Duration::from_secs(60 * minutes));
+        stated.or("TTL", ttl.filter(|_| self.needs_ttl), AddOptions::ttl)
     }
 
     /// Adds the defaults of those options that neither the application nor this policy has set.
     pub(super) fn with_defaults(&self, stated: AddOptions) -> AddOptions {
-        let is_unset = |field| !self.0.contains_key(field);
-        let ttl = stated.duration("TTL").or(self.duration("ttl")).unwrap_or(DEFAULT_TTL);
+        let is_unset = |field| !self.fields.contains_key(field);
+        let ttl = stated.duration("TTL").or(self.duration("ttl")).unwrap_or(Duration::MAX);
         // A short TTL keeps the server's lease of a tenth of it, or the job would expire before its retry.
         let lease = (is_unset("retry") && ttl / 10 > DEFAULT_LEASE).then_some(DEFAULT_LEASE);
-        let default_ttl = default_ttl(&stated);
-        let extended = ttl_after_delay(&stated);
+        // The server counts a TTL from the command, so the delay is added to it.
+        let delay = stated.duration("DELAY");
+        let own = stated.duration("TTL").filter(|ttl| !ttl.is_zero());
+        let extended = delay.zip(own).map(|(delay, ttl)| delay.saturating_add(ttl));
+        let old_server_ttl = self.needs_ttl.then(|| OLD_SERVER_TTL + delay.unwrap_or_default());
         // The server would derive the lease from the extended TTL.
         let lease = lease.or(extended.filter(|_| is_unset("retry")).map(|_| (ttl / 10).max(LEASE_MIN)));
         extended
@@ -123,28 +129,9 @@ impl Policy {
                 options.backoff(first, longest)
             })
             .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
-            .or("TTL", is_unset("ttl").then_some(default_ttl), AddOptions::ttl)
+            .or("TTL", old_server_ttl, AddOptions::ttl)
             .or("RETRY", lease, AddOptions::retry)
     }
-}
-
-/// The server counts a TTL from the command, so the delay is added to it.
-fn default_ttl(stated: &AddOptions) -> Duration {
-    DEFAULT_TTL + stated.duration("DELAY").unwrap_or_default()
-}
-
-/// Returns the TTL to send if the stated one would end before the job is due. It then counts from the end of the delay.
-fn ttl_after_delay(stated: &AddOptions) -> Option<Duration> {
-    static WARNING: Once = Once::new();
-    let (delay, ttl) = (stated.duration("DELAY")?, stated.duration("TTL").filter(|ttl| !ttl.is_zero())?);
-    if delay < ttl && delay > ttl / 2 {
-        WARNING.call_once(|| {
-            tracing::warn!(
-                "a ttl of {ttl:?} includes the delay of {delay:?}, so the job expires soon after it is due"
-            );
-        });
-    }
-    (ttl <= delay).then(|| delay.saturating_add(ttl))
 }
 
 /// A cache of the policies of queues.
@@ -158,7 +145,9 @@ impl Policies {
         {
             return Ok(Arc::clone(policy));
         }
-        let policy = Arc::new(read_policy(client, queue)?);
+        let fields = read_policy(client, queue)?;
+        let needs_ttl = !fields.contains_key("ttl") && client.config.topology.needs_ttl();
+        let policy = Arc::new(Policy { fields, needs_ttl });
         lock(&self.0).insert(queue.to_owned(), (Instant::now(), Arc::clone(&policy)));
         Ok(policy)
     }
@@ -172,18 +161,18 @@ impl Policies {
     }
 }
 
-fn read_policy(client: &mut Client, queue: &str) -> Result<Policy, Error> {
+fn read_policy(client: &mut Client, queue: &str) -> Result<BTreeMap<String, String>, Error> {
     let reply = match client.run(&words(&[b"QCONF", b"GET", queue.as_bytes()]), Resend::Safe, Duration::ZERO)
     {
         // The user may not read policies.
-        Err(error @ Error::Refused { .. }) if !is_outage(&error) => return Ok(Policy::default()),
+        Err(error @ Error::Refused { .. }) if !is_outage(&error) => return Ok(BTreeMap::new()),
         outcome => outcome?,
     };
     let fields = reply.elements().unwrap_or_default().iter().filter_map(|row| {
         let [field, value, origin, ..] = row.elements()? else { return None };
         (origin.bytes()? != b"default").then_some((lossy(field.bytes()?), lossy(value.bytes()?)))
     });
-    Ok(Policy(fields.collect()))
+    Ok(fields.collect())
 }
 
 impl AddOptions {

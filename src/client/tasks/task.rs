@@ -77,9 +77,7 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Sets when an unfinished job is deleted. The default is 30 days after it is due.
-    ///
-    /// The TTL includes a shorter [delay](AddOptions::delay). Otherwise it counts from when the job is due.
+    /// Sets how long after it is due an unfinished job is deleted. There is no TTL by default.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Task<A, R> {
         self.declared.ttl = Some(ttl);

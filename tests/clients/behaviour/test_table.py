@@ -47,6 +47,17 @@ def test_defaults(cell, ask, node, queue):
     assert {name: shown.get(name, False) for name in cell["shown"]} == cell["shown"]
 
 
+@cells("lifetimes")
+def test_lifetimes(cell, ask, node, queue):
+    if "policy" in cell:
+        node.ask("QCONF", "SET", queue, *cell["policy"].split())
+    with Relay(node.port) as relay:
+        if "version" in cell:
+            relay.replacements = {rb"version\r\n\$\d+\r\n[\d.]+": b"version\r\n$6\r\n" + cell["version"].encode()}
+        id = ask(relay.address, "enqueue", queue, options=cell.get("options", {}))["id"]
+    assert cell["ttl"][0] <= show(node, id)["ttl"] <= cell["ttl"][1]
+
+
 @cells("failures")
 def test_failures(cell, ask, node, queue):
     if "job" in cell:

@@ -83,7 +83,7 @@ def test_a_stored_row_of_version_1_is_sent(shop, queue):
     assert (job["key"], job["window"]) == (b"disque-resend:AAAAAAAAAAAAAAAA", 3600)
     assert [job[name] for name in ("retry", "repl", "priority", "max-deliveries", "group")] == [7, 2, -3, 2, b"g"]
     assert (job["attributes"], job["backoff"]) == ([b"priority", b"x"], b"1s..2s")
-    assert 500 < job["delay"] <= 600 and 800 < job["ttl"] <= 900 and "keep" not in job
+    assert 500 < job["delay"] <= 600 and 1300 < job["ttl"] <= 1500 and "keep" not in job
 
 
 def test_both_languages_write_the_same_options(shop, queue):
@@ -99,11 +99,11 @@ def test_defaults_yield_to_the_policy_and_stated_options_do_not(shop, queue):
     shop.order(call("a", queue + "-plain"), call("b", queue, group="g"), call("c", queue, group="g", lease=60))
     shop.flush()
     [plain], [ruled, stated] = shop.jobs(queue + "-plain"), shop.jobs(queue)
-    assert (plain["retry"], plain["max-deliveries"], plain["keep"], round(plain["ttl"] / DAY)) == (60, 14, 3600, 30)
+    assert (plain["retry"], plain["max-deliveries"], plain["keep"], plain["ttl"] > 2**30) == (60, 14, 3600, True)
     assert (ruled["retry"], stated["retry"]) == (33, 60) and ruled["ttl"] <= 5000
 
 
-def test_delay_counts_from_the_call_and_ttl_from_the_sending(shop, queue):
+def test_delay_counts_from_the_call_and_ttl_from_the_due_time(shop, queue):
     now = datetime.now(timezone.utc)
     future, past = ((now + timedelta(days=days)).isoformat() for days in (4, -1))
     cases = [{"delay": 3 * DAY, "ttl": 5 * DAY}, {"delay": 60}, {"at": future}, {"at": past, "ttl": 600}]
@@ -113,7 +113,11 @@ def test_delay_counts_from_the_call_and_ttl_from_the_sending(shop, queue):
     shop.sql(f"UPDATE disque_outbox SET created = {yesterday}")
     shop.flush()
     [delayed], [dated] = shop.jobs(f"{queue}0"), shop.jobs(f"{queue}2")
-    assert [round(seconds / 3600) for seconds in (delayed["delay"], delayed["ttl"], dated["delay"])] == [48, 120, 96]
+    assert [round(seconds / 3600) for seconds in (delayed["delay"], delayed["ttl"], dated["delay"])] == [
+        48,
+        48 + 120,
+        96,
+    ]
     assert round(shop.jobs(f"{queue}4")[0]["ttl"] / 3600) == 48 + 60, "the TTL does not begin after the delay"
     assert shop.take(f"{queue}1", 1) + shop.take(f"{queue}3", 1) == ["1", "3"]
 

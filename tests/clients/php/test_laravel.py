@@ -6,6 +6,7 @@ import pytest
 from applications import PhpError, fields, guide, url_of
 from processes import PATIENCE, wait_until
 from proxy import Proxy
+from relay import Relay
 
 pytestmark = pytest.mark.short
 # After an empty round, a worker with this option sleeps for longer than a test waits.
@@ -97,8 +98,19 @@ def test_a_release_does_not_undo_queue_clear(laravel, node):
 
 def test_the_ttl_counts_from_the_end_of_the_delay(laravel, node):
     day = 86400
-    job = fields(node.ask("SHOW", laravel.php(f"return Queue::later({40 * day}, new Job('a'))")))
-    assert (job["delay"], round(job["ttl"] / day), job["retry"]) == (40 * day, 70, 90)
+    later = f"return Queue::later({40 * day}, new Job('a'))"
+    assert fields(node.ask("SHOW", laravel.php(later)))["ttl"] > 2**30, "there is none by default"
+    laravel.use(f"{url_of(node)}/0?ttl={3 * day}")
+    job = fields(node.ask("SHOW", laravel.php(later)))
+    assert (job["delay"], round(job["ttl"] / day), job["retry"]) == (40 * day, 43, 90)
+
+
+def test_a_server_of_0_12_0_gets_a_ttl_of_30_days(laravel, node):
+    with Relay(node.port) as relay:
+        relay.replacements = {rb"version\r\n\$\d+\r\n[\d.]+": b"version\r\n$6\r\n0.12.0"}
+        laravel.use(f"disque://{relay.address}")
+        job = fields(node.ask("SHOW", laravel.php("return Queue::push(new Job('a'))")))
+    assert round(job["ttl"] / 86400) == 30
 
 
 def test_bulk_gives_each_job_its_own_delay(laravel):

@@ -127,10 +127,10 @@ fn a_callback_after_success_names_the_first_failed_member_and_fails_its_own_call
 }
 
 #[test]
-fn the_default_ttl_of_a_callback_outlasts_its_members() {
+fn a_callback_has_no_ttl() {
     let (_server, disque, mut client) = start();
     let callback = after(&disque, &members::<1>(&disque));
-    assert!(show(&mut client, callback.id()).number("ttl") > Some(59 * 86_400));
+    assert!(show(&mut client, callback.id()).number("ttl") > Some(1 << 30));
 }
 
 const fn step(name: &'static str) -> Task<String, String> {

@@ -39,10 +39,10 @@ pub fn show(client: &mut Client, id: JobId) -> Fields {
     client.show(&id).expect("SHOW").expect("the job is known")
 }
 
-/// Returns a job's attempts, lease, keep time and days to live.
+/// Returns a job's attempts, lease, keep time and days to live. A job without a TTL shows one of decades.
 fn options_of<R>(client: &mut Client, handle: &Handle<R>) -> [Option<i64>; 4] {
     let shown = show(client, handle.id());
-    let days = shown.number("ttl").map(|seconds| (seconds + 600) / 86_400);
+    let days = shown.number("ttl").filter(|ttl| *ttl < 1 << 30).map(|ttl| (ttl + 600) / 86_400);
     [shown.number("max-deliveries"), shown.number("retry"), shown.number("keep"), days]
 }
 
@@ -56,7 +56,7 @@ fn finish_next(client: &mut Client, queue: &str, result: &str) {
 fn a_job_has_json_and_the_defaults_of_the_other_packages() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let handle = block_on(SEND.enqueue(&disque, &mail("alice")))?;
-    assert_eq!(options_of(&mut client, &handle), [Some(14), Some(60), Some(3600), Some(30)]);
+    assert_eq!(options_of(&mut client, &handle), [Some(14), Some(60), Some(3600), None]);
     let shown = show(&mut client, handle.id());
     assert_eq!(shown.text("body").as_deref(), Some(r#"{"to":"alice"}"#));
     assert_eq!(shown.text("key").and_then(|key| Some(key.strip_prefix("disque-resend:")?.len())), Some(16));
@@ -82,12 +82,12 @@ fn call_options_override_the_task_which_overrides_the_policy() -> Result<(), Err
 }
 
 #[test]
-fn a_delay_extends_the_default_ttl_and_a_key_of_the_caller_is_kept() -> Result<(), Error> {
+fn a_delayed_job_has_no_ttl_and_a_key_of_the_caller_is_kept() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let options = AddOptions::new().delay(SECOND * 40 * 86_400).key("once");
     let [first, second] = [(); 2].map(|()| block_on(SEND.enqueue_with(&disque, &mail("a"), &options)));
     let first = first?;
-    assert_eq!((first.id(), options_of(&mut client, &first)[3]), (second?.id(), Some(70)));
+    assert_eq!((first.id(), options_of(&mut client, &first)[3]), (second?.id(), None));
     assert_eq!(block_on(first.status())?.state, State::Delayed);
     Ok(())
 }
@@ -97,7 +97,7 @@ fn the_options_of_a_call_also_win_beside_the_option_after() -> Result<(), Error>
     let (_server, disque, mut client) = start();
     let options = AddOptions::new().max_deliveries(2).after(&[client.add_job("member", "x")?]);
     let handle = block_on(SEND.enqueue_with(&disque, &mail("a"), &options))?;
-    assert_eq!(options_of(&mut client, &handle), [Some(2), Some(60), Some(3600), Some(30)]);
+    assert_eq!(options_of(&mut client, &handle), [Some(2), Some(60), Some(3600), None]);
     Ok(())
 }
 
@@ -110,7 +110,7 @@ fn many_jobs_get_the_options_of_their_task_and_are_added_all_or_none() -> Result
     let too_many = block_on(task.enqueue_many(&disque, &vec![1.0; 10_001]));
     assert!(matches!(too_many, Err(Error::Client(client::Error::Refused { .. }))), "{too_many:?}");
     let handles = block_on(task.enqueue_many(&disque, &[1.0, 2.0]))?;
-    assert_eq!(options_of(&mut client, &handles[1]), [Some(3), Some(60), Some(3600), Some(30)]);
+    assert_eq!(options_of(&mut client, &handles[1]), [Some(3), Some(60), Some(3600), None]);
     assert_eq!(client.queue_len("q")?, 2);
     block_on(task.enqueue_many(&capture, &[1.0, 2.0]))?;
     assert_eq!(task.captured(&capture), [1.0, 2.0]);
@@ -444,9 +444,9 @@ fn a_job_id_is_text_in_a_url_and_in_json() -> Result<(), Box<dyn std::error::Err
 }
 
 #[test]
-fn a_ttl_counts_from_the_end_of_a_delay_that_it_cannot_include() -> Result<(), Error> {
+fn a_ttl_counts_from_the_end_of_a_delay() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
-    for (delay, minutes) in [(60, 5), (300, 10), (7200, 125)] {
+    for (delay, minutes) in [(60, 6), (300, 10), (7200, 125)] {
         let options = AddOptions::new().delay(delay * SECOND);
         let handle = block_on(SEND.ttl(300 * SECOND).enqueue_with(&disque, &mail("a"), &options))?;
         let shown = show(&mut client, handle.id());

@@ -7,7 +7,7 @@ const { randomUUID } = require('node:crypto');
 const { RESEND_PREFIX } = require('../adding.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('../deadline.js');
 const { DisqueError, Refused } = require('../errors.js');
-const { POLICIES } = require('../internal.js');
+const { CLUSTER, POLICIES } = require('../internal.js');
 const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
 const { withDefaults } = require('../tasks/options.js');
@@ -161,7 +161,7 @@ class Sender {
       const delay = options.delay && Math.max(least, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
       const memberIds = members && [...(options.after ?? []), ...members];
-      const adding = withCall(withDefaults(stated, policy, memberIds, options.delay), {
+      const adding = withCall(withDefaults(stated, policy, this.#disque[CLUSTER], memberIds), {
         deadline,
         memberIds,
         withState,

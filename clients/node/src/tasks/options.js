@@ -3,7 +3,7 @@
 'use strict';
 
 const { isJobId, ttlMinutes } = require('../ids.js');
-const { JOB_OPTIONS, given, refuseUnknown, warnOnce } = require('../options.js');
+const { JOB_OPTIONS, given, refuseUnknown } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
 /** @typedef {Record<string, any>} Options With the names of `add`. Null leaves an option to the queue's policy. */
@@ -25,8 +25,8 @@ const DEFAULT_BACKOFF = [1000, 3_600_000];
 /** The default that queued jobs of 0.12.0 have. They have no default backoff. */
 const EARLIER_ATTEMPTS = 5;
 const DEFAULT_KEEP = 3_600_000;
-/** How long a job may wait after it is due. With the server's default of one day, a weekend without workers would delete it. */
-const DEFAULT_TTL = 30 * 86_400_000;
+/** How long a job may wait after it is due on a server of 0.12.0, where one without a TTL would expire after a day. */
+const OLD_SERVER_TTL = 30 * 86_400_000;
 /** How long the jobs of a worker that has died wait for another. */
 const DEFAULT_LEASE = 60_000;
 const MIN_LEASE = 1000;
@@ -109,35 +109,25 @@ const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep:
  *
  * @param {Options} options
  * @param {import('../policies.js').SetFields} policy
+ * @param {{ needsTtl: boolean }} cluster
  * @param {string[]} [memberIds] The members of a callback, which its TTL must outlast.
- * @param {number} [statedDelay] The whole delay, if a part of it has passed in an outbox.
  * @returns {Options}
  */
-function withDefaults(options, policy, memberIds = [], statedDelay = options.delay) {
+function withDefaults(options, policy, { needsTtl }, memberIds = []) {
   const wait = 60_000 * memberIds.filter(isJobId).reduce((longest, id) => Math.max(longest, ttlMinutes(id)), 0);
   const defaults = {};
   if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
   if (policy.backoff === undefined) defaults.backoff = DEFAULT_BACKOFF;
   if (policy.keep === undefined) defaults.keep = DEFAULT_KEEP;
   // The server counts a TTL from the command, so the delay is added to it.
-  if (policy.ttl === undefined) defaults.ttl = DEFAULT_TTL + wait + Number(options.delay ?? 0);
+  if (policy.ttl === undefined && needsTtl) defaults.ttl = OLD_SERVER_TTL + wait + Number(options.delay ?? 0);
   // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
-  const ttl = options.ttl ?? (policy.ttl === undefined ? DEFAULT_TTL : milliseconds(policy.ttl));
+  const ttl = options.ttl ?? (milliseconds(policy.ttl ?? 'none') || Infinity);
   if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;
-  if (!(options.ttl > 0 && Number(options.ttl) <= statedDelay)) return Object.assign(defaults, options);
-  // This TTL counts from the end of the delay. The server would derive the lease from the extended one.
+  if (!(options.ttl > 0 && options.delay > 0)) return Object.assign(defaults, options);
+  // A TTL counts from the end of the delay. The server would derive the lease from the extended one.
   if (policy.retry === undefined) defaults.retry ??= Math.max(MIN_LEASE, Math.round(ttl / 10));
   return Object.assign(defaults, options, { ttl: Number(options.delay) + Number(ttl) });
-}
-
-/**
- * @param {string} queue
- * @param {Options} options
- */
-function warnOfShortTtl(queue, { delay, ttl }) {
-  if (!(ttl / 2 < delay && delay < Number(ttl))) return;
-  const text = 'the ttl includes the delay, so the job expires soon after it is due. With at, it starts then';
-  warnOnce('DISQUE_MISLEADING_OPTION', `task ${queue}: ${text}`, `ttl ${queue}`);
 }
 
 module.exports = {
@@ -150,7 +140,6 @@ module.exports = {
   isDefaultBackoff,
   readOptions,
   mergeOptions,
-  warnOfShortTtl,
   withPlainDefaults,
   withDefaults,
 };

@@ -33,8 +33,9 @@ const NEEDS_NEWER_WORKER = /^NeedsNewerWorker: since (\S+): /;
 /** The bounds of the pause before such a job is offered again. */
 const SHORTEST_PAUSE = 1000;
 const LONGEST_PAUSE = 30_000;
-/** The server's default TTL, in seconds. */
+/** In seconds, the default TTL of 0.12.0, and less than SHOW gives a job without a TTL. */
 const ONE_DAY = 86_400;
+const ENDLESS_TTL = 2 ** 30;
 /** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
 const HOOK_TIMEOUT = 30_000;
 
@@ -261,11 +262,11 @@ class TaskRunner {
     return value;
   }
 
-  /** If the job cannot be shown, the long default TTL of tasks stands for their other signs. @param {Job} job */
+  /** If the job cannot be shown, a long TTL, or none, stands for the other signs. @param {Job} job */
   async #wasEnqueuedAsTask(job) {
     const shown = job[STATE].node && (await showJob(this.#context.disque, job));
     if (!shown) return hasLongTtl(job.id);
-    return String(shown.key).startsWith(RESEND_PREFIX) || isMarkedAsTyped(String(shown.body));
+    return hasGeneratedKey(shown) || isMarkedAsTyped(String(shown.body));
   }
 
   /**
@@ -285,8 +286,8 @@ class TaskRunner {
     const waited = Date.now() - since;
     // A task leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
-    const isPlainJob =
-      shown && shown.ttl <= ONE_DAY && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
+    const hasSign = shown && (hasGeneratedKey(shown) || (shown.ttl > ONE_DAY && shown.ttl < ENDLESS_TTL));
+    const isPlainJob = shown && !hasSign && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
@@ -299,6 +300,9 @@ class TaskRunner {
     });
   }
 }
+
+/** @param {import('../job-lookup.js').Shown} shown */
+const hasGeneratedKey = ({ key }) => String(key).startsWith(RESEND_PREFIX);
 
 /** The queue of a job's task, without a partition. @param {Job} job */
 const nameOf = (job) => job[STATE].taskQueue ?? job.queue;

@@ -5,7 +5,7 @@
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
-const { CALL, CAPTURE, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
+const { CALL, CAPTURE, CLUSTER, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
 const { given, withCall } = require('../options.js');
@@ -17,7 +17,7 @@ const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
 const { describePath, findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { mergeOptions, readOptions, warnOfShortTtl, withDefaults, withPlainDefaults } = require('./options.js');
+const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
 const { declarePartitioned, queueOf } = require('./partitions.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
@@ -197,7 +197,6 @@ class Task {
     if (hasPartition && merged.prepared != null)
       throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
     if (this.#chunking) checkLease(merged);
-    warnOfShortTtl(this.queue, merged);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }
 
@@ -229,7 +228,7 @@ class Task {
   async #addOptions(queue, stated, deadline, batch) {
     const policy = await this.#disque[POLICIES].of(queue, deadline);
     const memberIds = batch?.members.map(([, id]) => id);
-    return withCall(withDefaults(stated, policy, memberIds), {
+    return withCall(withDefaults(stated, policy, this.#disque[CLUSTER], memberIds), {
       deadline,
       window: resendWindow(stated, policy),
       isSentOnce: stated.key != null && !stated.window && !stated.replace,

@@ -52,7 +52,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.policies = QueuePolicies(self.command)
+        self.policies = QueuePolicies(self.command, topology.needs_ttl)
         self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:

@@ -18,10 +18,16 @@ Options = TypeVar("Options", bound=Mapping[str, Any])
 POLICY_CACHE = 10.0
 #: For so many queues at most, a client remembers something. A task can have a queue for each of its customers.
 CACHED_QUEUES = 1000
+#: Seconds that a job may wait after its delay on a server of 0.12.0.
+OLD_SERVER_TTL = 30 * 86_400
 
 
 class Fallback(float):
     """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
+
+
+class OldServerTtl(Fallback):
+    """A TTL that is sent only to a server of 0.12.0, where a job without one would expire after a day."""
 
 
 class FallbackRange(tuple[float, float]):
@@ -38,8 +44,9 @@ FALLBACKS = (Fallback, FallbackRange)
 class QueuePolicies:
     """Caches the policy fields that are set for each queue."""
 
-    def __init__(self, command: Callable[..., Call[Any]]) -> None:
+    def __init__(self, command: Callable[..., Call[Any]], needs_ttl: Callable[[], bool]) -> None:
         self._command = command
+        self._needs_ttl = needs_ttl
         self._cached: dict[str, tuple[float, dict[str, str]]] = {}
         self._checked_tasks: set[str] = set()
 
@@ -73,9 +80,10 @@ class QueuePolicies:
         """Remove each fallback and `Default` for which the queue has a value of its own."""
         if not (fallbacks := {name for name, value in options.items() if isinstance(value, (*FALLBACKS, Default))}):
             return options
-        if not (policy := (yield from self.of(queue))):
-            return options
+        policy = yield from self.of(queue)
         overridden = {name for name in fallbacks if name.replace("_", "-") in policy}
-        if "ttl" in overridden and "retry" in fallbacks and parse_duration(policy["ttl"]) < 10 * options["retry"]:
+        if "ttl" in overridden and "retry" in fallbacks and 0 < parse_duration(policy["ttl"]) < 10 * options["retry"]:
             overridden.add("retry")  # The server's lease, a tenth of the TTL, leaves time for another attempt.
+        if isinstance(options.get("ttl"), OldServerTtl) and not self._needs_ttl():
+            overridden.add("ttl")
         return cast(Options, {name: value for name, value in options.items() if name not in overridden})

@@ -40,6 +40,7 @@ from ._celery._threads import Threads
 from ._celery._wakeup import Wakeup
 from ._connection._pool import process_name
 from ._connection._protocol import ConnectionFailed
+from ._defaults import OLD_SERVER_TTL
 from .client import Disque
 from .errors import OUTAGES, AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
@@ -92,7 +93,7 @@ class Channel(virtual.Channel):
     #: Options: after how many seconds a dead worker's tasks go to another, how long a message lives at most, how many nodes
     #: keep it, and what the names of all queues begin with.
     retry: float = 60
-    ttl: float = 30 * 86_400
+    ttl: float | None = None
     replicate: int | None = None
     global_keyprefix = ""
     #: As with Redis: `round_robin`, `priority` or `sorted`.
@@ -114,7 +115,7 @@ class Channel(virtual.Channel):
         self._open_client = connection._open_client
         self.prefix = self.global_keyprefix or ""
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
-        self.revocations = Revocations(self.disque, self.prefix, self.ttl)
+        self.revocations = Revocations(self.disque, self.prefix, OLD_SERVER_TTL if self.ttl is None else self.ttl)
         self.unacked_queues: set[str] = set()
         self._refusals: dict[str, str] = {}
         self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
@@ -182,12 +183,14 @@ class Channel(virtual.Channel):
             ttl = float(expiration) / 1000
         delay = _celery_messages.seconds_until_eta(message)
         disque = self.disque if self.connection else self._client_after_close
+        if ttl is None:
+            ttl = OLD_SERVER_TTL if self.ttl is None and self.disque._core.pool.topology.needs_ttl() else self.ttl
         options: AddOptions = {
             # 0 is served first, as with Redis.
             "priority": -self._get_message_priority(message) or None,
             "delay": delay,
             "retry": retry,
-            "ttl": max(self.ttl if ttl is None else ttl, 1) + (delay or 0),
+            "ttl": None if ttl is None else max(ttl, 1) + (delay or 0),
             "replicate": replicate,
         }
         # A task gets a generated key. After a lost reply, Kombu would publish it again, and it would run twice.

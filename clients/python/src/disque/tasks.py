@@ -177,8 +177,6 @@ class Task(Generic[P, R_co]):
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
     def _add_options(self) -> dict[str, Any]:
-        if "ttl" in self.options:
-            _task_options.warn_of_short_ttl(self._own_queue, self.options)
         return _task_options.for_add(self.options, self._declared)
 
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:

@@ -119,10 +119,8 @@ def test_debouncing_by_a_user_who_may_only_produce(stage):
 
 @scenario("keys")
 def test_ttl_and_delay(stage):
-    """A TTL includes a shorter delay, with a warning if little is left. After any other delay, all of it is left."""
+    """A TTL counts from the end of the delay."""
     stage.start({"remind": {"ttl": 300}})
-    for delay, minutes, warnings in [(60, 5, 0), (300, 10, 0), (7200, 125, 0), (299, 5, 1), (298, 5, 1)]:
+    for delay, minutes in [(60, 6), (300, 10), (7200, 125)]:
         shown = fields(stage.nodes[0].ask("SHOW", stage.enqueue("remind", command=f"debounce {delay}").id))
         assert (math.ceil(shown["ttl"] / 60), shown["retry"]) == (minutes, 30)
-        [log] = stage.directory.glob("producer*.log")
-        assert log.read_text().count("expires soon after it is due") == warnings

@@ -40,5 +40,5 @@ def ttl_minutes(id: str) -> int:
 
 
 def has_long_ttl(id: str) -> bool:
-    """Whether the TTL is above the server's default of a day."""
+    """Whether the job has no TTL, or one above a day."""
     return ttl_minutes(id) > 24 * 60 + 1

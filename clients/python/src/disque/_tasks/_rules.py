@@ -24,6 +24,8 @@ Shown = Mapping[str, Any]
 
 #: The shortest and the longest pause of a job that waits for a newer worker.
 DEPLOY_PAUSES = (1.0, 30.0)
+#: SHOW gives a job without a TTL more seconds than these.
+ENDLESS_TTL = 2**30
 #: Ends the last error of a job that is a suspect whatever the number of its delivery.
 RUN_ALONE = "the job is to run alone"
 _WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
@@ -181,9 +183,13 @@ def allow_unknown_field(core: Core, job: Job, error: NeedsNewerWorker) -> Call[N
 
 
 def _has_generated_key(core: Core, job: Job) -> Call[bool]:
-    """If the job cannot be shown, the long default TTL of tasks stands for the key."""
+    """If the job cannot be shown, a long TTL, or none, stands for the key."""
     shown = yield from show(core, job)
-    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode())) if shown else _ids.has_long_ttl(job.id)
+    return _is_key_generated(shown) if shown else _ids.has_long_ttl(job.id)
+
+
+def _is_key_generated(shown: Shown) -> bool:
+    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode()))
 
 
 def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:
@@ -200,7 +206,8 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     waited = (now - since).total_seconds()
     # A job that no task has enqueued comes from no newer version of that task.
     has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
-    if waited >= window or not (has_limit or shown["ttl"] > 86_400):
+    is_of_task = has_limit or _is_key_generated(shown) or 86_400 < shown["ttl"] < ENDLESS_TTL
+    if waited >= window or not is_of_task:
         return GiveUp(str(error))
     if not match:
         log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from typing import Any, cast
 
 from .._client._options import CommonOptions, Duration, JobOptions, add_timeout, check_options, parse_duration, seconds
-from .._defaults import Default, Fallback, FallbackRange
+from .._defaults import OLD_SERVER_TTL, Default, Fallback, FallbackRange, OldServerTtl
 
 log = logging.getLogger("disque")
 
@@ -19,8 +19,6 @@ DEFAULT_BACKOFF = FallbackRange((1, 3600))
 #: The default that queued jobs of 0.12.0 have. They have no default backoff.
 EARLIER_ATTEMPTS = 5
 DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
-#: Seconds that a job may wait after its delay, unless the task or the queue's policy sets `ttl`.
-DEFAULT_TTL = 30 * 86_400
 #: Seconds until the job of a dead worker goes to another, unless the task or the queue's policy sets `retry`.
 DEFAULT_LEASE = 60
 #: The lease that the server gives a job without one.
@@ -66,12 +64,6 @@ def refuse_retry(owner: str, options: Mapping[str, Any], attempts: str) -> None:
         raise TypeError(f"{owner} has no option retry: {advice}")
 
 
-def warn_of_short_ttl(queue: str, options: JobOptions) -> None:
-    delay, ttl = options.get("delay"), options.get("ttl")
-    if delay and ttl and seconds(ttl) / 2 < seconds(delay) < seconds(ttl):
-        warn(queue, "the ttl includes the delay, so the job expires soon after it is due. With at=, it starts then")
-
-
 @functools.cache
 def warn(queue: str, text: str) -> None:
     """Each warning is logged once. `warnings.warn` would fail programs that turn warnings into errors."""
@@ -94,14 +86,14 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
     """
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
-    added: dict[str, Any] = {"ttl": Fallback(DEFAULT_TTL + delay_left), "backoff": DEFAULT_BACKOFF}
+    added: dict[str, Any] = {"ttl": OldServerTtl(OLD_SERVER_TTL + delay_left), "backoff": DEFAULT_BACKOFF}
     # With a short TTL, the server's default of a tenth of it leaves time for another attempt.
     if ttl is None or seconds(ttl) >= 10 * DEFAULT_LEASE:
         added["retry"] = Fallback(DEFAULT_LEASE)
     added |= options
     if delay and age:
         added["delay"] = delay_left
-    if delay and ttl and 0 < seconds(ttl) <= delay:
+    if delay and ttl and seconds(ttl) > 0:
         # The server counts a TTL from the command, and would derive the lease from the extended one.
         added["ttl"] = delay_left + seconds(ttl)
         added.setdefault("retry", Fallback(max(1, seconds(ttl) / 10)))

@@ -174,7 +174,7 @@ class Functions(Generic[F]):
         - `max_attempts`: attempts before the job is dead-lettered (14); 0 is unlimited.
         - `backoff`: the delay between attempts, or the first and the longest (from a second to an hour).
         - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
-        - `ttl`: when an unfinished job expires (30 days).
+        - `ttl`: how long after it is due an unfinished job expires (never).
         - `keep`: how long the status and result are stored (an hour).
 
         It can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other options

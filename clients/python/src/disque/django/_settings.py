@@ -12,10 +12,10 @@ from django.tasks import Task
 
 from .._client._options import Duration, check_options, seconds
 from .._connection import _urls
-from .._defaults import Default
+from .._defaults import OLD_SERVER_TTL, Default, OldServerTtl
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
-from .._tasks._task_options import DEFAULT_LEASE, DEFAULT_TTL, check_concurrency, refuse_retry
+from .._tasks._task_options import DEFAULT_LEASE, check_concurrency, refuse_retry
 
 F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
@@ -57,7 +57,7 @@ class Options:
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another.
     lease: Duration = Default(DEFAULT_LEASE)
-    ttl: Duration = Default(DEFAULT_TTL)
+    ttl: Duration = OldServerTtl(OLD_SERVER_TTL)
     result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
