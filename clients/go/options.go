@@ -11,14 +11,21 @@ import (
 )
 
 const (
-	defaultAttempts       = 5
+	defaultAttempts       = 14
 	defaultConcurrency    = 10
 	defaultEnqueueTimeout = 5 * time.Second
 	defaultGrace          = 30 * time.Second
 	defaultKeep           = time.Hour
 	defaultLease          = time.Minute
-	defaultTTL            = 30 * day
+	// oldServerTTL is sent to a server of 0.12.0, where a job without a TTL would expire after a day.
+	oldServerTTL = 30 * day
 )
+
+// earlierAttempts is the default that queued jobs of 0.12.0 have. They have no default backoff.
+const earlierAttempts = 5
+
+// defaultBackoff lets a job with the default attempts outlast an outage of two hours.
+var defaultBackoff = [2]time.Duration{time.Second, time.Hour}
 
 // An Option configures a client, a worker, a task, a job or a schedule.
 // A task takes the options of jobs too, as their defaults.
@@ -150,13 +157,14 @@ func TimeLimit(limit time.Duration) Option {
 	return Option{"TimeLimit", forWorker | forTask | forRaw, checkDuration(limit), func(s *settings) { s.timeLimit = limit }}
 }
 
-// MaxAttempts is the number of attempts before a job is dead-lettered, 5 by default. 0 is unlimited.
+// MaxAttempts is the number of attempts before a job is dead-lettered, 14 by default. 0 is unlimited.
 func MaxAttempts(attempts int) Option {
 	err := require(attempts >= 0, "%d is negative", attempts)
 	return Option{"MaxAttempts", forJobs, err, func(s *settings) { s.maxAttempts = &attempts }}
 }
 
 // Backoff sets the first and the longest delay between the attempts of a job. The delay doubles with each failure.
+// The default is from a second to an hour.
 func Backoff(first, longest time.Duration) Option {
 	err := errors.Join(checkDuration(first), checkDuration(longest), require(first <= longest, "%v exceeds %v", first, longest))
 	return Option{"Backoff", forJobs, err, func(s *settings) { s.backoff = &[2]time.Duration{first, longest} }}
@@ -168,7 +176,7 @@ func Lease(lease time.Duration) Option {
 	return Option{"Lease", forJobs, checkDuration(lease), func(s *settings) { s.lease = &lease }}
 }
 
-// TTL is the time after which an unfinished job is deleted, 30 days by default. It includes a shorter [Delay].
+// TTL is how long after it is due an unfinished job is deleted. There is none by default.
 func TTL(ttl time.Duration) Option {
 	err := errors.Join(checkDuration(ttl), require(ttl != 0, "it must be above 0"))
 	return Option{"TTL", forJobs, err, func(s *settings) { s.ttl = &ttl }}
@@ -213,7 +221,8 @@ func Window(window time.Duration) Option {
 	return Option{"Window", forJobs, checkDuration(window), func(s *settings) { s.window = window }}
 }
 
-// Replace makes a job take the place of the one that has its [Key], unless that is running.
+// Replace makes a job take the place of the one that has its [Key], or run after it if that is running. Where neither
+// is possible, the enqueue fails with a [*ServerError].
 func Replace() Option {
 	return Option{"Replace", forJobs, nil, func(s *settings) { s.replaces = true }}
 }

@@ -2,6 +2,8 @@ package disque
 
 import (
 	"context"
+	"math"
+	"slices"
 	"sync"
 	"time"
 )
@@ -69,21 +71,28 @@ func (p policy) duration(option *time.Duration, field string, fallback time.Dura
 }
 
 // withDefaults fills in the options that neither the application nor the queue's policy has set.
-func (s settings) withDefaults(policy policy) settings {
+func (s settings) withDefaults(policy policy, versions *versionCheck) settings {
 	if s.maxAttempts == nil && !policy.has("max-deliveries") {
 		s.maxAttempts = new(defaultAttempts)
+	}
+	if s.backoff == nil && !policy.has("backoff") {
+		s.backoff = &defaultBackoff
 	}
 	if s.keep == nil && !policy.has("keep") {
 		s.keep = new(defaultKeep)
 	}
-	ttl := policy.duration(s.ttl, "ttl", defaultTTL)
 	if s.lease == nil && !policy.has("retry") {
+		s.lease = new(defaultLease)
 		// With a short TTL, the job would expire before a lease of a minute has ended.
-		s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+		if ttl := policy.duration(s.ttl, "ttl", 0); ttl > 0 {
+			s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+		}
 	}
 	// The server counts a TTL from the command.
-	if s.ttl == nil && !policy.has("ttl") || s.ttl != nil && ttl <= s.delay {
-		s.ttl = new(s.delay + ttl)
+	if s.ttl != nil {
+		s.ttl = new(s.delay + min(*s.ttl, math.MaxInt64-s.delay))
+	} else if !policy.has("ttl") && versions.needsTTL() {
+		s.ttl = new(s.delay + oldServerTTL)
 	}
 	// The server runs a job at most once only if it has one replica.
 	if s.lease != nil && *s.lease == 0 && s.replicas == 0 {
@@ -94,12 +103,12 @@ func (s settings) withDefaults(policy policy) settings {
 
 // looksLikeDefault reports whether a worker would take a job's option for a producer's default, and would replace it
 // with that of its task.
-func looksLikeDefault[T comparable](ofJob, ofTask *T, usual T) bool {
-	return ofJob != nil && *ofJob == usual && (ofTask == nil || *ofTask != usual)
+func looksLikeDefault[T comparable](ofJob, ofTask *T, usual ...T) bool {
+	return ofJob != nil && slices.Contains(usual, *ofJob) && (ofTask == nil || *ofTask != *ofJob)
 }
 
 // usualWords is the capacity that an ADDJOB with the default options needs.
-const usualWords = 16
+const usualWords = 18
 
 // appendWords appends the options of ADDJOB and ADDJOBS.
 func (s *settings) appendWords(words []any) []any {

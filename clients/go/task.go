@@ -32,8 +32,8 @@ func NewTask[Data, Result any](name string, options ...Option) *Task[Data, Resul
 }
 
 // Enqueue adds a job, and returns once it is replicated. If a reply is lost, it sends the job again in a way that adds
-// no second one. A [Key] needs a [Window] for that, because the first job may have ended by then. After an error, the
-// job can exist only if the error wraps [ErrReplyLost], or the job has a [Key].
+// no second one. With a [Key], that needs a [Window] or [Replace]. After an error, the job can exist
+// only if the error wraps [ErrReplyLost], or the job has a [Key].
 func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data Data, options ...Option) (*Handle[Result], error) {
 	add, err := t.prepare(client, []Data{data}, options)
 	if err != nil {
@@ -64,8 +64,9 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 }
 
 // Find returns the handle of the job with this ID, as in another process than the one that has added it.
+// Status and Result fail if the server shows that the job belongs to another task.
 func (t *Task[Data, Result]) Find(client *Client, id string) *Handle[Result] {
-	return &Handle[Result]{client, id, t.settings.enqueueTimeout}
+	return &Handle[Result]{client, id, t.settings.enqueueTimeout, t.queueAt(client)}
 }
 
 func (t *Task[Data, Result]) queueAt(client *Client) string {
@@ -88,7 +89,8 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
 		return nil, errors.New("disque: Window and Replace need a Key")
 	}
-	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, defaultAttempts) ||
+	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, defaultAttempts, earlierAttempts) ||
+		looksLikeDefault(chosen.backoff, t.settings.backoff, defaultBackoff) ||
 		looksLikeDefault(chosen.lease, t.settings.lease, serverLease) {
 		Attribute(ownOptions, "own").apply(chosen)
 	}
@@ -99,16 +101,13 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		}
 		add.data = append(add.data, encoded)
 	}
-	if ttl := chosen.ttl; ttl != nil && *ttl/2 < chosen.delay && chosen.delay < *ttl {
-		client.warnOnce(client.settings.logger, "the TTL includes the delay, so the job expires soon after it is due", add.task)
-	}
 	return add, nil
 }
 
 func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition) (handles []*Handle[Result], err error) {
 	ids, err := add.sendWrapped(ctx)
 	for _, id := range ids {
-		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout})
+		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout, ""})
 	}
 	return handles, err
 }

@@ -2,7 +2,7 @@ import type { AddOptions, RunningJob, Then } from './index.js';
 
 /** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
 export type TaskOptions = { [Name in Exclude<keyof AddOptions, 'retry' | 'timeout'>]?: AddOptions[Name] | null } & {
-  /** How often a job may fail before it is dead-lettered; 5 by default, and 0 is no limit. The same as `maxDeliveries`. */
+  /** How often a job may fail before it is dead-lettered; 14 by default, and 0 is no limit. The same as `maxDeliveries`. */
   maxAttempts?: number | null;
   /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. */
   lease?: number | null;
@@ -39,9 +39,9 @@ type Fulfilled<Each> = 0 extends 1 & Each
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */
   partition?: string | number | bigint;
-  /** Makes the job a callback: it runs when these jobs have ended, however they end, and finds them in `job.batch`. */
+  /** Makes the job a callback: it runs when these jobs have succeeded, and finds them in `job.batch`. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
-  /** With `after`: the job is dead-lettered instead if one of those has not succeeded, or has ended longer ago than its `keep`. */
+  /** With `after`. By default, the job is dead-lettered unless all of those are known to have succeeded. With false, it runs however they end. */
   onlyIfSucceeded?: boolean;
 };
 
@@ -81,7 +81,7 @@ export interface TaskHandle<Result> {
   readonly id: string;
   /** Waits 30 seconds by default. Rejects with `TimedOut`, `JobFailed`, or `ResultExpired` if no node remembers the job. */
   result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
-  cancel(): Promise<void>;
+  cancel(): Promise<boolean>;
 }
 
 /**
@@ -108,7 +108,7 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
   ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
-  /** The handle of a job that was enqueued earlier, by any process. */
+  /** The handle of a job that was enqueued earlier, by any process. `status` and `result` reject if the server shows that it is another task's. */
   handle<Marker>(id: string): Replaceable<Marker, JobHandle<Result>, TaskHandle<Result>>;
   handle<Marker>(id: string): Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>;
 }
@@ -124,12 +124,10 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
-   * Ends the job, and resolves to a boolean: whether it is now cancelled. It is not if it had already succeeded, failed
-   * or expired, or if no node remembers it.
+   * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
+   * if it was replaced, or if no node remembers it.
    */
-  cancel(options?: CancelOptions): Promise<any>; // eslint-disable-line @typescript-eslint/no-explicit-any
-  // Callers may be written for `Promise<void>`, and only `any` is both. Mocking libraries take the last overload.
-  cancel(options?: CancelOptions): Promise<void>;
+  cancel(options?: CancelOptions): Promise<boolean>;
 }
 
 export interface CancelOptions extends CallOptions {

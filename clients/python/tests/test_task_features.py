@@ -125,14 +125,15 @@ class WithoutAServer(ServerTest):
 class Producers(WorkerTest):
     def test_defaults_give_way_to_the_task_and_to_its_queue(self):
         def settings(id):
-            return round(self.disque.show(id)["ttl"] / 86_400), self.disque.show(id)["retry"]
+            shown = self.disque.show(id)  # A job without a TTL shows one of decades.
+            return None if shown["ttl"] > 2**30 else round(shown["ttl"] / 86_400), shown["retry"]
 
         task, limited, brief = (self.worker.task(queue=queue)(lambda: None) for queue in ("q", "limited", "brief"))
         self.disque.set_policy("limited", ttl="2d", retry=7)
         self.disque.set_policy("brief", ttl=90)
         variants = [task, task.using(delay=40 * DAY), task.using(ttl=3 * DAY), task.using(ttl=None, lease=None)]
         variants += [task.using(ttl=50), limited, brief]
-        expected = [(30, 60), (70, 60), (3, 60), (1, 300), (0, 5), (2, 7), (0, 9)]
+        expected = [(None, 60), (None, 60), (3, 60), (None, 300), (0, 5), (2, 7), (0, 9)]
         self.assertEqual([settings(each.enqueue().id) for each in variants], expected)
         successors = [self.disque.chain(task.enqueue().id, each.successor()) for each in variants]
         self.assertEqual([settings(id) for id in successors], expected)
@@ -221,12 +222,12 @@ class Threads(WorkerTest):
         def task():
             job = disque.current_job()
             seen.append((job.attempt, job.failures, task.handle(job.id).status().attempt))
-            if job.attempt < 4:
-                raise (disque.TryAgain if job.attempt == 2 else disque.Snooze)(delay=0)
+            if len(seen) < 4:
+                raise (disque.TryAgain if len(seen) == 2 else disque.Snooze)(delay=0)
 
         self.start()
         task.enqueue().result(PATIENCE)
-        self.assertEqual(seen, [(1, 0, 1), (2, 0, 1), (3, 1, 2), (4, 1, 2)])
+        self.assertEqual(seen, [(1, 0, 1), (1, 0, 1), (2, 1, 2), (2, 1, 2)])
 
     def test_a_task_sees_the_id_of_its_handle(self):
         task = self.worker.task(queue="q")(lambda: disque.current_job().id)
@@ -351,26 +352,23 @@ class Threads(WorkerTest):
             return [label, *(each.status().state for each in disque.current_batch())]
 
         batch = [slow.enqueue(), quick.enqueue(0), quick.enqueue(1), quick.handle("D-00000000-" + "A" * 24 + "-0001")]
-        callback = finish.after(batch).enqueue("done")
+        callback = finish.after(batch, only_if_succeeded=False).enqueue("done")
         self.start()
         self.addCleanup(release.set)
         batch[2].result(PATIENCE)
-        self.assertEqual(callback.status().state, "waiting")
+        self.assertEqual(callback.status().state, "delayed")
         release.set()
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])
 
-    def test_a_barrier_waits_for_the_other_tasks_of_its_group(self):
-        release = threading.Event()
-        member = self.worker.task(queue="member", group="run-7")(lambda: release.wait())
-        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: release.is_set())
+    def test_a_barrier_is_refused_if_its_group_has_jobs_of_another_task(self):
+        member = self.worker.task(queue="member", group="run-7")(lambda: None)
+        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: None)
         member.enqueue()
-        barrier = finish.enqueue()
+        self.assertRaisesRegex(ValueError, r"in member: enqueue it with after\(", finish.enqueue)
+        barrier = member.using(barrier=True).enqueue()
         self.start()
-        self.addCleanup(release.set)
-        eventually(lambda: barrier.status().is_finished or self.put_off(barrier) > 1, "it has been delivered")
-        release.set()
-        self.assertTrue(barrier.result(PATIENCE))
+        self.assertIsNone(barrier.result(PATIENCE))
 
     def test_schedules_follow_the_code(self):
         ticks = []

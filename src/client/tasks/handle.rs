@@ -11,7 +11,6 @@ use super::error::is_outage;
 use super::lookup::{self, Latest, Standing};
 use super::{Disque, Error, State, Status, json, status, waiting};
 use crate::client::global::{SERVER_WAIT, is_unanswered};
-use crate::client::jobs::defeats_commit;
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
 
@@ -31,12 +30,14 @@ pub struct Handle<R> {
     pub(super) job: Member,
     /// The `enqueue_timeout` of its task.
     timeout: Duration,
+    /// Whether the application has supplied the ID, so that the job may belong to another task.
+    pub(super) is_unchecked: bool,
     result: PhantomData<fn() -> R>,
 }
 
 impl<R> Handle<R> {
     pub(super) fn new(disque: &Disque, job: Member, timeout: Duration) -> Handle<R> {
-        Handle { disque: disque.clone(), job, timeout, result: PhantomData }
+        Handle { disque: disque.clone(), job, timeout, is_unchecked: false, result: PhantomData }
     }
 
     /// Returns the job's ID, from which [`Task::handle`](super::Task::handle) makes a handle in any process.
@@ -51,76 +52,65 @@ impl<R> Handle<R> {
 
     /// Changes the type of the result, as for a batch of different tasks.
     pub fn cast<Other>(&self) -> Handle<Other> {
-        Handle::new(&self.disque, self.job.clone(), self.timeout)
+        Handle {
+            is_unchecked: self.is_unchecked,
+            ..Handle::new(&self.disque, self.job.clone(), self.timeout)
+        }
     }
 
     /// Returns where the job stands, without waiting for it.
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
             Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
-            None => self.call(lookup::status).await,
+            None => {
+                let task = self.task_to_check();
+                self.call(move |client, id| lookup::status(client, id, task.as_deref())).await
+            }
         }
     }
 
-    /// Ends the job. If it is running, its worker aborts it within about five seconds.
+    /// Ends the job, and returns whether it is now cancelled. If it is running, its worker aborts it within about five
+    /// seconds.
     ///
-    /// A job that has failed stays a dead letter, which a redrive would run. This method only logs a warning then;
-    /// see [`Handle::try_cancel`] and [`Handle::discard`].
-    pub async fn cancel(&self) -> Result<(), Error> {
-        self.try_cancel().await.map(drop)
-    }
-
-    /// Like [`Handle::cancel`], but returns whether the job is now cancelled. It is not if it had already succeeded,
-    /// failed or expired, or if no node remembers it.
-    pub async fn try_cancel(&self) -> Result<bool, Error> {
+    /// It is not cancelled if it had already succeeded, failed or expired, if it was replaced, or if no node remembers
+    /// it. A job that has failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
+    pub async fn cancel(&self) -> Result<bool, Error> {
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(self.id(), State::Cancelled);
             return Ok(capture.state(self.id()) == State::Cancelled);
         }
-        let latest = self.call(cancel_latest).await?;
-        if matches!(latest.standing, Standing::DeadLetter(_)) {
-            tracing::warn!(
-                "job {} is not cancelled, since it has failed; discard removes its dead letter",
-                self.id()
-            );
-        }
-        Ok(is_cancelled(&latest))
+        Ok(is_cancelled(&self.call(cancel_latest).await?))
     }
 
     /// Cancels the job, or deletes its dead letter if it has failed, so that no redrive runs it. Returns false if there
     /// was nothing to cancel or delete.
     pub async fn discard(&self) -> Result<bool, Error> {
         match self.disque.shared.capture {
-            Some(_) => self.try_cancel().await,
+            Some(_) => self.cancel().await,
             None => self.call(discard_latest).await,
         }
     }
 
     /// Releases a job of [`Task::prepare`](super::Task::prepare) to the workers. It is safe to repeat.
     ///
-    /// Fails with [`Error::Failed`] if the job has expired, which needs the permission for SHOW. It only warns if the job
-    /// may have run: if it was cancelled, if no node remembers it, or if it runs at most once.
+    /// Fails with [`Error::Failed`] if the job has expired or was cancelled, or if no node remembers it. Finding that out
+    /// needs the permission for SHOW.
     pub async fn commit(&self) -> Result<(), Error> {
         let id = self.id();
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(id, State::Waiting);
             return Ok(());
         }
-        if self.call(|client, id| client.enqueue(&[*id])).await? > 0 {
-            return Ok(());
-        }
-        // The reply is also 0 for a repeated commit, and for one that a node without a replica forwards.
-        let found = self.call(lookup::find).await;
-        match found.map_or(End::Open, |found| found.end()) {
-            End::Done { reason, .. } if defeats_commit(id, &reason) => {
-                return Err(Error::Failed { id, reason, error: None });
+        match self.call(|client, id| client.commit(*id)).await {
+            Err(Error::Client(client::Error::JobFailed { reason, .. })) => {
+                Err(Error::Failed { id, reason, error: None })
             }
-            End::Open => {}
-            End::Done { reason, .. }
-                if matches!(&*reason, "acknowledged" | "dead" | "distributed" | "moved") => {}
-            _ => tracing::warn!("prepared job {id} had already ended at its commit, and may not have run"),
+            outcome => outcome,
         }
-        Ok(())
+    }
+
+    fn task_to_check(&self) -> Option<String> {
+        self.is_unchecked.then(|| self.job.queue.clone())
     }
 
     async fn call<T: Send + 'static>(
@@ -183,6 +173,9 @@ impl<R> Handle<R> {
 
     /// Waits for the job's end, and looks it up after the timeout.
     async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
+        if let Some(task) = self.task_to_check() {
+            self.call(move |client, id| lookup::check_task(client, id, &task)).await?;
+        }
         Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
             Ok(Some(end)) => end,
             // The shared WAITJOB has failed. One of its own gives this call the error.
@@ -247,7 +240,7 @@ fn cancel_latest(client: &mut Client, id: &JobId) -> Result<Latest, client::Erro
 fn is_cancelled(latest: &Latest) -> bool {
     match &latest.standing {
         Standing::Unfinished => true,
-        Standing::Ended(reason) => reason == "cancelled" || reason == "replaced",
+        Standing::Ended(reason) => reason == "cancelled",
         Standing::Unknown | Standing::DeadLetter(_) => false,
     }
 }

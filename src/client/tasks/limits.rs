@@ -3,11 +3,12 @@
 //!
 //! All of this needs SHOW. Without it, the server's own limits apply.
 
+use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use super::adding::RESEND_PREFIX;
 use super::isolation::Risk;
-use super::options::{DEFAULT_ATTEMPTS, Declared};
+use super::options::{DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, Declared, EARLIER_ATTEMPTS, is_default_backoff};
 use super::run::{Leased, Run};
 use super::{Job, status};
 use crate::client::peers::Peer;
@@ -18,8 +19,8 @@ const NEEDS_NEWER_WORKER: &str = "NeedsNewerWorker: since ";
 /// The bounds of the pause before such a job is offered again.
 const DEPLOY_PAUSE_MIN: Duration = Duration::from_secs(1);
 const DEPLOY_PAUSE_MAX: Duration = Duration::from_secs(30);
-/// The TTLs that suggest a task, in seconds. A plain job has none, which shows as decades, or one day at an older server.
-const TTLS_OF_TASKS: std::ops::Range<i64> = 86_401..1_000_000_000;
+/// In seconds, the TTLs above the default of 0.12.0. SHOW gives a job without a TTL more.
+const LONG_TTL: Range<i64> = 86_401..1 << 30;
 const NO_LIMIT: u64 = u64::MAX;
 
 /// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
@@ -29,21 +30,29 @@ struct Record {
     server_limit: u64,
     /// The limit that the server would not apply by itself.
     worker_limit: u64,
-    /// Whether the task's options replace those that the job lacks.
-    follows_task: bool,
+    /// The backoff that the server would not apply by itself.
+    worker_backoff: Option<(Duration, Duration)>,
 }
 
 impl Record {
     fn read(client: &mut Client, run: &Run, (job, task): (&Job, usize), node: &Peer) -> Option<Record> {
         let (served, shown) = (&run.tasks[task], show(client, job, node)?);
-        let of_queue = run.disque.shared.policies.of(client, &served.queue).ok()?.max_deliveries();
+        let policy = run.disque.shared.policies.of(client, &served.queue).ok()?;
+        let of_queue = policy.max_deliveries();
         let of_job = shown.number("max-deliveries").map(i64::unsigned_abs);
         // A dead letter is never dead-lettered again.
         let is_dead_letter = shown.get("dead-letter").is_some();
         let follows_task = !job.has_own_options() && !is_dead_letter;
         let default = u64::from(DEFAULT_ATTEMPTS);
+        let own_backoff = shown.text("backoff");
+        let has_backoff = own_backoff.is_some() || policy.has_backoff();
+        let is_replaceable = own_backoff.is_none_or(|range| is_default_backoff(range.as_bytes()));
+        let backoff =
+            served.declared.backoff.or((!has_backoff && of_job.is_none()).then_some(DEFAULT_BACKOFF));
+        // A producer sends today's default with a backoff, unless the queue has one.
+        let is_default = |own| own == u64::from(EARLIER_ATTEMPTS) || (own == default && has_backoff);
         let of_worker = match (of_job, served.declared.attempts()) {
-            (Some(own), _) if own != default => None,
+            (Some(own), _) if !is_default(own) => None,
             (_, Some(declared)) => Some(declared),
             (_, None) => of_job.or(of_queue).is_none().then_some(default),
         };
@@ -53,7 +62,7 @@ impl Record {
             has_queue_limit: of_queue.is_some(),
             server_limit: limit(of_job.or(of_queue).filter(|_| !is_dead_letter)),
             worker_limit: limit(of_worker.filter(|_| follows_task)),
-            follows_task,
+            worker_backoff: backoff.filter(|_| follows_task && is_replaceable),
         })
     }
 }
@@ -108,9 +117,7 @@ pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure
         return failure;
     }
     failure.for_good = job.attempt() >= record.worker_limit;
-    if record.follows_task && record.shown.get("backoff").is_none() {
-        failure.delay = failure.delay.or(run.tasks[*task].declared.backoff.map(|range| backoff(range, job)));
-    }
+    failure.delay = failure.delay.or(record.worker_backoff.map(|range| backoff(range, job)));
     failure
 }
 
@@ -124,15 +131,18 @@ fn backoff((first, longest): (Duration, Duration), job: &Job) -> Duration {
 /// This wants clear signs, since a plain job would otherwise be kept from running.
 pub(super) fn was_enqueued_as_task(client: &mut Client, job: &Job, node: &Peer) -> bool {
     show(client, job, node).is_none_or(|shown| {
-        let signs =
-            [shown.get("max-deliveries").is_some(), shown.get("keep").is_some(), has_long_ttl(&shown)];
-        shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
-            || signs.into_iter().filter(|sign| *sign).count() > 1
+        let has = |field| shown.get(field).is_some();
+        let signs = [has("max-deliveries") || has("backoff"), has("keep"), has_long_ttl(&shown)];
+        has_generated_key(&shown) || signs.into_iter().filter(|sign| *sign).count() > 1
     })
 }
 
 fn has_long_ttl(shown: &Fields) -> bool {
-    shown.number("ttl").is_some_and(|ttl| TTLS_OF_TASKS.contains(&ttl))
+    shown.number("ttl").is_some_and(|ttl| LONG_TTL.contains(&ttl))
+}
+
+fn has_generated_key(shown: &Fields) -> bool {
+    shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
 }
 
 /// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only
@@ -157,7 +167,10 @@ pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Lea
     };
     // A job that no task has enqueued comes from no newer version of that task.
     let is_plain = record.is_some_and(|Record { shown, has_queue_limit, .. }| {
-        !has_queue_limit && shown.get("max-deliveries").is_none() && !has_long_ttl(&shown)
+        !has_queue_limit
+            && shown.get("max-deliveries").is_none()
+            && !has_long_ttl(&shown)
+            && !has_generated_key(&shown)
     });
     if is_plain || waited >= run.deploy_window || !job.id().is_at_least_once() {
         return Failure::from(why).for_good();

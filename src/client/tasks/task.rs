@@ -32,14 +32,15 @@ impl<A, R> Task<A, R> {
         Task { name: queue, declared: Declared::NOTHING, types: PhantomData }
     }
 
-    /// Dead-letters a job after this many failed attempts. The default is 5, and zero means no limit.
+    /// Dead-letters a job after this many failed attempts. The default is 14, and zero means no limit.
     #[must_use]
     pub const fn max_attempts(mut self, attempts: u32) -> Task<A, R> {
         self.declared.max_attempts = Some(attempts);
         self
     }
 
-    /// Sets the delay after a failed attempt, which doubles from `first` to `longest`.
+    /// Sets the delay after a failed attempt, which doubles from `first` to `longest`. The default is from a second to
+    /// an hour.
     #[must_use]
     pub const fn backoff(mut self, first: Duration, longest: Duration) -> Task<A, R> {
         self.declared.backoff = Some((first, longest));
@@ -76,9 +77,7 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Sets when an unfinished job is deleted. The default is 30 days after it is due.
-    ///
-    /// The TTL includes a shorter [delay](AddOptions::delay). Otherwise it counts from when the job is due.
+    /// Sets how long after it is due an unfinished job is deleted. There is no TTL by default.
     #[must_use]
     pub const fn ttl(mut self, ttl: Duration) -> Task<A, R> {
         self.declared.ttl = Some(ttl);
@@ -103,8 +102,15 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Returns the handle of a job of this task.
+    /// Returns the handle of a job of this task. Its status and its result fail with
+    /// [`Invalid`](client::Error::Invalid) if the server shows that the job belongs to another task.
     pub fn handle(self, disque: &Disque, id: JobId) -> Handle<R> {
+        let mut handle = self.own_handle(disque, id);
+        handle.is_unchecked = true;
+        handle
+    }
+
+    fn own_handle(self, disque: &Disque, id: JobId) -> Handle<R> {
         Handle::new(disque, Member { queue: disque.queue_of(self.name), id }, self.declared.enqueue_timeout)
     }
 }
@@ -137,11 +143,12 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     pub async fn enqueue_many(self, disque: &Disque, data: &[A]) -> Result<Vec<Handle<R>>, Error> {
         let jsons = data.iter().map(|each| self.encode(each)).collect::<Result<_, _>>()?;
         let ids = add_many(disque, self.name, &self.declared, jsons).await?;
-        Ok(ids.into_iter().map(|id| self.handle(disque, id)).collect())
+        Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
-    /// Adds a callback: a job that runs once all jobs of `batch` have ended, in whatever way. It finds their handles in
-    /// [`Job::batch`](super::Job::batch).
+    /// Adds a callback: a job that runs once all jobs of `batch` have succeeded. It finds their handles in
+    /// [`Job::batch`](super::Job::batch). It is dead-lettered if one of them has not succeeded, or if its outcome is no
+    /// longer known.
     ///
     /// The server holds the callback until then. If it cannot, as beside a member that runs Disque 1.0-rc1, workers poll the batch.
     pub async fn enqueue_after<Other>(
@@ -150,21 +157,28 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: false };
+        let batch = Batch { members: members(batch), only_if_succeeded: true };
         self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
     }
 
-    /// Like [`Task::enqueue_after`], but the callback is dead-lettered unless all jobs of `batch` succeed.
-    ///
-    /// A job whose outcome is no longer known counts as failed, so its [`keep`](Task::keep) must last until the
-    /// callback's last attempt.
+    /// The same as [`Task::enqueue_after`].
     pub async fn enqueue_after_success<Other>(
         self,
         disque: &Disque,
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: true };
+        self.enqueue_after(disque, data, batch).await
+    }
+
+    /// Like [`Task::enqueue_after`], but the callback runs however the jobs of `batch` end.
+    pub async fn enqueue_after_end<Other>(
+        self,
+        disque: &Disque,
+        data: &A,
+        batch: &[Handle<Other>],
+    ) -> Result<Handle<R>, Error> {
+        let batch = Batch { members: members(batch), only_if_succeeded: false };
         self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
     }
 
@@ -202,7 +216,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         batch: Batch,
     ) -> Result<Handle<R>, Error> {
         let id = add(disque, self.name, &self.declared, (json, batch), options).await?;
-        Ok(self.handle(disque, id))
+        Ok(self.own_handle(disque, id))
     }
 }
 

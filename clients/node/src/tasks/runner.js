@@ -11,7 +11,6 @@ const { stringifyExactly } = require('../integers.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
 const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
 const { NO_RESULT } = require('../markers.js');
-const { warnOnce } = require('../options.js');
 const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
@@ -34,8 +33,9 @@ const NEEDS_NEWER_WORKER = /^NeedsNewerWorker: since (\S+): /;
 /** The bounds of the pause before such a job is offered again. */
 const SHORTEST_PAUSE = 1000;
 const LONGEST_PAUSE = 30_000;
-/** The TTLs that suggest a task, in seconds. A plain job has none, which shows as decades, or one day at an older server. */
-const TTLS_OF_TASKS = { above: 86_400, below: 1_000_000_000 };
+/** In seconds, the default TTL of 0.12.0, and less than SHOW gives a job without a TTL. */
+const ONE_DAY = 86_400;
+const ENDLESS_TTL = 2 ** 30;
 /** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
 const HOOK_TIMEOUT = 30_000;
 
@@ -195,8 +195,7 @@ class TaskRunner {
     }
     if (!(returned instanceof Then)) return result;
     const prepare = /** @type {any} */ (returned)[PREPARE];
-    const ofGroup =
-      prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare({ task: nameOf(job), queue: job.queue }) } : {};
+    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job) } : {};
     return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
   }
 
@@ -255,23 +254,19 @@ class TaskRunner {
   async #data(job, onMismatch) {
     const data = parseBody(job);
     if (!this.#schema) return data;
-    const { value, problem, unknown, findShadowed } = await applySchema(this.#schema, job.text, 'worker');
+    const { value, problem, unknown } = await applySchema(this.#schema, job.text, 'worker');
     const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${nameOf(job)}: ${why}`);
     if (problem) throw await mismatch(problem);
-    if (!unknown?.length) return value;
     // A newer worker may know the field. The body of a plain job, such as a webhook's, often has more than its task wants.
-    const loss = describeLoss(unknown);
-    const verdict = (await this.#wasEnqueuedAsTask(job)) && (await mismatch(loss));
-    if (verdict && (verdict instanceof Snooze || (await findShadowed?.()))) throw verdict;
-    warnOnce('DISQUE_FIELD_DROPPED', `task ${nameOf(job)} runs a job, although ${loss}`, `dropped ${nameOf(job)}`);
+    if (unknown?.length && (await this.#wasEnqueuedAsTask(job))) throw await mismatch(describeLoss(unknown));
     return value;
   }
 
-  /** If the job cannot be shown, the long default TTL of tasks stands for their other signs. @param {Job} job */
+  /** If the job cannot be shown, a long TTL, or none, stands for the other signs. @param {Job} job */
   async #wasEnqueuedAsTask(job) {
     const shown = job[STATE].node && (await showJob(this.#context.disque, job));
     if (!shown) return hasLongTtl(job.id);
-    return String(shown.key).startsWith(RESEND_PREFIX) || isMarkedAsTyped(String(shown.body));
+    return hasGeneratedKey(shown) || isMarkedAsTyped(String(shown.body));
   }
 
   /**
@@ -291,8 +286,8 @@ class TaskRunner {
     const waited = Date.now() - since;
     // A task leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
-    const hasLongTtl = shown && shown.ttl > TTLS_OF_TASKS.above && shown.ttl < TTLS_OF_TASKS.below;
-    const isPlainJob = shown && !hasLongTtl && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
+    const hasSign = shown && (hasGeneratedKey(shown) || (shown.ttl > ONE_DAY && shown.ttl < ENDLESS_TTL));
+    const isPlainJob = shown && !hasSign && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
@@ -305,6 +300,9 @@ class TaskRunner {
     });
   }
 }
+
+/** @param {import('../job-lookup.js').Shown} shown */
+const hasGeneratedKey = ({ key }) => String(key).startsWith(RESEND_PREFIX);
 
 /** The queue of a job's task, without a partition. @param {Job} job */
 const nameOf = (job) => job[STATE].taskQueue ?? job.queue;

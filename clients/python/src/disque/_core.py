@@ -32,6 +32,8 @@ LONGEST_WAIT = 30.0
 TIMER_SLACK = 0.01
 #: Longest wait of a WAITJOB on a shared connection.
 SHARED_WAIT = 1.0
+#: Longest wait of a node for the others, in a command with GLOBAL.
+GLOBAL_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
 
@@ -50,7 +52,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.policies = QueuePolicies(self.command)
+        self.policies = QueuePolicies(self.command, topology.needs_ttl)
         self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -148,8 +150,12 @@ class Core:
                 send = partial(_resending.add_stored, self.command, queue, body, timeout)
             elif window:
                 send = partial(_resending.add, self, queue, body, timeout, window, label or "")
+            elif others.get("replace") and others.get("key") is not None:
+                send = partial(_resending.add_replacing, self.command, queue, body, timeout)
             else:
-                send = partial(self._send_job, queue, body, timeout, has_key=others.get("key") is not None)
+                # Without a window, a task's job may have ended and freed its key before a resend arrives.
+                is_key_held = others.get("key") is not None and (label is None or bool(others.get("window")))
+                send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
             with _tracing.tracer.send(queue, attributes) as sending:
                 id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, lambda all: send(option_words(**all)))
         return id
@@ -184,8 +190,6 @@ class Core:
 
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
-        if then._prepare:
-            then.body, then._prepare = (yield from then._prepare(self)), None
         words = [*ack_words([id], token, result), "THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout)]
 
         def send(options: AddOptions) -> Call[Any]:
@@ -224,12 +228,17 @@ class Core:
         given: AddOptions = {**options, "keep": timeout + 60 if keep is None else keep}
         id = yield from self.add(queue, body, ADD_TIMEOUT, given)
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
+        if end.state == "open":
+            raise TimeoutError(f"job {id} has not ended yet")
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
             raise JobFailed(id, end.reason)
         # Without KEEP, a job that succeeded is unknown too.
         if end.state == "unknown" and given["keep"]:
             raise JobFailed(id, "unknown")
         return end.result
+
+    def length(self, queue: str) -> Call[int]:
+        return int((yield from self.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))[0])
 
     def on_jobs(self, name: str, ids: Sequence[str]) -> Call[int]:
         if not ids:

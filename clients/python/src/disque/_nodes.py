@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
-from urllib.parse import urlsplit
 
 from ._connection import _urls
 
@@ -16,6 +16,7 @@ DEFAULT_PORT = 7711
 AVOID_FOR = 30.0
 #: For this many seconds after a failure, a node is not worth leaving another for.
 JUST_FAILED = 5.0
+_HOST = re.compile(r"([\w.-]+|\[[\w:.%]+\])(?::([0-9]{0,5}))?")
 
 
 @dataclass(frozen=True)
@@ -66,14 +67,17 @@ def nodes_of(url: _urls.Url) -> list[Address]:
     if url.query or "=" in url.location:
         raise ValueError("invalid address: it takes no options such as ?ssl=true. For TLS, begin with disques://")
     found = []
-    for host in url.location.split(","):
-        try:
-            parts = urlsplit(f"//{host.strip()}")
-            port = parts.port or DEFAULT_PORT
-        except ValueError:
-            raise ValueError("invalid address: expected a host, and a port number up to 65535") from None
+    for node in url.location.split(","):
+        host, _, path = node.strip().partition("/")
+        if not (parts := _HOST.fullmatch(host)) or not 0 < (port := int(parts[2] or DEFAULT_PORT)) < 65536:
+            raise ValueError("invalid address: expected a host, and a port number from 1 to 65535")
+        if path.strip("/") not in ("", "0"):
+            raise ValueError(
+                "invalid address: it takes no path or database number but /0. "
+                "To keep applications apart, use queue_prefix, or global_keyprefix in Celery"
+            )
         tls = url.scheme in ("disques", "rediss")
-        found.append(Address(parts.hostname or "localhost", port, url.username, url.password, tls))
+        found.append(Address(parts[1].strip("[]").lower(), port, url.username, url.password, tls))
     return found
 
 
@@ -153,6 +157,8 @@ class Topology:
         self.streaks: dict[Address, tuple[str, int]] = {}
         #: The last view that had several nodes. A node that is removed from its cluster lists only itself.
         self._former: list[Node] = []
+        #: For each address that has answered, whether its server lets a job without a TTL expire, as 0.12.0 does.
+        self.needs_ttl_at: dict[Address, bool] = {}
         #: Set while calls fail at once. It is an `Outage`, and may be over.
         self.outage: Any = None
         #: When the client last moved to a better connected node, when it next looks for one, and until when it does.
@@ -166,6 +172,9 @@ class Topology:
     def __setstate__(self, state: dict[str, Any]) -> None:
         """An earlier release has pickled fewer attributes."""
         vars(self).update(vars(Topology(state["seeds"])), **state)
+
+    def needs_ttl(self) -> bool:
+        return any(self.needs_ttl_at.copy().values())
 
     def adopt(self, view: View) -> None:
         self._former = self.nodes or self._former

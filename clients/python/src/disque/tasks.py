@@ -7,16 +7,14 @@ import copy
 import functools
 import inspect
 import json
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from . import _markers
 from ._client import _rerun, _resending
-from ._client._options import ADD_TIMEOUT, AddOptions, JobOptions, refuse_rerun
-from ._connection._protocol import Call
-from ._core import Core
+from ._client._options import JobOptions, refuse_rerun
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
@@ -78,7 +76,6 @@ class Task(Generic[P, R_co]):
         self._batch: Batch | None = None
         #: All tasks of its worker, by queue.
         self._siblings: Mapping[str, Task[..., Any]] = {}
-        self._deploy_window: Callable[[], float] = lambda: 0.0
         self._worker: _capture.Hooked | None = None
         self._on_final_failure: Hook | None = None
 
@@ -110,11 +107,11 @@ class Task(Generic[P, R_co]):
             raise TypeError(f"the task {self._own_queue} has no partitions; declare it with partitioned=True")
         return _partitions.queue_of(self._own_queue, partition)
 
-    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = False) -> Task[P, R_co]:
-        """The same task as the callback of a batch: it runs once all these jobs have ended, however they end.
+    def after(self, batch: Iterable[TaskHandle[Any]], *, only_if_succeeded: bool = True) -> Task[P, R_co]:
+        """The same task as the callback of a batch: it runs once all these jobs have succeeded.
 
-        `current_batch` gives it their handles. With `only_if_succeeded`, it is dead-lettered instead if one of them
-        has not succeeded, or has ended longer ago than its `keep`.
+        `current_batch` gives it their handles. It is dead-lettered if one of them has not succeeded, or if its outcome
+        is no longer known. With `only_if_succeeded=False`, it runs however they end.
         """
         handles = list(batch)
         if not all(isinstance(handle, TaskHandle) for handle in handles):
@@ -133,15 +130,13 @@ class Task(Generic[P, R_co]):
         """
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
-            body = self._wrap(body, self._add_barriers(options))
-            return self.handle(self._producer.add(self, self.queue, body, options))
+            return self._handle(self._producer.add(self, self.queue, body, options))
 
     async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
         """Like `enqueue`, for a coroutine."""
         body, options = self._single_job(args, kwargs)
         with deadline(options.get("timeout")):
-            body = self._wrap(body, await self._aadd_barriers(options))
-            return self.handle(await self._producer.aadd(self, self.queue, body, options))
+            return self._handle(await self._producer.aadd(self, self.queue, body, options))
 
     def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Enqueue up to 10,000 jobs in one command, all or none, and return their handles in order.
@@ -151,36 +146,37 @@ class Task(Generic[P, R_co]):
         """
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            barriers = self._add_barriers(options) if bodies else []
-            bodies = [self._wrap(body, barriers) for body in bodies]
-            return [self.handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
         """Like `enqueue_many`, for a coroutine."""
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            barriers = await self._aadd_barriers(options) if bodies else []
-            bodies = [self._wrap(body, barriers) for body in bodies]
-            return [self.handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
         body, options = self._body(args, kwargs), self._add_options()
-        then = Then(self.queue, self._wrap(body), **options)
+        self._check_group(_running_member())
+        then = Then(self.queue, _batches.wrap(self._batch, body), **options)
         then._task = self
-        if queues := self._other_queues_of_group(options, _running_member()):
-            then._prepare = functools.partial(self._wait_for_barriers, queues, body)
         return then
 
     def handle(self, id: str) -> TaskHandle[R_co]:
-        """Return the handle of a job that any process has enqueued. It does not check that the job exists."""
+        """Return the handle of a job that any process has enqueued. It does not check that the job exists.
+
+        Its status and its result raise `ValueError` if the server shows that the job belongs to another task.
+        """
+        handle = self._handle(id)
+        handle._task = self._own_queue
+        return handle
+
+    def _handle(self, id: str) -> TaskHandle[R_co]:
         load = self._conversion.load_result
         is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
     def _add_options(self) -> dict[str, Any]:
-        if "ttl" in self.options:
-            _task_options.warn_of_short_ttl(self._own_queue, self.options)
         return _task_options.for_add(self.options, self._declared)
 
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
@@ -190,7 +186,8 @@ class Task(Generic[P, R_co]):
             _rerun.check(options, is_callback=self._batch is not None)
         if body.endswith(_markers.TYPED) and _resending.window_for(self.options, {}):
             body = body.removesuffix(_markers.TYPED)
-        return body, options
+        self._check_group()
+        return _batches.wrap(self._batch, body), options
 
     def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Mapping[str, Any]:
         """Return the arguments by name. `Signature.bind` is slow, and not needed if all are given in order."""
@@ -221,36 +218,11 @@ class Task(Generic[P, R_co]):
             if not isinstance(call, (tuple, Mapping)):
                 raise TypeError(f"each call must be a tuple or a dict of arguments, not a {type(call).__name__}")
             bodies.append(self._body(call, {}) if isinstance(call, tuple) else self._body((), dict(call)))
-        return bodies
+        self._check_group()
+        return [_batches.wrap(self._batch, body) for body in bodies]
 
-    def _wrap(self, body: str, barriers: Sequence[Member] = ()) -> str:
-        return _batches.wrap(_batches.extend(self._batch, barriers) if barriers else self._batch, body)
-
-    def _other_queues_of_group(self, options: Mapping[str, Any], predecessor: Job | None = None) -> list[str]:
-        return self._producer.other_queues_of_group(self._own_queue, self.queue, options, predecessor)
-
-    def _add_barriers(self, options: Mapping[str, Any]) -> list[Member]:
-        return [
-            Member(queue, self._producer.add(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._other_queues_of_group(options)
-        ]
-
-    async def _aadd_barriers(self, options: Mapping[str, Any]) -> list[Member]:
-        return [
-            Member(queue, await self._producer.aadd(self, queue, _batches.BARRIER, self._barrier_options()))
-            for queue in self._other_queues_of_group(options)
-        ]
-
-    def _wait_for_barriers(self, queues: Sequence[str], body: str, core: Core) -> Call[str]:
-        """Add a barrier to each of these queues, and return a body that waits for them."""
-        barriers, options = [], cast(AddOptions, self._barrier_options())
-        for queue in queues:
-            barriers.append(Member(queue, (yield from core.add(queue, _batches.BARRIER, ADD_TIMEOUT, options))))
-        return self._wrap(body, barriers)
-
-    def _barrier_options(self) -> dict[str, Any]:
-        """A barrier waits only within its queue. So this task waits for one in each other queue of its group."""
-        return {"group": self.options["group"], "barrier": True, "keep": 3600, "ttl": _task_options.DEFAULT_TTL}
+    def _check_group(self, predecessor: Job | None = None) -> None:
+        self._producer.check_group(self._own_queue, self.queue, self.options, predecessor)
 
     def _parse(self, job: Job) -> dict[str, Any]:
         try:
@@ -282,13 +254,13 @@ class Task(Generic[P, R_co]):
             return self._signature.bind(*given.args, **given.kwargs)
 
     def _known_arguments(self, job: Job, error: UnknownField) -> inspect.BoundArguments:
-        """Return the arguments without their unknown fields, or raise `Snooze`. It blocks while it asks the server."""
+        """Return the arguments of a plain job without their unknown fields. It blocks while it asks the server."""
         self._allow_unknown_field(job, error)
         return self._arguments(job, "load-known")
 
     def _allow_unknown_field(self, job: Job, error: UnknownField) -> None:
         client = self._producer.blocking()
-        client._run(_rules.allow_unknown_field(client._core, job, error, self._deploy_window()))
+        client._run(_rules.allow_unknown_field(client._core, job, error))
 
     def _decorator_takes(self, given: inspect.BoundArguments) -> bool:
         try:
@@ -322,7 +294,7 @@ class Task(Generic[P, R_co]):
         if task := self._siblings.get(member.queue) or self._siblings.get(
             _partitions.task_of(member.queue, partitioned)
         ):
-            handle = task.handle(member.id)
+            handle = task._handle(member.id)
             handle.queue = member.queue
             return handle
         return TaskHandle(self._producer, member.id, is_kept=True, queue=member.queue)

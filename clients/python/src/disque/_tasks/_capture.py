@@ -9,15 +9,17 @@ from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from types import NoneType
 from typing import Any, Protocol, TypeVar
 
 from .. import _results
-from .._client import _captured, _rerun
+from .._client import _captured, _rerun, _resending
 from .._client._options import seconds
 from .._client._status import Snapshot
-from .._defaults import Fallback
+from .._defaults import FALLBACKS
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
+from ..errors import Refused
 from ..jobs import Job
 from . import _batches, _chunks, _handlers
 from ._failure_text import describe
@@ -196,11 +198,13 @@ class Capture:
             id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
         )
         job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
-        given = {name: value for name, value in options.items() if not isinstance(value, Fallback | None)}
+        given = {name: value for name, value in options.items() if not isinstance(value, (*FALLBACKS, NoneType))}
         # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
         if "key" in given and (holder := self._take_key(entry)):
+            if given.get("replace"):
+                raise Refused(_resending.NOT_REPLACED)
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         self.enqueued.append(entry)
@@ -241,7 +245,7 @@ class Capture:
             return True
         if entry._snapshot.state in ("prepared", "waiting"):
             entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
-        return entry._snapshot.state == "cancelled"
+        return entry._snapshot.reason == "cancelled"
 
     def _apply(self, command: str, id: str) -> bool | None:
         if not (entry := self._find(id)):

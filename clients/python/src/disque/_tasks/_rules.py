@@ -9,21 +9,23 @@ from datetime import datetime, timezone
 from typing import Any, NamedTuple
 
 from .._client import _ids, _lookup, _resending
-from .._client._options import JobOptions, parse_duration, seconds
-from .._connection._protocol import Call, to_fields
+from .._client._options import JobOptions, seconds
+from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
 from .._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
 from ..errors import OUTAGES, AccessDenied, ProcessDied, Refused, Unsupported
 from ..jobs import Job
 from . import _batches
 from ._retry_rule import RetryRule
-from ._task_options import DEFAULT_ATTEMPTS, OWN_OPTIONS, warn
+from ._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, range_of
 
 #: The fields of SHOW. Empty if the job could not be shown.
 Shown = Mapping[str, Any]
 
 #: The shortest and the longest pause of a job that waits for a newer worker.
 DEPLOY_PAUSES = (1.0, 30.0)
+#: SHOW gives a job without a TTL more seconds than these.
+ENDLESS_TTL = 2**30
 #: Ends the last error of a job that is a suspect whatever the number of its delivery.
 RUN_ALONE = "the job is to run alone"
 _WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
@@ -73,8 +75,13 @@ class TaskRules:
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
             return Verdict(is_final=not (yield from _reaches_server_limit(core, job, shown)))
-        has_backoff = "backoff" in shown or OWN_OPTIONS in job.attributes
-        return Verdict(False, None if has_backoff else self._backoff(job.nacks))
+        backoff = (
+            None if OWN_OPTIONS in job.attributes else self._backoff(shown, (yield from core.policies.of(job.queue)))
+        )
+        if backoff is None:
+            return Verdict(False)
+        first, longest = backoff
+        return Verdict(False, min(longest, first * 2.0 ** min(job.nacks, 40)) * random.uniform(0.9, 1.1))
 
     def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
         """Called if the server has dead-lettered a job that was given back for a retry, as at the end of its TTL."""
@@ -91,7 +98,11 @@ class TaskRules:
 
     def _attempt_limit(self, core: Core, job: Job, shown: Shown) -> Call[int]:
         own = int(shown["max-deliveries"]) if "max-deliveries" in shown else None
-        if OWN_OPTIONS in job.attributes or own not in (None, DEFAULT_ATTEMPTS):
+        # A producer sends today's default with a backoff, unless the queue has one.
+        is_default = own in (None, EARLIER_ATTEMPTS) or (
+            own == DEFAULT_ATTEMPTS and ("backoff" in shown or "backoff" in (yield from core.policies.of(job.queue)))
+        )
+        if OWN_OPTIONS in job.attributes or not is_default:
             return own or 0
         if (lease := self._declared.get("retry")) is not None and not lease:
             return 1
@@ -102,16 +113,15 @@ class TaskRules:
             return own
         return int((yield from core.policies.of(job.queue)).get("max-deliveries", DEFAULT_ATTEMPTS))
 
-    def _backoff(self, earlier_failures: int) -> float | None:
-        """The delay that the server would compute from the task's `backoff`."""
-        if (backoff := self._declared.get("backoff")) in (None, "default"):
+    def _backoff(self, shown: Shown, policy: Mapping[str, str]) -> tuple[float, float] | None:
+        """The backoff that the server would not apply by itself."""
+        if "backoff" in shown and range_of(to_text(shown["backoff"])) != DEFAULT_BACKOFF:
             return None
-        spans: Any = backoff.split("..") if isinstance(backoff, str) else backoff
-        spans = spans if isinstance(spans, (list, tuple)) else [spans]
-        first, longest = (
-            parse_duration(each) if isinstance(each, str) else seconds(each) for each in (spans[0], spans[-1])
-        )
-        return min(longest, first * 2.0 ** min(earlier_failures, 40)) * random.uniform(0.9, 1.1)
+        if "backoff" in self._declared:
+            backoff = self._declared["backoff"]
+            return None if backoff in (None, "default") else range_of(backoff)
+        is_plain = not ("backoff" in shown or "max-deliveries" in shown or "backoff" in policy)
+        return DEFAULT_BACKOFF if is_plain else None
 
 
 def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
@@ -162,24 +172,24 @@ def has_lost_its_lease(shown: Shown) -> bool:
     return bool(history and history[-1]["cause"] == b"timeout")
 
 
-def allow_unknown_field(
-    core: Core, job: Job, error: NeedsNewerWorker, window: float, *, is_typed: bool = False
-) -> Call[None]:
-    """Raise `Snooze` while a newer worker may come that knows the field. Otherwise the job is to run without it."""
+def allow_unknown_field(core: Core, job: Job, error: NeedsNewerWorker) -> Call[None]:
+    """Raise `error`, unless this is a plain job. Its body, such as a webhook's, often has more than the task wants."""
     try:
-        is_typed = is_typed or _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
-        verdict = (yield from leave_for_newer_worker(core, job, error, window)) if is_typed else None
+        is_typed = _batches.is_marked_as_typed(job.body) or (yield from _has_generated_key(core, job))
     except OUTAGES:
         raise Snooze from None
-    if isinstance(verdict, Snooze):
-        raise verdict
-    warn(job._task_queue, "a job runs without a field of its body, because the annotation lacks that field")
+    if is_typed:
+        raise error
 
 
 def _has_generated_key(core: Core, job: Job) -> Call[bool]:
-    """If the job cannot be shown, the long default TTL of tasks stands for the key."""
+    """If the job cannot be shown, a long TTL, or none, stands for the key."""
     shown = yield from show(core, job)
-    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode())) if shown else _ids.has_long_ttl(job.id)
+    return _is_key_generated(shown) if shown else _ids.has_long_ttl(job.id)
+
+
+def _is_key_generated(shown: Shown) -> bool:
+    return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode()))
 
 
 def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:
@@ -194,9 +204,10 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     match = _WAITING_SINCE.match(shown.get("last-error", b""))
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()
-    # A job that no task has enqueued comes from no newer version of that task. Without a TTL, it shows one of decades.
+    # A job that no task has enqueued comes from no newer version of that task.
     has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
-    if waited >= window or not (has_limit or 86_400 < shown["ttl"] < 1_000_000_000):
+    is_of_task = has_limit or _is_key_generated(shown) or 86_400 < shown["ttl"] < ENDLESS_TTL
+    if waited >= window or not is_of_task:
         return GiveUp(str(error))
     if not match:
         log.warning("job %s of %s waits up to %g s for a newer worker: %s", job.id, job.queue, window, error)

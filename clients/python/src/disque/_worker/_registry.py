@@ -171,10 +171,10 @@ class Functions(Generic[F]):
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
-        - `max_attempts`: attempts before the job is dead-lettered (5); 0 is unlimited.
-        - `backoff`: the delay between attempts, or the first and the longest, as in `(1, 60)`.
+        - `max_attempts`: attempts before the job is dead-lettered (14); 0 is unlimited.
+        - `backoff`: the delay between attempts, or the first and the longest (from a second to an hour).
         - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
-        - `ttl`: when an unfinished job expires (30 days).
+        - `ttl`: how long after it is due an unfinished job expires (never).
         - `keep`: how long the status and result are stored (an hour).
 
         It can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other options
@@ -216,7 +216,7 @@ class Functions(Generic[F]):
                 self._concurrency[task.queue] = concurrency
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
             self._tasks[task.queue] = task
-            task._siblings, task._deploy_window = self._tasks, lambda: self.deploy_window
+            task._siblings = self._tasks
             task._worker, task._on_final_failure = self, on_final_failure
             return task
 
@@ -254,7 +254,7 @@ class Functions(Generic[F]):
 
         The worker keeps the schedule set in the server while it runs. `name` tells several of one task apart.
         Unless `overlap` is true, a tick is skipped while the job of the previous one is unfinished.
-        `missed` says how many jobs make up for ticks that the cluster has missed.
+        `missed` says how many jobs make up for ticks that the cluster has missed. With `all`, no tick is skipped.
         """
         if isinstance(task, Task) and task.queue != task._own_queue:
             raise ValueError("a schedule takes no partition; schedule a task that enqueues a job for each customer")

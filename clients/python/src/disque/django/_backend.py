@@ -30,7 +30,7 @@ from .._tasks._batches import Batch, Member
 from .._tasks._periodic import Periodic
 from .._tasks._producer import Producer, deadline
 from ..client import Disque
-from ..errors import JobFailed
+from ..errors import CommitUnconfirmed, JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
@@ -78,7 +78,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             raise ImproperlyConfigured(f"the OPTIONS of the task backend {alias!r} are invalid: {error}") from None
         self._producer = Producer(lambda: self.disque)
         self._records = _records.Records(self.disque, f"{settings.queue_prefix}django.results")
-        self._runner = Runner(type(self), alias, settings, self._records, self.disque)
+        self._runner = Runner(type(self), alias, settings, self._records)
 
     def enqueue(self, task: Task, args: Any, kwargs: Any) -> TaskResult:
         return self._enqueue(task, args, kwargs, None)
@@ -109,7 +109,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         _transactions.refuse_polling(result_id)
         return self._handle(result_id).status()
 
-    def cancel(self, result_id: str, *, discard: bool = False) -> Any:
+    def cancel(self, result_id: str, *, discard: bool = False) -> bool:
         """End the task as `FAILED`. If it is running, `disque.current_job().cancellation` tells it so.
 
         `TaskHandle.cancel` explains `discard` and what is returned.
@@ -137,7 +137,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         autodiscover_modules("tasks")
         for name, limit in _concurrency.by_queue(self.alias, names).items():
             worker._concurrency[settings.queue_prefix + name] = limit
-        self._runner.limited_queues, self._runner.deploy_window = worker._concurrency, worker.deploy_window
+        self._runner.limited_queues = worker._concurrency
         if not queues:
             worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
         return worker
@@ -221,8 +221,13 @@ class _Outbox:
             return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
 
     def commit(self, id: str) -> None:
-        with deadline(self._timeout):
-            self._backend._producer.commit(id)
+        try:
+            with deadline(self._timeout):
+                self._backend._producer.commit(id)
+        except CommitUnconfirmed as error:
+            # Django's tasks have no handler for status checks, so the application itself has cancelled this one.
+            if not (isinstance(error.__cause__, JobFailed) and error.__cause__.reason == "cancelled"):
+                raise
 
     def cancel(self, id: str) -> None:
         self._backend.cancel(id)
