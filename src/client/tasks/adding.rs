@@ -11,7 +11,7 @@ use super::pipeline::{self, was_admitted};
 use super::producer::Caller;
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
-use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Reply, Resend, rerun, words};
+use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Resend, rerun, words};
 
 pub(super) const RESEND_PREFIX: &str = "disque-resend:";
 /// The time for which a generated key outlasts a job that ends early.
@@ -126,10 +126,8 @@ fn send(
             }
         }
     }
-    let read = |(reply, (job, command)): (Result<Reply, Error>, (&&mut Adding<'_>, Vec<Vec<u8>>))| {
-        client.added_job(&command, &reply?, &job.options)
-    };
-    replies.into_iter().zip(jobs.iter().zip(commands)).map(read).collect()
+    let sent = replies.into_iter().zip(jobs).zip(commands);
+    sent.map(|((reply, job), command)| client.added_job(&command, &reply?, &job.options)).collect()
 }
 
 /// Returns the window of a generated key, or `None` if the key would not find the job that a lost command has added.
