@@ -46,8 +46,10 @@ class Sentry(ServerTest):
         command = [sys.executable, "-m", "django", "disque_worker"]
         worker = self.enter(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, **options))
         self.addCleanup(worker.kill)
+        # Sentry imports all its integrations first, which can take a busy machine longer than a test waits.
+        first = next(line for line in worker.stdout if line.startswith("event"))
         client = self.client(server)
         eventually(lambda: client.dead_letters("default"), "it has failed for good")
         worker.terminate()
-        events = [line for line in worker.communicate(timeout=PATIENCE)[0].splitlines() if line.startswith("event")]
+        events = [line.strip() for line in (first, *worker.stdout) if line.startswith("event")]
         self.assertEqual(events, ["event attempt 1", "event attempt 2"])
