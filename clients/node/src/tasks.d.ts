@@ -125,7 +125,7 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
    * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
-   * if it was replaced, or if no node remembers it.
+   * or if no node remembers it.
    */
   cancel(options?: CancelOptions): Promise<boolean>;
 }

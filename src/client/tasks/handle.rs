@@ -72,8 +72,8 @@ impl<R> Handle<R> {
     /// Ends the job, and returns whether it is now cancelled. If it is running, its worker aborts it within about five
     /// seconds.
     ///
-    /// It is not cancelled if it had already succeeded, failed or expired, if it was replaced, or if no node remembers
-    /// it. A job that has failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
+    /// It is not cancelled if it had already succeeded, failed or expired, or if no node remembers it. A job that has
+    /// failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
     pub async fn cancel(&self) -> Result<bool, Error> {
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(self.id(), State::Cancelled);

@@ -325,7 +325,7 @@ class CapturedHandle {
       return true;
     }
     if (status?.state === 'waiting') status.state = 'cancelled';
-    return status?.state === 'cancelled' && !this.#find()?.isReplaced;
+    return status?.state === 'cancelled';
   }
 }
 

@@ -33,7 +33,7 @@ const FINAL_STATES = {
   expired: 'expired',
 };
 
-/** A replaced job is not, since its replacement runs. @param {Latest} latest */
+/** @param {Latest} latest */
 const isCancelled = ({ ended }) => ended === 'cancelled';
 
 class TaskHandle {

@@ -245,7 +245,7 @@ class Capture:
             return True
         if entry._snapshot.state in ("prepared", "waiting"):
             entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
-        return entry._snapshot.reason == "cancelled"
+        return entry._snapshot.state == "cancelled"
 
     def _apply(self, command: str, id: str) -> bool | None:
         if not (entry := self._find(id)):
