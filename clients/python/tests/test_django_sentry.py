@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 
-from servers import PATIENCE, eventually
+from servers import eventually
 from support import ServerTest
 
 GUIDE = pathlib.Path(__file__).parents[1] / "django.md"
