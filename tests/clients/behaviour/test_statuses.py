@@ -41,6 +41,8 @@ def test_the_table_behind_a_load_balancer(ask, cleanup):
     nodes = start_cluster(cleanup, 5, is_hidden=True)
     url = cleanup.enter_context(Balancer([node.port for node in nodes])).address
     for name, id in {name: live(nodes, name, cell) for name, cell in STATUSES.items()}.items():
+        if "result" in STATUSES[name]:  # A node that has yet to learn of the end would report a cancellation.
+            wait_until(lambda q=name, id=id: all(id.encode() not in each.unfinished(q) for each in nodes), "all know")
         # The handles of the packages have the URL-safe spelling.
         check_cell(ask, url, name, id[:11] + id[11:35].replace("+", "-").replace("/", "_") + id[35:])
     id, before = live(nodes, "q", STATUSES["redriven-twice"]), show_calls(nodes)
