@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -24,6 +25,16 @@ type timing struct {
 	missed           MissedTicks
 	overlaps         bool
 }
+
+var (
+	// frequentBackoff is the default of a schedule that ticks more than once an hour. A job that waits for a retry
+	// holds up its ticks.
+	frequentBackoff = [2]time.Duration{time.Second, time.Minute}
+	// atMostHourly matches a macro such as @daily, and five fields with a single minute.
+	atMostHourly = regexp.MustCompile(`^\s*(@|\d+(\s+\S+){4}\s*$)`)
+)
+
+func (t timing) isFrequent() bool { return t.every < time.Hour && !atMostHourly.MatchString(t.cron) }
 
 // Cron makes a schedule tick at the times of an expression such as "0 9 * * mon-fri" or "@daily".
 func Cron(expression string) Option {
@@ -115,6 +126,9 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	if job := &declared.job; !declared.timing.overlaps {
 		job.key, job.window, job.replaces = declared.name, 0, false
 		if declared.timing.missed == MissedAll {
+			if job.lease != nil && *job.lease == 0 {
+				return nil, fmt.Errorf("disque: MissedAll needs a lease to keep the jobs of %s apart: add Overlap", queue)
+			}
 			job.key, job.group = "", cmp.Or(job.group, declared.name)
 		}
 	}
@@ -135,6 +149,9 @@ func (s *schedule) words(job settings) []any {
 	words = append(words, "QUEUE", s.queue, "BODY", s.body)
 	if s.timing.missed != "" {
 		words = append(words, "MISSED", string(s.timing.missed))
+	}
+	if job.backoff == &defaultBackoff && s.timing.isFrequent() && !s.timing.overlaps {
+		job.backoff = &frequentBackoff
 	}
 	return job.appendWords(words)
 }

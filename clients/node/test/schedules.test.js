@@ -44,6 +44,25 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual([dedup, group], [undefined, 'disque-task:q:a']);
   });
 
+  test('missed all refuses a task without a lease unless it may overlap', () => {
+    const worker = new Worker('localhost:1');
+    const task = worker.task('q', () => {}, { lease: 0 });
+    assert.throws(() => worker.schedule(task, { cron: '@yearly', missed: 'all' }), /overlap: true/);
+    worker.schedule(task, { cron: '@yearly', missed: 'all', overlap: true });
+  });
+
+  test('the default backoff of a frequent schedule ends at a minute', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    const task = worker.task('q', () => {});
+    const timings = { a: { every: 600_000 }, b: { cron: '*/5 * * * *' }, c: { cron: '30 2 * * *' } };
+    for (const [name, timing] of Object.entries(timings)) worker.schedule(task, { name, ...timing });
+    serve(t, worker);
+    await hasSchedules(disque, 'a', 'b', 'c');
+    const backoffOf = async (name) => (await disque.schedule(`disque-task:q:${name}`)).options.backoff;
+    assert.deepEqual(await Promise.all(Object.keys(timings).map(backoffOf)), ['1s..1m', '1s..1m', '1s..1h']);
+  });
+
   test('they return after the server has lost its data, and a pause stays', async (t) => {
     const { server, address, disque } = await single(t);
     await disque.setSchedule('disque-task:q:b', { cron: '@yearly', queue: 'q', body: 'null' });

@@ -54,6 +54,30 @@ class Rounds(SchedulesTest):
             self.assertEqual([job.id for job in self.disque.fetch("q", count=3, timeout=PATIENCE)], [id])
             self.disque.ack(id)
 
+    def test_missed_all_refuses_a_task_without_a_lease_unless_it_may_overlap(self):
+        worker = disque.Worker(self.node.address)
+        task = worker.task(queue="q", lease=0)(lambda: None)
+        with self.assertRaisesRegex(ValueError, "overlap=True"):
+            worker.schedule(task, cron=YEARLY, missed="all")
+        worker.schedule(task, cron=YEARLY, missed="all", overlap=True)
+
+    def test_the_default_backoff_of_a_frequent_schedule_ends_at_a_minute(self):
+        worker = disque.Worker(self.node.address)
+        task = worker.task(queue="q")(lambda: None)
+        cases = [
+            (task, {"every": 600}, "1s..1m"),
+            (task, {"cron": "*/5 * * * *"}, "1s..1m"),
+            (task, {"cron": "30 2 * * *"}, "1s..1h"),
+            (task, {"every": 3600}, "1s..1h"),
+            (task.using(backoff=(5, 300)), {"every": 600}, "5s..5m"),
+        ]
+        for number, (scheduled, timing, _) in enumerate(cases):
+            worker.schedule(scheduled, name=str(number), **timing)
+        self.disque._run(Reconciler(worker._schedules).round(self.disque._core, ["q"]))
+        for number, (_, timing, backoff) in enumerate(cases):
+            shown = self.disque.show(self.disque.run_schedule(f"disque-task:q:{number}"))
+            self.assertEqual(shown["backoff"], backoff, timing)
+
     def test_an_old_version_does_not_undo_a_newer_one_that_runs(self):
         old = self.started(kept="1", removed="1")
         new = self.started(kept="2", added="2")

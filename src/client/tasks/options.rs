@@ -119,18 +119,25 @@ impl Policy {
         let lease = lease.or(extended.filter(|_| is_unset("retry")).map(|_| (ttl / 10).max(LEASE_MIN)));
         extended
             .into_iter()
-            .fold(stated, AddOptions::ttl)
+            .fold(self.with_default_backoff(stated, DEFAULT_BACKOFF), AddOptions::ttl)
             .or(
                 "MAXDELIVERIES",
                 is_unset("max-deliveries").then_some(DEFAULT_ATTEMPTS),
                 AddOptions::max_deliveries,
             )
-            .or("BACKOFF", is_unset("backoff").then_some(DEFAULT_BACKOFF), |options, (first, longest)| {
-                options.backoff(first, longest)
-            })
             .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
             .or("TTL", old_server_ttl, AddOptions::ttl)
             .or("RETRY", lease, AddOptions::retry)
+    }
+
+    /// Adds `backoff`, unless the application or this policy has set one.
+    pub(super) fn with_default_backoff(
+        &self,
+        stated: AddOptions,
+        backoff: (Duration, Duration),
+    ) -> AddOptions {
+        let backoff = (!self.fields.contains_key("backoff")).then_some(backoff);
+        stated.or("BACKOFF", backoff, |options, (first, longest)| options.backoff(first, longest))
     }
 }
 

@@ -24,6 +24,9 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// The time until the round after a change of owner. The former owner may have renewed its record at the same moment.
 const CONFIRM_AFTER: Duration = Duration::from_millis(500);
 
+/// The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks.
+const FREQUENT_BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+
 /// When a task runs, for [`Worker::schedule`](super::Worker::schedule). A tick is skipped while the job of the previous
 /// one is unfinished.
 #[derive(Clone, Debug)]
@@ -31,17 +34,30 @@ pub struct Periodic {
     timing: String,
     zone: String,
     name: Option<String>,
+    /// Whether it may tick more than once an hour.
+    is_frequent: bool,
 }
 
 impl Periodic {
     /// Follows a cron expression, such as `0 9 * * mon-fri`.
     pub fn cron(expression: &str) -> Periodic {
-        Periodic { timing: expression.to_owned(), zone: "UTC".to_owned(), name: None }
+        let fields: Vec<_> = expression.split_whitespace().collect();
+        let is_at_most_hourly = match fields[..] {
+            [minute, _, _, _, _] => minute.parse::<u8>().is_ok(),
+            _ => expression.trim_start().starts_with('@'),
+        };
+        Periodic {
+            timing: expression.to_owned(),
+            zone: "UTC".to_owned(),
+            name: None,
+            is_frequent: !is_at_most_hourly,
+        }
     }
 
     /// Follows a fixed interval.
     pub fn every(interval: Duration) -> Periodic {
-        Periodic::cron(&format!("EVERY {}", duration(interval)))
+        let is_frequent = interval < Duration::from_secs(3600);
+        Periodic { is_frequent, ..Periodic::cron(&format!("EVERY {}", duration(interval))) }
     }
 
     /// Sets the time zone, such as `Europe/Berlin`. The default is UTC.
@@ -235,7 +251,11 @@ impl<'a> Reconciler<'a> {
 
     fn set(&mut self, client: &mut Client, listed: &[&Schedule], change: Change) -> Result<(), Error> {
         for Declaration { name, queue, body, options, periodic } in self.declared.iter().copied() {
-            let options = self.run.disque.shared.policies.of(client, queue)?.with_defaults(options.clone());
+            let (policy, mut options) = (self.run.disque.shared.policies.of(client, queue)?, options.clone());
+            if periodic.is_frequent {
+                options = policy.with_default_backoff(options, FREQUENT_BACKOFF);
+            }
+            let options = policy.with_defaults(options);
             let found = listed.iter().copied().find(|each| each.name == name.as_bytes());
             let is_current = self.applied.get(name.as_str()) == Some(&describe(&options, found));
             if found.is_some() && (is_current || change == Change::Missing) {

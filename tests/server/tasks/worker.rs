@@ -7,6 +7,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use disque::client::{self, Client, Policy};
+use disque::resp;
 use disque::tasks::{
     Aborted, AddOptions, Disque, Error, Failure, Handle, Job, JobId, Periodic, State, Task, Worker,
 };
@@ -518,6 +519,29 @@ fn a_worker_sets_its_schedules_and_deletes_those_that_it_no_longer_declares() ->
     });
     let tick = client.run_schedule("disque-task:mail:yearly")?;
     assert_eq!(block_on(SEND.handle(&disque, tick).result())?, 3);
+    running.stop()
+}
+
+#[test]
+fn the_default_backoff_of_a_frequent_schedule_ends_at_a_minute() -> Result<(), Error> {
+    let (server, disque, mut client) = start();
+    let cases = [
+        ("a", Periodic::every(SECOND * 600), "1s..1m"),
+        ("b", Periodic::cron("*/5 * * * *"), "1s..1m"),
+        ("c", Periodic::cron("30 2 * * *"), "1s..1h"),
+    ];
+    let running =
+        Running::start(cases.iter().fold(worker(&disque).task(PING, ping), |worker, (name, periodic, _)| {
+            worker.schedule(PING, periodic.clone().name(name), &())
+        }));
+    wait_until("the schedules are set", || client.schedules().expect("CRON").len() == cases.len());
+    for (name, _, backoff) in cases {
+        let resp::Value::Array(fields) = server.connect().run(&format!("CRON GET disque-task:ping:{name}"))
+        else {
+            panic!("{name} is set")
+        };
+        assert!(fields.contains(&resp::Value::Bulk(backoff.into())), "{name}: {fields:?}");
+    }
     running.stop()
 }
 

@@ -6,10 +6,14 @@ const { DECLARATION } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
 const { duration } = require('../words.js');
 
-/** @typedef {{ name: string, job: ReturnType<import('./task.js').Task['successor']>, timing: object }} Periodic */
+/** @typedef {{ name: string, job: ReturnType<import('./task.js').Task['successor']>, timing: object, backoff?: [number, number] }} Periodic */
 
 /** Marks the schedules that belong to workers. Others are never changed. */
 const PREFIX = 'disque-task:';
+/** @type {[number, number]} The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks. */
+const FREQUENT_BACKOFF = [1000, 60_000];
+/** Matches a macro such as `@daily`, and five fields with a single minute. */
+const AT_MOST_HOURLY = /^\s*(@|\d+(\s+\S+){4}\s*$)/;
 
 class PeriodicTasks {
   /** @type {Map<string, Periodic>} By the name of the schedule. */
@@ -29,6 +33,9 @@ class PeriodicTasks {
     const fullName = `${PREFIX}${task.queue}${name === undefined ? '' : `:${name}`}`;
     if (this.#declared.has(fullName))
       throw new TypeError(`two schedules of the task ${task.queue} need different names`);
+    if (missed === 'all' && !overlap && task[DECLARATION].options.retry === 0)
+      throw new TypeError(`missed: 'all' needs a lease to keep the jobs of ${task.queue} apart: pass overlap: true`);
+    const isFrequent = cron === undefined ? Number(every) < 3_600_000 : !AT_MOST_HOURLY.test(cron);
     // With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
     const group = task[DECLARATION].options.group ?? fullName;
     const apart = missed === 'all' ? { key: null, window: null, replace: false, group } : { key: fullName };
@@ -36,6 +43,7 @@ class PeriodicTasks {
       name: fullName,
       job: task.successor(data, overlap ? {} : apart),
       timing: { cron, every, tz, missed },
+      backoff: isFrequent && !overlap ? FREQUENT_BACKOFF : undefined,
     });
   }
 

@@ -9,6 +9,7 @@ const { Refused } = require('../errors.js');
 const { CLUSTER, PREPARE } = require('../internal.js');
 const { warnOnce } = require('../options.js');
 const { isOutage } = require('../replies.js');
+const { DEFAULT_BACKOFF } = require('./options.js');
 const { PREFIX } = require('./periodic.js');
 const { EMPTY, Ownership } = require('./schedule-owner.js');
 
@@ -164,9 +165,10 @@ class Reconciler {
    * @param {Schedule[]} listed
    */
   async #set(declared, listed) {
-    for (const { name, job, timing } of declared) {
+    for (const { name, job, timing, backoff } of declared) {
       const { bodies, options } = await job[PREPARE]();
-      const wanted = { ...options, ...timing, queue: job.queue, body: bodies[0] };
+      const shorter = backoff && 'backoff' in options && options.backoff === DEFAULT_BACKOFF ? { backoff } : {};
+      const wanted = { ...options, ...shorter, ...timing, queue: job.queue, body: bodies[0] };
       const found = listed.find((each) => each.name === name);
       if (!found && this.#paused.has(name)) this.#toPause.add(name);
       if (!found || this.#applied.get(name) !== describe(wanted, found)) {

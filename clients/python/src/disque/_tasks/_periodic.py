@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any, TypedDict, cast
@@ -10,10 +11,15 @@ from .._client import _features
 from .._client._options import AddOptions, Duration, option_words, refuse_rerun, seconds
 from .._connection._protocol import Call
 from .._core import Core
+from .._defaults import FallbackRange
 from ..records import Missed
 
 #: Workers own the schedules whose names begin with this.
 PREFIX = "disque-task:"
+#: The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks.
+FREQUENT_BACKOFF = FallbackRange((1, 60))
+#: Matches a macro such as `@daily`, and five fields with a single minute.
+_AT_MOST_HOURLY = re.compile(r"\s*(@|\d+(\s+\S+){4}\s*$)")
 
 
 class Timing(TypedDict, total=False):
@@ -46,6 +52,9 @@ class Periodic:
             raise ValueError("a periodic task cannot have the option at")
         if self.options.get("rerun"):
             refuse_rerun()
+        lease = self.options.get("retry")
+        if self.missed == "all" and not self.overlap and lease is not None and not seconds(lease):
+            raise ValueError(f'missed="all" needs a lease to keep the jobs of {self.queue} apart: pass overlap=True')
 
     @property
     def full_name(self) -> str:
@@ -54,6 +63,8 @@ class Periodic:
     @property
     def job_options(self) -> AddOptions:
         options = {name: value for name, value in self.options.items() if name != "timeout"}
+        if not self.overlap and self._is_frequent and isinstance(options.get("backoff"), FallbackRange):
+            options["backoff"] = FREQUENT_BACKOFF
         if not self.overlap and self.missed == "all":
             # A key would let only one of the missed ticks through. A group keeps them apart, and in order.
             options |= {"key": None, "window": None, "replace": False, "group": options.get("group") or self.full_name}
@@ -71,6 +82,10 @@ class Periodic:
         yield from _features.set_schedule(
             core, self.full_name, self.queue, self.body, self.cron, self._interval, self.tz, self.missed, options
         )
+
+    @property
+    def _is_frequent(self) -> bool:
+        return not _AT_MOST_HOURLY.match(self.cron) if self.cron is not None else (self._interval or 0) < 3600
 
     @property
     def _interval(self) -> float | None:
