@@ -282,7 +282,7 @@ fn configuration_is_a_map() {
         let config: HashMap<String, String> = run(&mut connection, "CONFIG GET *");
         assert_eq!(config["appendonly"], "no", "{protocol}");
         let list: String = run(&mut connection, "CLIENT LIST");
-        assert!(list.contains(" lib-name=redis-rs lib-ver=1.8.1 "), "{list}");
+        assert!(list.contains(" lib-name=redis-rs lib-ver=1.8.6 "), "{list}");
     }
 }
 
