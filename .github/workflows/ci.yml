@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 45
     # The script installs Debian's packages, and some tests create namespaces and mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -28,7 +28,10 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
@@ -37,8 +40,6 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
-          apt-get update --quiet
-          apt-get install --yes --quiet python3-venv
       - run: .ci/run
 
   macos:
@@ -48,5 +49,5 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal
-      - run: cargo +1.95 test --locked --no-fail-fast
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: cargo +1.100 test --locked --no-fail-fast

@@ -36,16 +36,16 @@ jobs:
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     # The programs need the C library that they were built with, or a newer one.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       NAME: disque-${{ needs.version.outputs.version }}-linux-${{ matrix.arch }}
     steps:
       - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - name: Install the tools
-        run: |
-          apt-get update --quiet
-          apt-get install --yes --quiet python3-venv
-          cargo install --locked --version '^3' cargo-deb
+        run: cargo install --locked --version '^3' cargo-deb
       - name: Build the Debian package, the archive and the wheel
         shell: bash
         run: |
@@ -105,14 +105,17 @@ jobs:
   manual:
     needs: version
     runs-on: ubuntu-24.04
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     env:
       NAME: disque-${{ needs.version.outputs.version }}-manual
     steps:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

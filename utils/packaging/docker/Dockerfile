@@ -3,7 +3,7 @@
 #   docker build -t disque -f utils/packaging/docker/Dockerfile .
 #   export DISQUE_REQUIREPASS=$(openssl rand -hex 32)
 #   docker run -d --name disque -e DISQUE_REQUIREPASS -p 127.0.0.1:7711:7711 -v disque:/var/lib/disque disque
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY Cargo.toml Cargo.lock README.md ./
 COPY src src
