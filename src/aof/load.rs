@@ -396,7 +396,7 @@ impl<L: FileLayer> Loader<L> {
                     return Err(LoadError::WrongName { file: name.to_owned() });
                 }
                 // Nothing is appended to a log whose header is not on disk.
-                self.summary.header = Some(header).filter(|_| !current.is_recovered);
+                self.summary.header = (!current.is_recovered).then_some(header);
                 if damaged {
                     // An empty range at offset 0 stands for a damaged copy of the header.
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: 0 });
@@ -416,7 +416,7 @@ impl<L: FileLayer> Loader<L> {
                 if self.index == 1 && self.is_base(0) {
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: HEADER_LEN as u64 });
                 }
-                self.summary.tails.extend(Some(rest).filter(|_| tail > 0));
+                self.summary.tails.extend((tail > 0).then_some(rest));
             }
         }
         // Records in this file show that the tails of earlier files were damage, not the end of the AOF.

@@ -250,7 +250,7 @@ impl NodesConf {
                     rows.expect_no_row();
                 }
                 (Some(word), _) if word.eq_ignore_ascii_case("vars") => {
-                    for pair in words[1..].chunks_exact(2) {
+                    for pair in words[1..].as_chunks::<2>().0 {
                         match pair[0] {
                             "bus-port" => bus_ports.extend(parse_var(pair[1])),
                             "forgotten" => {

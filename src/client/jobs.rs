@@ -458,14 +458,15 @@ pub(super) fn stored_result(reply: &Reply) -> Option<Vec<u8>> {
 fn job(reply: &Reply) -> Option<Job> {
     let [queue, id, body, fields @ ..] = reply.elements()? else { return None };
     let field = |name: &str| {
-        let pair = fields.chunks_exact(2).find(|pair| pair[0].bytes() == Some(name.as_bytes()));
+        let pair = fields.as_chunks::<2>().0.iter().find(|pair| pair[0].bytes() == Some(name.as_bytes()));
         pair.map(|pair| &pair[1])
     };
     let counter = |name| match field(name) {
         Some(Reply::Integer(number)) => number.unsigned_abs(),
         _ => 0,
     };
-    let attributes = field("attributes").and_then(Reply::elements).unwrap_or_default().chunks_exact(2);
+    let attributes =
+        field("attributes").and_then(Reply::elements).unwrap_or_default().as_chunks::<2>().0.iter();
     Some(Job {
         queue: queue.bytes()?.to_vec(),
         id: job_id(id)?,

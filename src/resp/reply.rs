@@ -71,7 +71,7 @@ impl Reply {
         match self {
             Reply::Map(pairs) => Some(pairs.iter().map(|(name, value)| (name, value)).collect()),
             Reply::Array(flat) if flat.len().is_multiple_of(2) => {
-                Some(flat.chunks_exact(2).map(|pair| (&pair[0], &pair[1])).collect())
+                Some(flat.as_chunks().0.iter().map(|[name, value]| (name, value)).collect())
             }
             _ => None,
         }

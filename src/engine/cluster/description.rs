@@ -27,7 +27,7 @@ impl Cluster {
             ip: announce_ip,
             port,
             // The default bus port is left out, since the receiver derives it from the client port.
-            bus_port: Some(bus_port).filter(|_| usual != Some(bus_port)),
+            bus_port: (usual != Some(bus_port)).then_some(bus_port),
             leaving: self.leaving,
             features: Some(features.union(self.sentinel_features())),
         }

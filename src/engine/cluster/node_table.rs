@@ -58,7 +58,7 @@ impl Address {
     /// Returns the bus port if it differs from the default, which RC1 assumes.
     pub(super) fn unusual_bus_port(self) -> Option<u16> {
         let usual = self.port.checked_add(limits::BUS_PORT_OFFSET);
-        Some(self.bus_port).filter(|_| usual != Some(self.bus_port))
+        (usual != Some(self.bus_port)).then_some(self.bus_port)
     }
 }
 

@@ -147,7 +147,7 @@ impl Run {
             Sent::Fetch => {
                 let words: Vec<&str> =
                     answer.split(' ').filter(|word| !word.starts_with(['*', '$'])).collect();
-                for row in words.chunks_exact(3) {
+                for row in words.as_chunks::<3>().0 {
                     let (queue, job, tag) = (row[0], row[1], row[2].trim_end_matches('.'));
                     self.delivered.insert(format!("{queue} {tag}"));
                     match queue {

@@ -63,9 +63,9 @@ fn translated_addresses_do_not_make_nodes_talk_more() {
         for translation in [Translation::Outwards, Translation::BothWays] {
             for start in 0..starts {
                 let mut net = Net::of(count);
-                for place in 0..count {
-                    net.nodes[place].speaks_from = Some(ip(500 + place));
-                    net.nodes[place].hears_there = matches!(translation, Translation::Outwards);
+                for (place, node) in net.nodes.iter_mut().enumerate() {
+                    node.speaks_from = Some(ip(500 + place));
+                    node.hears_there = matches!(translation, Translation::Outwards);
                 }
                 let seeds = || (1..=count).map(|n| (ip(n), 7711).into()).collect();
                 for place in 0..count {

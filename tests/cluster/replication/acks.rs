@@ -256,8 +256,8 @@ fn an_ack_placeholder_is_freed_despite_lost_messages() {
         from == 1 && matches!(message, Message::Notice { notice: Notice::SetAck { .. }, .. })
     }));
     net.run(Millis(10_000));
-    for place in 0..2 {
-        net.nodes[place].engine.audit().expect("the books agree");
+    for node in &net.nodes[..2] {
+        node.engine.audit().expect("the books agree");
     }
     net.lose = None;
     net.run(Millis(400_000));

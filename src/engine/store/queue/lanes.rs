@@ -534,7 +534,7 @@ mod tests {
             let indices: Vec<_> = (0..5 * CHUNK_LEN as u32).map(|n| jobs.insert(new(n))).collect();
             indices.iter().for_each(|job| lanes.push(&mut jobs, *job));
             lanes.audit(&jobs).unwrap();
-            for pair in indices.chunks_exact(2) {
+            for pair in indices.as_chunks::<2>().0 {
                 lanes.remove(&mut jobs, pair[1]);
                 assert_eq!(lanes.pop_first(&mut jobs), Some(pair[0]));
             }

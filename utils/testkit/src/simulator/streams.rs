@@ -385,11 +385,10 @@ impl World {
         let Some(state) = self.conns.get(&conn) else { return };
         if state.open == [false, false] {
             self.drop_held(conn);
-            let mut state = self.conns.remove(&conn).expect("it was just there");
-            for way in 0..2 {
+            let state = self.conns.remove(&conn).expect("it was just there");
+            for (way, pipe) in state.pipes.into_iter().enumerate() {
                 self.stalled.remove(&(conn, way));
-                let chunks: Vec<Chunk> = state.pipes[way].chunks.drain(..).collect();
-                chunks.into_iter().for_each(|chunk| self.lose(chunk));
+                pipe.chunks.into_iter().for_each(|chunk| self.lose(chunk));
             }
         }
     }

@@ -570,7 +570,7 @@ impl<'a> Model<'a> {
             let roots = || self.members(index).filter(|job| job.may_be_added());
             let from = match other.has("PREPARED") {
                 true => roots().flat_map(|job| job.effective(&["ENQUEUE"])).map(|call| call.sent).min(),
-                false => Some(other.sent).filter(|_| !other.jobs.is_empty() || other.id.is_some()),
+                false => (!other.jobs.is_empty() || other.id.is_some()).then_some(other.sent),
             };
             let window = other.finished.saturating_add(other.option("WINDOW").map_or(0, duration));
             let until = roots().map(|job| job.gone()).fold(window, u64::max).min(self.history.end);

@@ -188,7 +188,7 @@ impl<'a> Policies<'a> {
             // - it was sent to the same node afterwards.
             // The exception is QCONF DEL, which sets no field and so is not counted on to end a local pause.
             let replaces = |later: &&&Change<'_>| {
-                (self.known_from(change, Some(later.call.node).filter(|_| !is_local)) <= later.call.sent
+                (self.known_from(change, (!is_local).then_some(later.call.node)) <= later.call.sent
                     || (later.call.node == change.call.node && later.call.sent > change.call.sent))
                     && !(is_local && later.call.word(1) == "DEL")
             };
