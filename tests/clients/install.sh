@@ -1,7 +1,7 @@
 # Installs what the suites of tests/clients/run need. That script sources this file.
 
 # What old programs need may become impossible to install; all others must be there.
-readonly DISPENSABLE=" django-q newest oldest newer-node cargo namespaces debian-unstable "
+readonly DISPENSABLE=" django-q cargo namespaces debian-unstable "
 mkdir "$work/missing"
 
 # provide NEED REASON COMMAND...: if the command fails, records the reason for the suites that name this need.
@@ -25,6 +25,11 @@ example_languages() {
     } >/dev/null 2>&1
     # If this fails, so do the suites that need the packages.
     [ ${#packages[@]} -eq 0 ] || apt_install "${packages[@]}" || echo "cannot install ${packages[*]}" >&2
+}
+
+# Makes a virtual environment in this directory, unless it has one of today's python3.
+python_environment() {
+    [ "$("$1/bin/python" --version 2>&1)" = "$(python3 --version)" ] || python3 -m venv --clear "$1"
 }
 
 # Installs one set of Python packages into a directory of its own, unless it is there. The sets cannot share one:
@@ -71,46 +76,32 @@ make_and_keep() {
     "${@:2}" && rm -rf ".venv/kept/$1" && cp --archive "$work/$1" ".venv/kept/$1"
 }
 
-# python_environment DIRECTORY VERSION: takes that Python from the PATH or pyenv, and else from conda-forge.
-python_environment() {
-    [[ $("$1/bin/python" --version 2>&1) != "Python $2."* ]] || return 0
-    rm -rf "$1"
-    PYENV_VERSION=$2 "python$2" -m venv "$1" 2>/dev/null && return
-    rm -rf "$1"
-    micromamba create --quiet --yes --prefix "$here/$1" -c conda-forge "python=$2" pip >&2
-}
-
-# install_own_package ENVIRONMENT MORE-EXTRAS CONSTRAINTS [PACKAGE...]: installs our package as its README says, with what its tests need.
+# install_own_package ENVIRONMENT CONSTRAINTS [PACKAGE...]: installs our package as its README says, with what its tests need.
 install_own_package() {
     # Building leaves files in the source.
     local copy=$work/python-$1
     cp -r ../../clients/python "$copy"
-    ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
-        --constraint "$3" "$copy[celery,opentelemetry,reload$2]" \
-        aiosqlite flask-sqlalchemy gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:4}" >&2
+    python_environment ".venv/$1" && ".venv/$1/bin/python" -m pip install --quiet --disable-pip-version-check \
+        --constraint "$2" "$copy[celery,django,opentelemetry,reload]" \
+        aiosqlite flask-sqlalchemy gevent opentelemetry-sdk pytest sentry-sdk uvicorn "${@:3}" >&2
 }
 
-own_package_on_default_python() {
-    [ -x .venv/disque-client/bin/python ] || python3 -m venv .venv/disque-client
-    install_own_package disque-client "" requirements/disque-client.txt pytest-xdist \
+with_newest_dependencies() {
+    install_own_package disque-client requirements/disque-client.txt pytest-xdist \
         asyncpg fastapi "psycopg[binary]" psycopg2-binary
 }
 
-own_package_on_newest_python() {
-    python_environment .venv/newest "$NEWEST_PYTHON" && install_own_package newest ,django requirements/disque-client.txt
-}
-
-own_package_on_oldest_python() {
+with_oldest_dependencies() {
     # For each package, the first of its lines counts.
     awk -F == '!seen[$1]++' requirements/oldest.txt requirements/disque-client.txt >"$work/oldest.txt"
-    python_environment .venv/oldest "$OLDEST_PYTHON" && install_own_package oldest "" "$work/oldest.txt"
+    install_own_package oldest "$work/oldest.txt"
 }
 
-# own_python_package ENVIRONMENT REASON FUNCTION: installs our package there, unless that has today's.
+# own_python_package ENVIRONMENT FUNCTION: installs our package there, unless that has today's.
 own_python_package() {
     local sum
-    sum="$(checksum ../../clients/python requirements/{disque-client,oldest}.txt) $OLDEST_PYTHON $NEWEST_PYTHON"
-    provide "$1" "$2" unless_current ".venv/$1/installed.sum" "$sum" "$3"
+    sum="$(checksum ../../clients/python requirements/{disque-client,oldest}.txt) $(python3 --version)"
+    provide "$1" "pip cannot install clients/python" unless_current ".venv/$1/installed.sum" "$sum" "$2"
 }
 
 # An application outside the checkout, with the Node package as `npm pack` ships it.
@@ -136,10 +127,6 @@ drizzle_kit() {
     npm install --silent --no-save --no-package-lock --prefix .venv/drizzle $DRIZZLE_PACKAGES
 }
 
-newer_node() {
-    [ -x .venv/node/bin/node ] || micromamba create --quiet --yes --prefix "$here/.venv/node" -c conda-forge "nodejs=$NEWER_NODE"
-}
-
 node_clients() {
     cmp --silent package-lock.json node_modules/installed.json && return
     npm ci --silent && cp package-lock.json node_modules/installed.json
@@ -158,8 +145,7 @@ last_release() {
 install_our_packages() {
     local node
     node="$(checksum ../../clients/node) $REDIS_CLIENT $(node --version 2>&1 || true)"
-    own_python_package newest "it needs Python $NEWEST_PYTHON, or micromamba" own_package_on_newest_python &
-    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python &
+    own_python_package disque-client with_newest_dependencies &
     provide go-tests "go cannot build the tests of clients/go" \
         ../../utils/with-go --race go test -C ../../clients/go -vet=off -c -o "$here/.venv/go/package.test" &
     python_sets sqlmodel &
@@ -175,12 +161,11 @@ install_rust_programs() {
 }
 
 install_extended() {
-    own_python_package oldest "it needs Python $OLDEST_PYTHON, or micromamba" own_package_on_oldest_python
+    own_python_package oldest with_oldest_dependencies
     python_sets alembic
     debian_packages postgresql postgresql
     debian_packages pgbouncer pgbouncer
     provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
-    provide newer-node "it needs micromamba, for Node.js $NEWER_NODE" newer_node
     provide go-programs "go cannot build the programs in tests/clients/go" go/build
     provide last-release "git cannot unpack the last release" last_release
     # The rest is not kept between runs, or would wait for another build.
@@ -215,14 +200,14 @@ valkey() {
 
 install_php_extras() {
     has_namespaces || return 0
-    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python
+    own_python_package disque-client with_newest_dependencies
     debian_packages php-tools nftables iproute2 debootstrap
     provide php-tools "it needs valkey-server, or micromamba" valkey
     provide debian-unstable "debootstrap cannot install Debian unstable" ./unstable true
 }
 
 install_celery() {
-    own_python_package disque-client "pip cannot install clients/python" own_package_on_default_python
+    own_python_package disque-client with_newest_dependencies
     provide valkey "it needs valkey-server, or micromamba" valkey
 }
 

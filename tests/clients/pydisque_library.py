@@ -16,7 +16,7 @@ def connect():
 
 
 def connects(_suite):
-    equal(redis.__version__, "8.1.0")
+    equal(redis.__version__, "8.2.1")
     client = connect()
     protocol = client.get_connection().client_info()["resp"]
     equal((len(client.connected_node.node_id), int(protocol)), (40, 3))
@@ -101,7 +101,7 @@ def survives_a_restart(suite):
 
 # The library logs every error as critical, those that a case wants too.
 logging.disable()
-suite = Suite("pydisque 0.1.5 on redis-py 8.1.0")
+suite = Suite("pydisque 0.1.5 on redis-py 8.2.1")
 for claim, action in [
     ("connects in RESP3", connects),
     ("jobs go through their life", jobs_go_through),

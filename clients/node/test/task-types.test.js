@@ -12,7 +12,7 @@ test('a Date needs a schema, and earlier uses of tasks compile', () => {
     strict: true,
     noEmit: true,
     module: ts.ModuleKind.NodeNext,
-    target: ts.ScriptTarget.ES2023,
+    target: ts.ScriptTarget.ES2025,
     types: ['node'],
   };
   const host = { ...ts.createCompilerHost(options), getCurrentDirectory: () => path('..') };

@@ -12,7 +12,7 @@ test('programs written against earlier releases compile', () => {
     strict: true,
     noEmit: true,
     module: ts.ModuleKind.NodeNext,
-    target: ts.ScriptTarget.ES2023,
+    target: ts.ScriptTarget.ES2025,
     types: ['node'],
   };
   const host = { ...ts.createCompilerHost(options), getCurrentDirectory: () => path('..') };

@@ -1,4 +1,4 @@
-"""The backend for django.tasks, in a project that `django-admin startproject` has made. Needs Python 3.12."""
+"""The backend for django.tasks, in a project that `django-admin startproject` has made."""
 
 import asyncio
 import datetime

@@ -1,4 +1,4 @@
-"""Django: quotas, old results, argument types, time limits, deploys, batches and schedules. Needs Python 3.12."""
+"""Django: quotas, old results, argument types, time limits, deploys, batches and schedules."""
 
 import datetime
 import decimal

@@ -1,4 +1,4 @@
-"""Django: transactions, lost results and decorated tasks. Needs Python 3.12."""
+"""Django: transactions, lost results and decorated tasks."""
 
 import contextlib
 import datetime

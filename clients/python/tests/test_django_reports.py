@@ -1,4 +1,4 @@
-"""Django's debug page and its mail to ADMINS do not show the password. Needs Python 3.12."""
+"""Django's debug page and its mail to ADMINS do not show the password."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""The guide's setting sends the failures of Django's tasks to Sentry. Needs Python 3.12."""
+"""The guide's setting sends the failures of Django's tasks to Sentry."""
 
 import os
 import pathlib

@@ -7,7 +7,6 @@ import re
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 INSTALLED = ROOT / "tests/clients/.venv"
 PYTHON = os.environ.get("DISQUE_PYTHON", INSTALLED / "disque-client/bin/python")
-DJANGO = os.environ.get("DISQUE_DJANGO_PYTHON", INSTALLED / "newest/bin/python")
 NODE_PACKAGE = pathlib.Path(os.environ.get("DISQUE_NODE_PACKAGE", INSTALLED / "kept/node")).resolve()
 RUST_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_RUST_PROGRAMS", ROOT / "tests/clients/rust-tasks/target/debug"))
 GO_PROGRAMS = pathlib.Path(os.environ.get("DISQUE_GO_PROGRAMS", INSTALLED / "go"))

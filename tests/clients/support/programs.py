@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from installations import DJANGO, ENVIRONMENT, GO_PROGRAMS, INSTALLED, PYTHON, ROOT, RUST_PROGRAMS
+from installations import ENVIRONMENT, GO_PROGRAMS, INSTALLED, PYTHON, ROOT, RUST_PROGRAMS
 
 CLIENTS = ROOT / "tests/clients"
 INTEROPERATION = {
@@ -13,14 +13,14 @@ INTEROPERATION = {
     "go": [GO_PROGRAMS / "interoperation"],
 }
 VALUES = {
-    "python": [DJANGO, CLIENTS / "values/python_app.py", "python"],
-    "django": [DJANGO, CLIENTS / "values/python_app.py", "django"],
+    "python": [PYTHON, CLIENTS / "values/python_app.py", "python"],
+    "django": [PYTHON, CLIENTS / "values/python_app.py", "django"],
     "node": ["node", CLIENTS / "values/node_app.mjs"],
     "rust": [RUST_PROGRAMS / "values"],
     "go": [GO_PROGRAMS / "values"],
 }
 TRACED = {"python": [PYTHON, CLIENTS / "recorded/traced.py"], "node": ["node", CLIENTS / "recorded/traced.mjs"]}
-DJANGO_TASKS = [DJANGO, CLIENTS / "recorded/django_app.py"]
+DJANGO_TASKS = [PYTHON, CLIENTS / "recorded/django_app.py"]
 CELERY = [PYTHON, CLIENTS / "recorded/celery_app.py"]
 
 

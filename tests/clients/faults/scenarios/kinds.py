@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from installations import DJANGO, GO_PROGRAMS, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
+from installations import GO_PROGRAMS, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
 
@@ -38,8 +38,8 @@ KINDS = {
     "threads": python("threads", "prepared"),
     "asyncio": python("asyncio", "prepared", "gil", "event-loop"),
     "django": Kind(
-        [DJANGO, "-m", "django_app"],
-        [DJANGO, "django_worker.py"],
+        [PYTHON, "-m", "django_app"],
+        [PYTHON, "django_worker.py"],
         {*SUPERVISED, "python"},
         {"DJANGO_SETTINGS_MODULE": "django_app.settings"},
         {"one-client": "the backend records failures on a connection of its own, so a retry waits for room"},
