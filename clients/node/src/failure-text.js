@@ -3,8 +3,6 @@
 
 'use strict';
 
-const { types } = require('node:util');
-
 const { GiveUp, JobAborted } = require('./errors.js');
 const { isPlain } = require('./json.js');
 const { fitTrace } = require('./traces.js');
@@ -106,7 +104,7 @@ function nameOf(error) {
 
 /** A primitive value is its own message. @param {any} error */
 const hasMessage = (error) =>
-  Object(error) !== error || error instanceof Error || types.isNativeError(error) || typeof error.message === 'string';
+  Object(error) !== error || error instanceof Error || Error.isError(error) || typeof error.message === 'string';
 
 /** @param {unknown} value */
 const isCode = (value) => typeof value === 'number' || (typeof value === 'string' && /^[\w ./-]{1,64}$/.test(value));

@@ -22,7 +22,7 @@ function refuseGenerator(value) {
 }
 
 /**
- * Calls the code of one job. In Node.js 20, a process's first `AsyncLocalStorage.enterWith` would otherwise reach all later jobs.
+ * Calls the code of one job. Its `AsyncLocalStorage.enterWith` would otherwise reach the caller, and so later jobs.
  *
  * @template T
  * @param {() => T} call

@@ -64,7 +64,7 @@ class LeaseKeeper {
 
   /**
    * Keeps track of which job's code runs, also after an `await`: each promise is marked with the job that has made it. Code in
-   * the callback of a timer or an event stays unknown. These hooks cost a quarter of what AsyncLocalStorage does in Node.js 20.
+   * the callback of a timer or an event stays unknown. Unlike an AsyncLocalStorage, the table can be read by the thread.
    */
   trackJobs() {
     const { running } = this.#table;

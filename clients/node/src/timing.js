@@ -107,8 +107,9 @@ class Semaphore {
       this.#free--;
       return true;
     }
-    let grant = () => {};
-    const granted = new Promise((resolve) => this.#waiting.add((grant = () => resolve(undefined))));
+    /** @type {PromiseWithResolvers<void>} */
+    const { promise: granted, resolve: grant } = Promise.withResolvers();
+    this.#waiting.add(grant);
     await atMost(granted, timeout, signal);
     return !this.#waiting.delete(grant);
   }

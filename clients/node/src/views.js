@@ -60,9 +60,8 @@ const isComplete = ({ reach, listed }) => reach > 1 && reach === listed.length;
 async function findBetterNode(current, others, ask) {
   /** @type {{ address: Address, view: View } | undefined} */
   let best;
-  /** @type {(value?: unknown) => void} */
-  let finish = () => {};
-  const found = new Promise((resolve) => (finish = resolve));
+  /** @type {PromiseWithResolvers<void>} */
+  const { promise: found, resolve: finish } = Promise.withResolvers();
   const answers = others.map(async ({ address }) => {
     const view = await ask(address);
     if (view?.priority !== 1 || view.reach <= (best?.view ?? current).reach) return;

@@ -134,8 +134,7 @@ async function main() {
     console.log(USAGE);
     return 0;
   }
-  const status = await runBelowShell();
-  if (status !== undefined) return status;
+  runBelowShell();
   const supervisor = new Supervisor(settings);
   if (settings.health && !(await serveHealth(settings.health, supervisor))) return 1;
   if (settings.reload) watchSources('.', (file) => supervisor.reload(file));

@@ -95,7 +95,7 @@ function isInvalidTime(value) {
 
 /** Whether an instance is built in, such as an `Error` or a `Uint8Array`, or shows its content only through getters. @param {object} value */
 function hasHiddenContent(value) {
-  if (types.isNativeError(value) || ArrayBuffer.isView(value)) return true;
+  if (Error.isError(value) || ArrayBuffer.isView(value)) return true;
   if (types.isBoxedPrimitive(value) || Object.keys(value).length > 0) return false;
   const members = Object.values(Object.getOwnPropertyDescriptors(Object.getPrototypeOf(value)));
   return Symbol.toStringTag in value || members.some(({ get }) => get);

@@ -49,7 +49,7 @@ function inDoubt(task, count, what) {
 }
 
 /** @type {(value: unknown) => value is Error} */
-const isError = (value) => value instanceof Error || types.isNativeError(value);
+const isError = (value) => value instanceof Error || Error.isError(value);
 
 /**
  * Whether it is an element of what `Promise.allSettled` resolves to.

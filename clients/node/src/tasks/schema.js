@@ -265,7 +265,7 @@ const describeLoss = (unknown) =>
  */
 function withoutFields(json, paths) {
   if (paths.length === 0) return json;
-  return stringifyExactly(replaceAt(parseExactly(json), [...paths].reverse(), () => undefined));
+  return stringifyExactly(replaceAt(parseExactly(json), paths.toReversed(), () => undefined));
 }
 
 module.exports = { checkSchema, applySchema, describeLoss, withoutFields };
