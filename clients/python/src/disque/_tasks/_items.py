@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import annotationlib
 import collections.abc
 import dataclasses
 import functools
@@ -93,9 +94,10 @@ class ItemConversion(Conversion):
         item = self._annotations[self._parameter]
         if self._parameter in self._converters or not hasattr(item, "__required_keys__"):
             return None
+        fields = annotationlib.get_annotations(item, format=annotationlib.Format.FORWARDREF)
         # `__required_keys__` misses a `NotRequired` in an annotation that is a string.
-        optional = {key for key, each in item.__annotations__.items() if "NotRequired[" in str(each)}
-        return set(item.__annotations__), set(item.__required_keys__) - optional
+        optional = {key for key, each in fields.items() if "NotRequired[" in str(each)}
+        return set(fields), set(item.__required_keys__) - optional
 
     @functools.cached_property
     def _annotations(self) -> dict[str, Any]:
