@@ -82,7 +82,8 @@ class Declarations(unittest.TestCase):
         def two(docs: list[Doc], size: int): ...
         def named(*, docs: list[Doc]): ...
         def optional(docs: typing.Sequence[Patch | Doc], dry: bool = False): ...
-        def later(docs: "list[NotDefinedYet]"): ...  # noqa: F821
+        def later(docs: list[NotDefinedYet]): ...  # noqa: F821
+        def quoted(docs: "list[NotDefinedYet]"): ...  # noqa: F821, UP037
 
         for function in (one, numbers, two, named, lambda: None, lambda *docs: None):
             self.assertRaisesRegex(TypeError, "has one parameter, a list of", self.worker.task(chunk=2), function)
@@ -102,6 +103,19 @@ class Declarations(unittest.TestCase):
             self.assertRaisesRegex(TypeError, "lacks the field 'id'", insert.enqueue, {})
             self.assertRaisesRegex(TypeError, "unexpected field 'x'", insert.enqueue, {"id": 1, "x": 2})
         self.assertEqual(captured.enqueued, [])
+
+    def test_the_fields_of_an_item_may_name_what_exists_only_for_type_checkers(self):
+        class Entry(typing.TypedDict):
+            id: OnlyForTypeCheckers  # noqa: F821
+            note: typing.NotRequired[OnlyForTypeCheckers]  # noqa: F821
+
+        @self.worker.task(chunk=2)
+        def insert(entries: list[Entry]): ...
+
+        with capture() as captured:
+            insert.enqueue({"id": 1})
+            self.assertRaisesRegex(TypeError, "lacks the field 'id'", insert.enqueue, {"note": 1})
+        self.assertEqual(captured.calls(insert), [{"id": 1}])
 
 
 class Captures(unittest.TestCase):

@@ -6,7 +6,6 @@ import decimal
 import enum
 import functools
 import random
-import sys
 import threading
 import typing
 import uuid
@@ -215,10 +214,8 @@ class Examples(ConversionTest):
             self.assertRaises(TypeError, task.enqueue, uuid.UUID(int=1), colour="red")
 
     def test_an_annotation_may_name_what_is_defined_later_or_only_for_type_checkers(self):
-        # Only Python 3.14 evaluates annotations lazily by itself.
-        future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
         code = "@worker.task\ndef task(a: Missing, b: list[Missing] | None, c: list[Later]) -> Missing: pass"
-        exec(future + code, names := {"worker": disque.Worker("disque://nowhere.invalid")})
+        exec(code, names := {"worker": disque.Worker("disque://nowhere.invalid")})
         names["Later"] = Colour
         names["task"].enqueue(1, [2], [Colour.RED])
         self.assertEqual(self.tasks.calls(names["task"]), [{"a": 1, "b": [2], "c": [Colour.RED]}])

@@ -53,7 +53,7 @@ class ResultsThatDoNotFit(ConversionTest):
     def test_nested_objects_are_filtered_too(self):
         class Tree(BaseModel):
             total: Total
-            children: list["Tree"] = []
+            children: list[Tree] = []
             more: dict = {}
 
         class Pair(typing.NamedTuple):

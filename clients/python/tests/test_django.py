@@ -124,7 +124,7 @@ class Project(unittest.TestCase):
         self.assertEqual(finished(self.tasks.flaky.using(backend="once").enqueue(2)).status, "FAILED")
 
     def test_a_deferred_task_waits_and_fails_if_its_job_is_cancelled(self):
-        later = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(days=40)
+        later = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=40)
         result = self.tasks.count.using(run_after=later, priority=-7).enqueue("bob")
         job = default_task_backend.disque.show(result.id)
         self.assertEqual((round(job["delay"] / 86_400), job["priority"]), (40, -7))

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import sys
 
 import disque
 import sqlalchemy
@@ -10,11 +9,6 @@ from disque import asyncio as aio
 from servers import PATIENCE, eventually
 from sqlalchemy import orm
 from workers import WorkerTest
-
-
-def needs_groups(test):
-    """Python 3.10 has no exception groups. The test is left out there, because CI fails on a skipped one."""
-    return test if sys.version_info >= (3, 11) else None
 
 
 class Base(orm.DeclarativeBase):
@@ -98,7 +92,6 @@ class LongTraces(Failures):
         self.assertNotIn("  ...", short)
         self.assertRegex(wide, r"(?s)\nValueError: €.*in wide\n.*\nKeyError: 'é+$")
 
-    @needs_groups
     def test_each_member_of_a_group_keeps_the_frames_of_the_application(self):
         def both():
             errors = []
@@ -107,7 +100,7 @@ class LongTraces(Failures):
                     function()
                 except Exception as error:
                     errors.append(error)
-            raise ExceptionGroup("both", errors)  # noqa: F821
+            raise ExceptionGroup("both", errors)
 
         [error] = self.errors_of(both)
         self.assert_has_whole_lines(error)
@@ -179,11 +172,10 @@ class FirstLines(Failures):
         eventually(lambda: self.disque.show(handle.id).get("last-error"), "the job is snoozed")
         self.assertEqual(self.disque.show(handle.id)["last-error"], "later")
 
-    @needs_groups
     def test_the_server_tells_groups_apart_by_their_members_but_not_by_their_number(self):
         groups = [in_task_group(OSError("down")), in_task_group(*[OSError("down")] * 2), in_task_group(KeyError("to"))]
         self.worker.task(queue="q", max_attempts=1)(lambda n: groups[n]()).enqueue_many([(n,) for n in range(3)])
-        [line] = self.lines_of(in_task_group(OSError("down"), ExceptionGroup("inner", [KeyError("to")])))  # noqa: F821
+        [line] = self.lines_of(in_task_group(OSError("down"), ExceptionGroup("inner", [KeyError("to")])))
         start = "ExceptionGroup: unhandled errors in a TaskGroup"
         self.assertEqual(line, f"{start} [KeyError: 'to'; OSError: down]")
         eventually(lambda: len(self.disque.dead_letters("q")) == 3, "all have failed")
@@ -192,7 +184,6 @@ class FirstLines(Failures):
         )
 
 
-@needs_groups
 class RetriesOfGroups(Failures):
     package = aio
 
@@ -201,7 +192,7 @@ class RetriesOfGroups(Failures):
         return self.attempts
 
     def test_retry_on_must_name_every_member(self):
-        nested = ExceptionGroup("inner", [ConnectionError()])  # noqa: F821
+        nested = ExceptionGroup("inner", [ConnectionError()])
         groups = [OSError()], [OSError(), nested, disque.TryAgain()], [OSError(), KeyError()], [KeyError()]
         self.assertEqual(self.attempts_of(*groups, retry_on=OSError), [2, 2, 1, 1])
 
@@ -210,7 +201,7 @@ class RetriesOfGroups(Failures):
         self.assertEqual(self.attempts_of(*groups, give_up_on=KeyError), [1, 1, 2])
 
     def test_a_rule_may_name_the_group_itself(self):
-        self.assertEqual(self.attempts_of([KeyError()], retry_on=ExceptionGroup), [2])  # noqa: F821
+        self.assertEqual(self.attempts_of([KeyError()], retry_on=ExceptionGroup), [2])
 
     def test_a_snooze_in_a_group_uses_up_no_attempt(self):
         @self.worker.task(max_attempts=1)

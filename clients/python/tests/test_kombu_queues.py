@@ -61,7 +61,7 @@ class DeleteIfEmpty(KombuTest):
         server = self.server()
         connection, client = self.connect(server), self.client(server)
         queue = self.declare(connection)
-        eta = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(hours=1)
+        eta = datetime.datetime.now(datetime.UTC) + datetime.timedelta(hours=1)
         self.publish(connection, headers={"task": "echo", "id": "1", "eta": eta.isoformat()})
         queue.delete(if_empty=True)
         self.assertEqual(len(client.command("JSCAN", "BUSYLOOP", "QUEUE", "q", "STATE", "delayed")[1]), 1)

@@ -59,10 +59,10 @@ class WithoutAServer(ServerTest):
 
     def test_values_arrive_with_their_annotated_types(self):
         @self.worker.task
-        def echo(order: "Order", at: datetime.datetime, *ids: uuid.UUID, by: dict[int, Colour] | None = None) -> Order:
+        def echo(order: "Order", at: datetime.datetime, *ids: uuid.UUID, by: dict[int, Colour] | None = None) -> Order:  # noqa: UP037
             return order
 
-        now = datetime.datetime.now(datetime.timezone.utc)
+        now = datetime.datetime.now(datetime.UTC)
         handle = echo.enqueue(ORDER, now, ORDER.id, by={1: Colour.RED})
         self.assertEqual(
             self.tasks.calls(echo), [{"order": ORDER, "at": now, "ids": [ORDER.id], "by": {1: Colour.RED}}]
@@ -75,7 +75,7 @@ class WithoutAServer(ServerTest):
 
     def test_json_annotations_and_unknown_ones_validate_nothing(self):
         @self.worker.task
-        def loose(number: int, row: Row, rows: list[Row], unknown: "Missing", opaque: socket.socket):  # noqa: F821
+        def loose(number: int, row: Row, rows: list[Row], unknown: Missing, opaque: socket.socket):  # noqa: F821
             pass
 
         arguments = {"number": "7", "row": {"other": 1}, "rows": [{}], "unknown": 1, "opaque": 2}

@@ -5,7 +5,7 @@ import os
 import pathlib
 import random
 import subprocess
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 
 import pytest
 import sqlalchemy
@@ -70,7 +70,7 @@ def run_python(cases, node, url):
 
     def attempt(queue, options, enqueue):
         if options.get("at") is not None:
-            options = options | {"at": datetime.fromtimestamp(options["at"], timezone.utc)}
+            options = options | {"at": datetime.fromtimestamp(options["at"], UTC)}
         try:
             enqueue(worker.task(queue=queue)(abs).using(**options))
         except (TypeError, ValueError, DisqueError, DataError) as error:

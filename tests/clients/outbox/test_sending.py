@@ -5,7 +5,7 @@ import json
 import time
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 
 import pytest
 from processes import wait_until
@@ -104,7 +104,7 @@ def test_defaults_yield_to_the_policy_and_stated_options_do_not(shop, queue):
 
 
 def test_delay_counts_from_the_call_and_ttl_from_the_due_time(shop, queue):
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     future, past = ((now + timedelta(days=days)).isoformat() for days in (4, -1))
     cases = [{"delay": 3 * DAY, "ttl": 5 * DAY}, {"delay": 60}, {"at": future}, {"at": past, "ttl": 600}]
     cases += [{"delay": 3 * DAY, "ttl": 2.5 * DAY}]

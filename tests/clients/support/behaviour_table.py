@@ -1,8 +1,8 @@
 """Reads behaviour/table.toml, and leads jobs through the steps of its cells."""
 
 import itertools
-
 import tomllib
+
 from installations import ROOT
 from processes import wait_until
 

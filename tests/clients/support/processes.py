@@ -70,7 +70,7 @@ class Node(Server):
         try:
             self.ask("QLEN", "first")
             return b"cluster_reachable_nodes:%d" % peers in self.ask("CLUSTER", "INFO")
-        except (OSError, ServerError):
+        except OSError, ServerError:
             return False
 
     def blocked_clients(self, queue="first"):

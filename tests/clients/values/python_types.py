@@ -5,7 +5,7 @@ import enum
 import functools
 from datetime import date, datetime
 from decimal import Decimal
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NotRequired, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID, uuid4
 
 import pydantic
@@ -14,7 +14,6 @@ from django.db import models
 from pydantic import BaseModel, Field
 from pydantic.alias_generators import to_camel
 
-T = TypeVar("T")
 Colour = enum.Enum("Colour", {"RED": "red"})
 Level = enum.IntEnum("Level", "LOW HIGH")
 Access = enum.IntFlag("Access", "READ WRITE")
@@ -137,10 +136,10 @@ class Painted(BaseModel, use_enum_values=True):
 
 
 class Tree(BaseModel):
-    children: list["Tree"]
+    children: list[Tree]
 
 
-class Page(BaseModel, Generic[T]):
+class Page[T](BaseModel):
     items: list[T]
 
 

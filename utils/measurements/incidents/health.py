@@ -14,7 +14,7 @@ from .node import REQUEST_ERRORS, DisqueNode
 from .processes import DrillError
 
 
-class Condition(str, enum.Enum):
+class Condition(enum.StrEnum):
     MEMORY_FULL = "memory-full"
     REFUSING_REPLICAS = "refusing-replicas"
     DISK_FULL = "disk-full"

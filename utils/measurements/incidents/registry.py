@@ -4,9 +4,7 @@ import inspect
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar
-
-F = TypeVar("F", bound=Callable[..., None])
+from typing import Any
 
 
 @dataclass(frozen=True)
@@ -26,7 +24,7 @@ class Drill:
 DRILLS: list[Drill] = []
 
 
-def drill(
+def drill[F: Callable[..., None]](
     *,
     compared: bool = False,
     disk: bool = False,

@@ -4,7 +4,7 @@ import enum
 from dataclasses import dataclass, field
 
 
-class Symptom(str, enum.Enum):
+class Symptom(enum.StrEnum):
     # A confirmed job never ran, and no node has it.
     LOST = "lost"
     # A confirmed job still waits although the incident is over and workers are idle.

@@ -8,7 +8,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from .disk import Disk
 from .health import Condition
@@ -17,9 +16,6 @@ from .node import Node, Period
 from .packages import Packages
 from .processes import DrillError, Process
 from .result import Result, Symptom, Timing
-
-T = TypeVar("T")
-N = TypeVar("N", bound=Node)
 
 POLL_SECONDS = 0.05
 SETUP_SECONDS = 120
@@ -43,7 +39,7 @@ class Settings:
     has_bystanders: bool = False
 
 
-class Run(Generic[N]):
+class Run[N: Node]:
     """A drill starts the cluster, causes an incident, and ends it. The caller then calls `finish`."""
 
     def __init__(self, settings: Settings, folder: Path, ports: Sequence[int], result: Result) -> None:
@@ -73,7 +69,7 @@ class Run(Generic[N]):
         """The node that a fault hits."""
         return self.nodes[-1]
 
-    def choose(self, *, full: T, short: T) -> T:
+    def choose[T](self, *, full: T, short: T) -> T:
         return short if self.settings.is_short else full
 
     def start(self) -> None:

@@ -57,7 +57,7 @@ def _ignore_signals() -> None:
         signal.signal(number, lambda *_: None)
 
 
-def run_all(plans: Sequence[Plan], parallel: int) -> Generator[Result, None, None]:
+def run_all(plans: Sequence[Plan], parallel: int) -> Generator[Result]:
     """Yields each result when its drill ends."""
     context = multiprocessing.get_context("fork")
     waiting = iter(plans)

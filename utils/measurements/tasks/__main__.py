@@ -153,7 +153,7 @@ def print_table(rounds: dict[str, list[list[float]]]) -> None:
     print("|", " | ".join(["", *COLUMNS]), "|")
     print("| --- |" + " --: |" * len(COLUMNS))
     for server, figures in rounds.items():
-        cells = map(spread, zip(*figures, strict=True), COLUMNS.values())
+        cells = map(spread, zip(*figures, strict=True), COLUMNS.values(), strict=True)
         print("|", " | ".join([SERVERS[server], *cells]), "|")
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 
 from . import _results
 from ._async_wire import AsyncWire
@@ -18,10 +18,6 @@ from ._nodes import Tls, Topology, addresses, with_tls
 from ._results import Then
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule
-
-if TYPE_CHECKING:
-    # In `typing` since Python 3.11.
-    from typing_extensions import Unpack
 
 
 class Disque:

@@ -10,7 +10,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import TypeVar
 
 import redis
 from redis.asyncio import Connection
@@ -22,8 +21,6 @@ from ._connection._deadline import SILENCE, STEP
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
 from ._wire import discard_unsent, take_batch
-
-T = TypeVar("T")
 
 #: A timer that fires so many seconds late shows that the event loop was blocked.
 BLOCKED_LOOP = 0.1
@@ -130,7 +127,7 @@ class AsyncWire:
     def __init__(self, connect_timeout: float) -> None:
         self.connect_timeout = connect_timeout
 
-    async def run(self, call: Call[T]) -> T:
+    async def run[T](self, call: Call[T]) -> T:
         try:
             step = next(call)
             while True:
@@ -154,7 +151,7 @@ class AsyncWire:
     def start_opening(self, address: Address) -> asyncio.Task[Connection]:
         return asyncio.create_task(self.open(address), name="disque-connect")
 
-    async def wait(self, future: asyncio.Future[T], seconds: float) -> None:
+    async def wait[T](self, future: asyncio.Future[T], seconds: float) -> None:
         await asyncio.wait([future], timeout=seconds)
 
     async def open(self, address: Address) -> Connection:
@@ -172,7 +169,7 @@ class AsyncWire:
             self.drop(connection)
             if isinstance(error, (redis.AuthenticationError, redis.ResponseError)):
                 raise
-            if isinstance(error, (redis.RedisError, OSError, asyncio.TimeoutError)):
+            if isinstance(error, (redis.RedisError, OSError)):
                 raise ConnectionFailed(str(error) or "no answer in time") from None
             raise
         return connection
@@ -225,5 +222,5 @@ async def _within_steps(work: Awaitable[None], seconds: float) -> None:
     finally:
         task.cancel()
     if not task.done():
-        raise asyncio.TimeoutError
+        raise TimeoutError
     task.result()

@@ -5,14 +5,12 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ._client import _partitioned
 from ._client._options import parse_duration
 from ._connection._protocol import Call, to_text
 from .errors import Refused, ReplyLost
-
-Options = TypeVar("Options", bound=Mapping[str, Any])
 
 #: Seconds for which a queue's policy is cached.
 POLICY_CACHE = 10.0
@@ -76,7 +74,7 @@ class QueuePolicies:
             self._checked_tasks.add(task)
             yield from _partitioned.warn_of_lost_policy(self._command, task)
 
-    def apply(self, queue: str, options: Options) -> Call[Options]:
+    def apply[Options: Mapping[str, Any]](self, queue: str, options: Options) -> Call[Options]:
         """Remove each fallback and `Default` for which the queue has a value of its own."""
         if not (fallbacks := {name for name, value in options.items() if isinstance(value, (*FALLBACKS, Default))}):
             return options

@@ -14,7 +14,7 @@ from ._core import Core
 class _Entry(NamedTuple):
     core: Core
     #: A loop has no hook for its end, but `asyncio.run` closes the generators that have begun in it.
-    finalizer: AsyncGenerator[None, None]
+    finalizer: AsyncGenerator[None]
     pid: int
 
 
@@ -61,7 +61,7 @@ class LoopCores:
         return entry
 
 
-async def _close_at_end(core: Core) -> AsyncGenerator[None, None]:
+async def _close_at_end(core: Core) -> AsyncGenerator[None]:
     try:
         yield
     finally:

@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 
 from . import _markers
 from ._client import _tracing
 from ._client._options import AddOptions, Duration, add_timeout, check_options
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 #: The server's limit for ACKJOB's RESULT.
 LONGEST_RESULT = 64 * 1024

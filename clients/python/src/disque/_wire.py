@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 from concurrent import futures
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import redis
 from redis.backoff import NoBackoff
@@ -23,8 +23,6 @@ from ._connection import _sockets, _tls
 from ._connection._deadline import SILENCE
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
 from ._nodes import Address
-
-T = TypeVar("T")
 
 #: Limits of one batch of pipelined requests.
 BATCH_REQUESTS = 256
@@ -37,10 +35,7 @@ class Queued(Protocol):
     request: Request
 
 
-Q = TypeVar("Q", bound=Queued)
-
-
-def take_batch(queue: deque[Q]) -> list[Q]:
+def take_batch[Q: Queued](queue: deque[Q]) -> list[Q]:
     batch: list[Q] = []
     size = 0
     while queue and len(batch) < BATCH_REQUESTS and size < BATCH_BYTES:
@@ -138,7 +133,7 @@ class BlockingWire:
         self.connect_timeout = connect_timeout
         self.reply_timeout = reply_timeout
 
-    def run(self, call: Call[T]) -> T:
+    def run[T](self, call: Call[T]) -> T:
         try:
             step = next(call)
             while True:
@@ -176,7 +171,7 @@ class BlockingWire:
             connect()
         return opening
 
-    def wait(self, future: futures.Future[T], seconds: float) -> None:
+    def wait[T](self, future: futures.Future[T], seconds: float) -> None:
         futures.wait([future], seconds)
 
     def open(self, address: Address) -> redis.Connection:
@@ -190,7 +185,7 @@ class BlockingWire:
         _sockets.check(connection)
         try:
             connection.connect()  # type: ignore[no-untyped-call]
-        except (redis.AuthenticationError, redis.ResponseError):
+        except redis.AuthenticationError, redis.ResponseError:
             raise
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
@@ -251,7 +246,7 @@ class BlockingWire:
             raise ConnectionFailed(str(error)) from None
         return True
 
-    def call(self, function: Callable[[], T]) -> T:
+    def call[T](self, function: Callable[[], T]) -> T:
         return function()
 
     def sleep(self, seconds: float) -> None:
@@ -261,7 +256,7 @@ class BlockingWire:
         # No reply is due, so anything readable is the end of the stream.
         try:
             return _may_be_readable(_sockets.socket_of(connection)) and bool(connection.can_read(timeout=0))
-        except (redis.RedisError, OSError):
+        except redis.RedisError, OSError:
             return True
 
     def drop(self, connection: redis.Connection) -> None:

@@ -144,8 +144,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
         except asyncio.CancelledError:
             if not interrupter.done():
                 raise
-            if uncancel := getattr(task, "uncancel", None):  # Python 3.11 and newer.
-                uncancel()
+            task.uncancel()
             return False
         finally:
             interrupter.cancel()

@@ -65,7 +65,7 @@ class Cancellation:
         self._listeners.add(wake)
         try:
             if not self.is_set():
-                with contextlib.suppress(asyncio.TimeoutError):
+                with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(event.wait(), timeout)
             return self.is_set()
         finally:

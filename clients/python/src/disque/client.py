@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from types import TracebackType
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 
 from . import _results
 from ._client import _captured, _features
@@ -17,10 +17,6 @@ from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule
-
-if TYPE_CHECKING:
-    # In `typing` since Python 3.11.
-    from typing_extensions import Unpack
 
 
 class Disque:

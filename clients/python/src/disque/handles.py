@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, cast
 
 from . import _markers
 from ._client import _status
@@ -15,8 +15,6 @@ from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
 
 __all__ = ["TaskHandle", "TaskStatus"]
-
-R_co = TypeVar("R_co", covariant=True)
 
 
 @dataclass(frozen=True)
@@ -36,7 +34,7 @@ class TaskStatus:
         return self.state not in ("prepared", "waiting", "delayed", "running", "retrying")
 
 
-class TaskHandle(Generic[R_co]):
+class TaskHandle[R]:
     """One job of a task. Any process can get it from `Task.handle(id)`. After a redrive, it stands for the new job."""
 
     #: The task's `enqueue_timeout`, which also bounds the calls of its handles.
@@ -65,7 +63,7 @@ class TaskHandle(Generic[R_co]):
     def __repr__(self) -> str:
         return f"TaskHandle({self.id!r})"
 
-    def result(self, timeout: Duration = 30.0) -> R_co:
+    def result(self, timeout: Duration = 30.0) -> R:
         """Wait up to `timeout` seconds for the job to end, and return what its function has returned.
 
         Raises `TimeoutError` if the job has not ended, `JobFailed` if it was dead-lettered or cancelled or has expired,
@@ -78,7 +76,7 @@ class TaskHandle(Generic[R_co]):
         with deadline(self._timeout, seconds(timeout)):
             return self._result(client._run(waiting))
 
-    async def aresult(self, timeout: Duration = 30.0) -> R_co:
+    async def aresult(self, timeout: Duration = 30.0) -> R:
         """Like `result`, for a coroutine."""
         if self._capture:
             return self.result()
@@ -130,7 +128,7 @@ class TaskHandle(Generic[R_co]):
         with deadline(self._timeout):
             return await client._run(cancelling)
 
-    def _result(self, job: Snapshot) -> R_co:
+    def _result(self, job: Snapshot) -> R:
         if not _public(job).is_finished:
             raise TimeoutError(f"job {self.id} has not ended yet")
         if job.state == "unknown":
@@ -141,7 +139,7 @@ class TaskHandle(Generic[R_co]):
         if job.state != "succeeded":
             raise JobFailed(self.id, job.reason or "dead", job.error)
         if job.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
-            return cast(R_co, None)
+            return cast(R, None)
         if job.result is None:
             raise NoResult(
                 f"job {self.id} is done, but its result was not stored: the nodes evicted it because they were "
@@ -150,7 +148,7 @@ class TaskHandle(Generic[R_co]):
         if job.result.startswith(_markers.NO_RESULT):
             why = job.result.removeprefix(_markers.NO_RESULT).decode(errors="replace")
             raise NoResult(f"job {self.id} is done, but its result was not stored: {why}")
-        return cast(R_co, self._load(_markers.loads(job.result)) if self._load else _markers.loads_plain(job.result))
+        return cast(R, self._load(_markers.loads(job.result)) if self._load else _markers.loads_plain(job.result))
 
 
 def _public(job: Snapshot) -> TaskStatus:

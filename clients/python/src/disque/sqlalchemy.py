@@ -8,7 +8,7 @@ import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import ExitStack, asynccontextmanager, contextmanager
 from functools import partial
-from typing import TYPE_CHECKING, Any, ParamSpec, cast
+from typing import TYPE_CHECKING, Any, cast
 from weakref import WeakKeyDictionary
 
 from sqlalchemy import Connection, Engine, MetaData
@@ -40,7 +40,6 @@ if TYPE_CHECKING:
 
 __all__ = ["Outbox", "outbox_table"]
 
-P = ParamSpec("P")
 
 #: The tokens of the rows that each capture has. A rollback brings such rows back.
 _captured_tokens: WeakKeyDictionary[_capture.Capture, set[str]] = WeakKeyDictionary()
@@ -88,13 +87,15 @@ class Outbox:
         self._log = RateLimitedLog()
         worker._outbox_senders.add(self._asending if worker._is_async else self._sending)
 
-    def enqueue(self, session: _Session, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def enqueue[**P](self, session: _Session, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
         """Insert the task's job in the session's transaction. This needs no connection to disque."""
         _check_session(session, "enqueue")
         with self._new_row(task, args, kwargs) as row:
             self._router.insert(session, row)
 
-    async def aenqueue(self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    async def aenqueue[**P](
+        self, session: _AsyncSession, task: Task[P, Any], /, *args: P.args, **kwargs: P.kwargs
+    ) -> None:
         _check_async_session(session, "enqueue")
         await insert_in_turn(session, self._new_row(task, args, kwargs), self._router.insert)
 

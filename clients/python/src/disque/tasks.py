@@ -8,7 +8,7 @@ import functools
 import inspect
 import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
+from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, overload
 from uuid import UUID
 from weakref import WeakKeyDictionary
 
@@ -30,14 +30,8 @@ from .cancellation import Cancellation
 from .handles import TaskHandle
 from .jobs import Job
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 __all__ = ["Task", "TaskHandle", "current_batch"]
 
-P = ParamSpec("P")
-R = TypeVar("R")
-R_co = TypeVar("R_co", covariant=True)
 #: The arguments of one call, by position or by name.
 Arguments = tuple[Any, ...] | Mapping[str, Any]
 
@@ -46,8 +40,12 @@ _NOT_GIVEN: Any = object()
 #: The task that runs each job. A job is not hashable, so its cancellation signal stands for it.
 _running_tasks: WeakKeyDictionary[Cancellation, Task[..., Any]] = WeakKeyDictionary()
 
+P = ParamSpec("P")
+# Type checkers would infer an invariant result for a type parameter, because `enqueue_many` returns a list.
+R_co = TypeVar("R_co", covariant=True)
 
-class Task(Generic[P, R_co]):
+
+class Task(Generic[P, R_co]):  # noqa: UP046
     """What `@worker.task` makes of a function. A job's body is a JSON object with the arguments by name."""
 
     _conversion_class = Conversion
@@ -376,10 +374,10 @@ def current_batch(job: Job | None = None) -> list[TaskHandle[Any]]:
 
 class TaskDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    def __call__[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
 
     @overload
-    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def __call__[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
 
 
 @contextlib.contextmanager

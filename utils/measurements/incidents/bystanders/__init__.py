@@ -1,7 +1,6 @@
 """Small clients that run beside every drill. Each uses queues of its own, and checks one promise of the manual."""
 
 import threading
-from typing import TypeVar
 
 from ..node import DisqueNode
 from ..result import Observations, Symptom
@@ -10,8 +9,6 @@ from .bystander import Bystander
 from .clients import BlockedWorker, Connection, LargeJobs, Order, PollingWorker, Results, Transaction
 from .excuses import Excuse
 from .probes import ReadyProbe, WaitProbe
-
-B = TypeVar("B", bound=Bystander)
 
 
 class Bystanders:
@@ -32,7 +29,7 @@ class Bystanders:
             threading.Thread(target=member.repeat, args=[is_over], daemon=True).start()
         self.require_round()
 
-    def of(self, kind: type[B]) -> list[B]:
+    def of[B: Bystander](self, kind: type[B]) -> list[B]:
         return [member for member in self._members if isinstance(member, kind)]
 
     def excuse(self, *excuses: Excuse) -> None:

@@ -30,7 +30,7 @@ async def produce(add_job: AddJob, ports: Sequence[int], kinds: Sequence[str], r
         outstanding[port] += 1
         try:
             error = await asyncio.wait_for(add_job(port, name), REPLY_SECONDS)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             error = f"no reply within {REPLY_SECONDS} s"
         except OSError as failure:
             error = type(failure).__name__

@@ -5,7 +5,7 @@ from __future__ import annotations
 import base64
 import sys
 import time
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any
 
 from kombu import serialization
@@ -65,7 +65,7 @@ def seconds_until_eta(message: Message) -> float | None:
     if not (eta := (message.get("headers") or {}).get("eta")):
         return None
     at = datetime.fromisoformat(eta.replace("Z", "+00:00"))
-    left = (at if at.tzinfo else at.replace(tzinfo=timezone.utc)).timestamp() - time.time()
+    left = (at if at.tzinfo else at.replace(tzinfo=UTC)).timestamp() - time.time()
     return left if left > 0.001 else None
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Sequence
 
-from .._connection._protocol import Call, T
+from .._connection._protocol import Call
 from .._defaults import CACHED_QUEUES, OldServerTtl
 from ..errors import Refused
 from . import _ids
@@ -32,7 +32,7 @@ class AfterSupport:
     def __init__(self) -> None:
         self._refused_until: dict[str, float] = {}
 
-    def add(
+    def add[T](
         self, queue: str, bodies: Sequence[str | bytes], options: AddOptions, send: Callable[[AddOptions], Call[T]]
     ) -> Call[T]:
         """Add jobs with `send`. If they are callbacks, which all have the same members, try AFTER first."""

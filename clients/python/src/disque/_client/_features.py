@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from .._connection._protocol import Call, Word, to_fields, to_text
@@ -185,7 +185,7 @@ def history(core: Core, id: str) -> Call[list[FailedAttempt] | None]:
 def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
     return FailedAttempt(
         attempt=int(fields["attempt"]),
-        failed_at=datetime.fromtimestamp(int(fields["failed-at"]) / 1000, timezone.utc),
+        failed_at=datetime.fromtimestamp(int(fields["failed-at"]) / 1000, UTC),
         cause=to_text(fields["cause"]),
         reason=None if fields["reason"] is None else to_text(fields["reason"]),
     )
@@ -330,5 +330,5 @@ def _dead_letter(fields: Mapping[str, Any]) -> DeadLetter | None:
         reason=to_text(origin["reason"]),
         deliveries=int(origin["deliveries"]),
         last_error=to_text(fields.get("last-error") or "") or None,
-        failed_at=datetime.fromtimestamp(int(fields["ctime"]) / 1e9, timezone.utc),
+        failed_at=datetime.fromtimestamp(int(fields["ctime"]) / 1e9, UTC),
     )

@@ -77,7 +77,7 @@ def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
     for at, id in enumerate(ids):
         try:
             job = yield from _send(core, id)
-        except (Refused, Unanswered, Unsupported):
+        except Refused, Unanswered, Unsupported:
             return ids[at:]
         if is_unfinished(job) or time.monotonic() > until:
             return ids[at:]

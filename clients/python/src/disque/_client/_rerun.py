@@ -88,7 +88,7 @@ def _is_taken(command: Callable[..., Call[Any]], queue: str, key: bytes) -> Call
     """Whether an unfinished job has this key, as far as the server says. A wrong answer costs one more run."""
     try:
         shown = to_fields((yield from command(["SHOW", "KEY", queue, key], repeatable=True)))
-    except (Refused, ReplyLost):
+    except Refused, ReplyLost:
         return False
     return bool(shown) and shown["state"] not in (b"done", b"acked")
 

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class Assignment(Generic[T]):
+class Assignment[T]:
     """A context manager that sets a context variable.
 
     It avoids the helpers of `contextlib`, which are slow enough to show in the cost of an enqueue.

@@ -190,7 +190,7 @@ class Pool:
             try:
                 has_other = self.topology.has_other_than(link.node_id)
                 yield from self._greet(link, budget.for_one_of_several() if has_other else budget)
-            except (ConnectionFailed, DisqueError):
+            except ConnectionFailed, DisqueError:
                 continue
             if not self._knows_better(link):
                 return link
@@ -439,7 +439,7 @@ class Pool:
         try:
             yield "exchange", link.connection, requests, Watch(budget.until) if budget.is_limited else None
             reply = request.result()
-        except (ConnectionFailed, Loading):
+        except ConnectionFailed, Loading:
             self.fail(link)
             raise
         except BaseException:

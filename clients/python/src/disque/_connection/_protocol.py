@@ -6,7 +6,7 @@ import functools
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 import redis
 
@@ -15,9 +15,8 @@ from ..errors import AccessDenied, Loading, refusal
 from ._deadline import LEAST_SILENCE, Deadline
 
 Word = str | bytes | int | float
-T = TypeVar("T")
 #: An operation that yields the name of a method of the client's `Wire` with its arguments, and is sent the outcome.
-Call = Generator[tuple[Any, ...], Any, T]
+type Call[T] = Generator[tuple[Any, ...], Any, T]
 
 #: How often a command is sent at most when nodes turn out to be leaving, loading or gone.
 SENDINGS = 3

@@ -92,7 +92,7 @@ class AsyncDriver:
         await asyncio.gather(*map(self.run, calls))
 
     async def sleep(self, seconds: float) -> None:
-        with suppress(asyncio.TimeoutError):
+        with suppress(TimeoutError):
             await asyncio.wait_for(self.stopping.wait(), seconds)
 
     @asynccontextmanager

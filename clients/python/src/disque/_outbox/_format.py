@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import secrets
 from collections.abc import Callable, Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple, cast
 
 from .._client._after import CallbackBody
@@ -75,9 +75,7 @@ _OPTIONS = {
     **dict.fromkeys(["key", "group"], _TEXT),
     "backoff": _Codec(_TEXT.is_valid, lambda backoff: option_words(backoff=backoff)[1]),
     "after": _Codec(_are_texts, list),
-    "at": _Codec(
-        _is_integer, lambda at: round(at.timestamp() * 1e3), lambda ms: datetime.fromtimestamp(ms / 1e3, timezone.utc)
-    ),
+    "at": _Codec(_is_integer, lambda at: round(at.timestamp() * 1e3), lambda ms: datetime.fromtimestamp(ms / 1e3, UTC)),
     "attributes": _Codec(
         lambda pairs: isinstance(pairs, dict) and _are_texts(list(pairs.values())),
         lambda pairs: {_text(name): _text(value) for name, value in pairs.items() if value is not None},

@@ -6,13 +6,11 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
 from dataclasses import dataclass, field
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from ..errors import DisqueError
 from ._sessions import blocking_counterpart
-
-T = TypeVar("T")
 
 #: Seconds for which a call that has failed waits for the others.
 CONCURRENT_CALLS_SECONDS = 30.0
@@ -27,7 +25,7 @@ class _Turns:
 _turns_by_session: WeakKeyDictionary[Any, _Turns] = WeakKeyDictionary()
 
 
-async def insert_in_turn(
+async def insert_in_turn[T](
     session: Any, new_row: AbstractContextManager[T], insert: Callable[[Any, T], Awaitable[None]]
 ) -> None:
     """Make the row at once, and insert it after those of earlier calls. `session` may also be a connection."""
@@ -50,7 +48,7 @@ async def insert_in_turn(
     except Exception:
         # `gather` raises the first error at once, and the application's rollback would overtake the other calls.
         await asyncio.sleep(0)
-        with suppress(asyncio.TimeoutError):
+        with suppress(TimeoutError):
             await asyncio.wait_for(_pass_through(turns.lock), CONCURRENT_CALLS_SECONDS)
         raise
 

@@ -68,7 +68,7 @@ def unwrap(body: bytes) -> tuple[Batch, bytes]:
         envelope = _markers.loads(text := body.removesuffix(ONLY_IF_SUCCEEDED.encode()))
         members = [Member(str(queue), str(id)) for queue, id in envelope["$after"]]
         return Batch(members, len(text) < len(body)), _markers.dumps(envelope["$body"]).encode()
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return _NO_BATCH, body
 
 
@@ -143,5 +143,5 @@ def _wait(core: Core, ids: Sequence[str], timeout: float, reasons: dict[str, str
 def _is_shown_unfinished(core: Core, id: str) -> Call[bool]:
     try:
         return _lookup.is_unfinished((yield from _lookup.show(core, id)))
-    except (AccessDenied, Unsupported, _lookup.Unanswered):
+    except AccessDenied, Unsupported, _lookup.Unanswered:
         return False

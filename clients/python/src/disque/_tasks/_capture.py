@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from types import NoneType
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .. import _results
 from .._client import _captured, _rerun, _resending
@@ -24,8 +24,6 @@ from ..jobs import Job
 from . import _batches, _chunks, _handlers
 from ._failure_text import describe
 from ._final_failure import FinalFailure
-
-T = TypeVar("T")
 
 _UNFINISHED = ("prepared", "waiting", "running")
 
@@ -371,7 +369,7 @@ def _resolve(returned: object) -> object:
     return _outside_event_loop(lambda: _handlers.resolve_blocking(returned))
 
 
-def _outside_event_loop(function: Callable[[], T]) -> T:
+def _outside_event_loop[T](function: Callable[[], T]) -> T:
     """Call a function that may start an event loop, in another thread if this one has a loop already."""
     if asyncio._get_running_loop() is None:
         return function()

@@ -98,5 +98,5 @@ def _are_equal(sent: Any, copy: Any) -> bool:
         return sent is copy
     try:
         return bool(sent == copy)
-    except (ArithmeticError, TypeError, ValueError):  # An array compares item by item.
+    except ArithmeticError, TypeError, ValueError:  # An array compares item by item.
         return type(sent) is type(copy)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
+from typing import Any, Generic, Protocol, TypeVar, Unpack, cast, overload
 from uuid import UUID
 
 from .._markers import NO_RESULT
@@ -19,15 +19,12 @@ from ._producer import Producer
 from ._task_options import TaskOptions
 from ._threads import threads
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 Item = TypeVar("Item")
-R = TypeVar("R")
+# It is declared for the same reason as that of `Task`.
 R_co = TypeVar("R_co", covariant=True)
 
 
-class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):
+class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):  # noqa: UP046
     """What `@worker.task(chunk=…)` makes of a function. It is enqueued with one item, and called with a list."""
 
     _conversion: ItemConversion
@@ -79,7 +76,7 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):
         fields = self._parse(job)
         try:
             return self._conversion.load(direction, fields)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             with self._fitting():
                 raise
 
@@ -144,25 +141,29 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):
 
 class ChunkedTaskDecorator(Protocol):
     @overload
-    def __call__(self, function: Callable[[list[Item]], Coroutine[Any, Any, None]], /) -> ChunkedTask[Item, None]: ...
+    def __call__[Item](
+        self, function: Callable[[list[Item]], Coroutine[Any, Any, None]], /
+    ) -> ChunkedTask[Item, None]: ...
 
     @overload
-    def __call__(
+    def __call__[Item, R](
         self, function: Callable[[list[Item]], Coroutine[Any, Any, Sequence[R | BaseException]]], /
     ) -> ChunkedTask[Item, R]: ...
 
     @overload
-    def __call__(self, function: Callable[[list[Item]], None], /) -> ChunkedTask[Item, None]: ...
+    def __call__[Item](self, function: Callable[[list[Item]], None], /) -> ChunkedTask[Item, None]: ...
 
     @overload
-    def __call__(self, function: Callable[[list[Item]], Sequence[R | BaseException]], /) -> ChunkedTask[Item, R]: ...
+    def __call__[Item, R](
+        self, function: Callable[[list[Item]], Sequence[R | BaseException]], /
+    ) -> ChunkedTask[Item, R]: ...
 
     @overload
-    def __call__(
+    def __call__[Item, R](
         self, function: Callable[[list[Item]], Coroutine[Any, Any, Sequence[R | BaseException] | None]], /
     ) -> ChunkedTask[Item, R | None]: ...
 
     @overload
-    def __call__(
+    def __call__[Item, R](
         self, function: Callable[[list[Item]], Sequence[R | BaseException] | None], /
     ) -> ChunkedTask[Item, R | None]: ...

@@ -5,12 +5,12 @@ A value whose annotation is missing, unknown or a JSON type is not converted. Py
 
 from __future__ import annotations
 
+import annotationlib
 import collections.abc
 import contextlib
 import functools
 import inspect
 import json
-import sys
 import types
 import typing
 from collections.abc import Callable, Mapping
@@ -39,13 +39,8 @@ class UnknownField(NeedsNewerWorker):
 
 
 def signature(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Python 3.14 evaluates annotations here, and would raise for a name that is not defined yet, or never is."""
-    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
-    if sys.version_info >= (3, 14):
-        import annotationlib
-
-        options["annotation_format"] = annotationlib.Format.FORWARDREF
-    return inspect.signature(function, **options)
+    """Like `inspect.signature`, but an annotation may have a name that is not defined yet, or never is."""
+    return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.FORWARDREF)
 
 
 class Conversion:

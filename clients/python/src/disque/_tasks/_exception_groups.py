@@ -9,9 +9,8 @@ from ..cancellation import JobAborted
 
 
 def members(error: BaseException) -> Sequence[BaseException]:
-    """The exceptions of a group, and none for any other. Python 3.10 has the class only as a backport."""
-    is_group = any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__)
-    return getattr(error, "exceptions", ()) if is_group else ()
+    """The exceptions of a group, and none for any other."""
+    return error.exceptions if isinstance(error, BaseExceptionGroup) else ()
 
 
 def leaves(error: BaseException) -> list[BaseException]:

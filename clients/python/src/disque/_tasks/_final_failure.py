@@ -73,7 +73,7 @@ class FinalFailure:
         _current_job.set(self._job)
         try:
             _handlers.resolve_blocking(self._begin())
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             self._log_error()
 
     async def _call(self) -> None:
@@ -82,7 +82,7 @@ class FinalFailure:
             # A plain function would block the event loop.
             is_async = inspect.iscoroutinefunction(self._hook)
             await _handlers.resolve(self._begin() if is_async else await threads.run(self._begin))
-        except (Exception, SystemExit):
+        except Exception, SystemExit:
             self._log_error()
 
     def _log_error(self) -> None:

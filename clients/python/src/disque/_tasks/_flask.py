@@ -8,11 +8,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Awaitable
-from typing import Any, TypeVar
+from typing import Any
 
 from .._work import log
-
-T = TypeVar("T")
 
 #: The context variables in `flask.globals`. A request comes first, since popping it pops its own app context too.
 _VARIABLES = ("_cv_request", "_cv_app")
@@ -36,7 +34,7 @@ class PoppingContexts:
                         break
 
 
-async def popping_contexts_after(awaitable: Awaitable[T]) -> T:
+async def popping_contexts_after[T](awaitable: Awaitable[T]) -> T:
     with PoppingContexts():
         return await awaitable
 

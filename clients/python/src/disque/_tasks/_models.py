@@ -120,7 +120,7 @@ class Converter:
     def allows_none(self) -> bool:
         try:
             self._adapter.validate_python(None)
-        except (AttributeError, TypeError, ValueError):  # A validator may not expect it.
+        except AttributeError, TypeError, ValueError:  # A validator may not expect it.
             return False
         return True
 

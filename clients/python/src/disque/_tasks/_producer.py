@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from .. import _async_client as aio
 from .. import client
@@ -17,8 +17,6 @@ from .._core import Core
 from ..jobs import Job
 from . import _capture
 from ._capture import Runnable
-
-C = TypeVar("C", client.Disque, aio.Disque)
 
 #: For so many recent groups, a producer remembers in which queues they have jobs.
 GROUPS = 1000
@@ -125,7 +123,7 @@ class Producer:
             advice = "enqueue it with after(handles) instead, or give each task its own group"
             raise ValueError(f"a barrier of {task} would not wait for the jobs of its group in {min(others)}: {advice}")
 
-    def _client(self, kind: type[C]) -> C:
+    def _client[C: (client.Disque, aio.Disque)](self, kind: type[C]) -> C:
         own = self._clients.get(None) or self._clients.setdefault(None, self._open())
         if isinstance(own, kind):
             return own

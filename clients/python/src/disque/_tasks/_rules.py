@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Mapping
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from .._client import _ids, _lookup, _resending
@@ -141,7 +141,7 @@ def show(core: Core, job: Job) -> Call[Shown]:
         return {}
     try:
         return (yield from _lookup.show(core, job.id))
-    except (_lookup.Unanswered, Unsupported):
+    except _lookup.Unanswered, Unsupported:
         return {}
     except AccessDenied:
         core.denied.add("SHOW")
@@ -200,7 +200,7 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
         # The time of the first refusal is unknown, so the earlier deliveries stand for it.
         is_over = job.additional_deliveries * DEPLOY_PAUSES[1] >= window
         return GiveUp(str(error)) if is_over else Snooze(f"NeedsNewerWorker: {error}", delay=DEPLOY_PAUSES[1])
-    now = datetime.now(timezone.utc)
+    now = datetime.now(UTC)
     match = _WAITING_SINCE.match(shown.get("last-error", b""))
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()

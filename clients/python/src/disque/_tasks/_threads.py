@@ -16,12 +16,10 @@ import traceback
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import Any, TypeVar
+from typing import Any
 
 from .._connection import _fork
 from . import _traces
-
-T = TypeVar("T")
 
 #: Called in the thread, before the function. A worker learns from it where its job's code runs.
 on_thread: contextvars.ContextVar[Callable[[], None]] = contextvars.ContextVar("on_thread")
@@ -45,7 +43,7 @@ class DaemonThreads:
     def _idle(self) -> threading.Semaphore:
         return threading.Semaphore(0)
 
-    async def run(self, function: Callable[[], T]) -> T:
+    async def run[T](self, function: Callable[[], T]) -> T:
         """A thread cannot be cancelled, so the first cancellation takes effect only when the function has ended."""
         loop, context = asyncio.get_running_loop(), contextvars.copy_context()
         ended: asyncio.Future[tuple[Any, BaseException | None]] = loop.create_future()

@@ -6,7 +6,7 @@ import itertools
 import random
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
+from typing import Self
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -19,15 +19,13 @@ from ._gathering import Gatherer, Gathering, split
 from ._member import Member
 from ._together import together
 
-C = TypeVar("C", bound="Chunk")
-
 _numbers = itertools.count()
 
 
 class Chunk(Delivery):
     """Gathers jobs in `inspect`, and divides them into calls. It is the first, and `next_call` makes the others."""
 
-    def hold(self: C, gatherer: Gatherer, gathering: Gathering) -> C:
+    def hold(self, gatherer: Gatherer, gathering: Gathering) -> Self:
         """Call this first."""
         self.name = f"chunk {next(_numbers)}"
         self.job = _chunks.stand_in([self.job])
@@ -63,7 +61,7 @@ class Chunk(Delivery):
         self.runs_alone, self.is_suspect = first.runs_alone, first.is_suspect
         return Outcome(error=JobAborted(signal.reason)) if signal.reason else None
 
-    def next_call(self: C) -> C | None:
+    def next_call(self) -> Self | None:
         """Move the jobs of the later calls to a new chunk, if there are any. Otherwise `settle` gives them back."""
         with self._gatherer.lock:
             if not self._later:
@@ -77,7 +75,7 @@ class Chunk(Delivery):
         """Whether a later call could run in another slot. A suspect must run alone, so it would gain nothing."""
         return not self._gathering.is_closed and any(not call[0].runs_alone for call in (self._later or [])[:1])
 
-    def waiting_call(self: C) -> C | None:
+    def waiting_call(self) -> Self | None:
         """Move the jobs of one later call to a new chunk, for another slot."""
         with self._gatherer.lock:
             return self._move(1) if self.has_waiting_call else None
@@ -121,7 +119,7 @@ class Chunk(Delivery):
         with self._gatherer.lock:
             return self._later.pop(0) if self._later else []
 
-    def _move(self: C, count: int) -> C:
+    def _move(self, count: int) -> Self:
         """Move so many of the later calls to a new chunk. The caller holds the gatherer's lock."""
         later = self._later or []
         calls, self._later = later[:count], later[count:]

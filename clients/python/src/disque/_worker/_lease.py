@@ -81,13 +81,13 @@ class Lease:
         holder, self._holder = self._holder, None
         try:
             return (yield from self._request_at(core, holder))
-        except (NoSuchJob, Stale):
+        except NoSuchJob, Stale:
             # After a failover, the client may be at a node without a replica. That node also answers STALE if it
             # forwards the command to a holder that is frozen.
             for node in core.pool.topology.members():
                 try:
                     return (yield from self._request_at(core, node))
-                except (NoSuchJob, Stale, ReplyLost, Unreachable):
+                except NoSuchJob, Stale, ReplyLost, Unreachable:
                     continue
             raise
 

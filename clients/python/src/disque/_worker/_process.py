@@ -12,7 +12,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -35,8 +35,6 @@ from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
 from ._together import together
-
-D = TypeVar("D", bound=Delivery)
 
 FETCH_WARNING_INTERVAL = 10.0
 #: Without an isolator, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
@@ -106,7 +104,7 @@ class WorkerProcess:
                 self._fetches.begin(fetch)
             return fetch
 
-    def fetch(self, core: Core, fetch: Fetch, kind: type[D], chunk_kind: type[Chunk]) -> Call[list[D]]:
+    def fetch[D: Delivery](self, core: Core, fetch: Fetch, kind: type[D], chunk_kind: type[Chunk]) -> Call[list[D]]:
         """Call `settled` for each delivery when it is no longer held. `chunk_kind` is a subclass of `kind`.
 
         Raises `AccessDenied`.
@@ -132,7 +130,7 @@ class WorkerProcess:
             self._end_fetch(fetch, list(deliveries), len(jobs or ()), has_failed=jobs is None)
         return deliveries
 
-    def next_call(self, delivery: D) -> D | None:
+    def next_call[D: Delivery](self, delivery: D) -> D | None:
         """The delivery that takes over the slot, if this is a chunk whose jobs need another call."""
         if not (isinstance(delivery, Chunk) and (successor := delivery.next_call())):
             return None
@@ -309,7 +307,7 @@ class WorkerProcess:
                 self.merge(held, member)
         return singles, members
 
-    def _accept(self, delivery: D, fetch: Fetch) -> D:
+    def _accept[D: Delivery](self, delivery: D, fetch: Fetch) -> D:
         self.reporter.add(delivery)
         self._functions._record_turn(delivery.job._task_queue)
         delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL

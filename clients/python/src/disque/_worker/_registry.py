@@ -6,7 +6,7 @@ import math
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Generic, ParamSpec, TypeVar, cast, overload
+from typing import Any, Unpack, cast, overload
 from weakref import WeakSet
 
 from .._client import _partitioned
@@ -28,19 +28,10 @@ from . import _around
 from ._around import Around
 from ._senders import Senders
 
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
 #: Seconds that a job waits for a worker that knows its task and arguments.
 DEPLOY_WINDOW = 3600.0
 #: Seconds for which the worker waits for hooks that report a time limit or a crash.
 REPORT_TIMEOUT = 5.0
-
-Hook = TypeVar("Hook", bound=Callable[[], object])
-F = TypeVar("F", bound=Callable[[Job], Any])
-P = ParamSpec("P")
-R = TypeVar("R")
-A = TypeVar("A", bound=Around)
 
 
 class DeclarationOptions(TaskOptions, total=False):
@@ -55,7 +46,7 @@ class DeclarationOptions(TaskOptions, total=False):
     partitioned: bool
 
 
-class Functions(Generic[F]):
+class Functions[F: Callable[[Job], Any]]:
     """Which function does the jobs of which queue."""
 
     _open: Callable[[], Any]
@@ -128,10 +119,10 @@ class Functions(Generic[F]):
         return register
 
     @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    def task[**P, R](self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
 
     @overload
-    def task(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    def task[**P, R](self, function: Callable[P, R], /) -> Task[P, R]: ...
 
     @overload
     def task(self, **options: Unpack[DeclarationOptions]) -> TaskDecorator: ...
@@ -222,7 +213,7 @@ class Functions(Generic[F]):
 
         return register if function is None else register(function)
 
-    def around(self, hook: A) -> A:
+    def around[A: Around](self, hook: A) -> A:
         """Enters what `hook(job)` returns around each job: for logging, tracing and reporting of errors, which it sees.
 
         If it suppresses an exception, the job is acknowledged. It also sees a time limit as `JobAborted` and a crash as
@@ -232,12 +223,12 @@ class Functions(Generic[F]):
         self._around.append(hook)
         return hook
 
-    def on_start(self, hook: Hook) -> Hook:
+    def on_start[Hook: Callable[[], object]](self, hook: Hook) -> Hook:
         """Calls the function below in each worker process, before its first job. Open connections there."""
         self._start_hooks.append(hook)
         return hook
 
-    def on_stop(self, hook: Hook) -> Hook:
+    def on_stop[Hook: Callable[[], object]](self, hook: Hook) -> Hook:
         """Calls the function below in each worker process, after its last job. The last one registered is first."""
         self._stop_hooks.insert(0, hook)
         return hook

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
-from typing import Any, Generic
+from typing import Any
 
-from .._connection._protocol import Call, Request, T
+from .._connection._protocol import Call, Request
 from .._core import Core
 from .._wire import BATCH_REQUESTS
 
 
-class _Strand(Generic[T]):
+class _Strand[T]:
     """One of the calls. It has a context of its own, since a call keeps variables set while it waits."""
 
     result: T
@@ -35,7 +35,7 @@ class _Strand(Generic[T]):
         return request if request and not request.deadline and request.words[0] != "WAITJOB" else None
 
 
-def together(core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
+def together[T](core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
     """Return their results. Steps other than commands and sleeps run one by one, when no command is left to send."""
     if len(calls) < 2:
         return [(yield from calls[0])] if calls else []
@@ -52,7 +52,7 @@ def together(core: Core, calls: Sequence[Call[T]]) -> Call[list[T]]:
     return [strand.result for strand in strands]
 
 
-def _perform_steps(core: Core, strands: list[_Strand[T]]) -> Call[list[_Strand[T]]]:
+def _perform_steps[T](core: Core, strands: list[_Strand[T]]) -> Call[list[_Strand[T]]]:
     """Return the strands that are now to be resumed."""
     # SHOW may wait for a silent node, so it comes last.
     ready = sorted((strand for strand in strands if strand.request), key=lambda strand: strand.step[2].blocks)

@@ -34,4 +34,3 @@ def _clear_if_in_cycle(frame: FrameType, chain: dict[int, BaseException]) -> Non
     is_caller = str(frame.f_globals.get("__name__")).startswith(_CALLERS)
     if is_caller or any(id(value) in chain for value in frame.f_locals.values()):
         frame.clear()
-        _ = frame.f_locals  # Before Python 3.13, this is a copy of the variables, which only an access updates.

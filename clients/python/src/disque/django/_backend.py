@@ -6,8 +6,7 @@ import copy
 import functools
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from datetime import datetime
-from datetime import timezone as datetime_timezone
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from django.conf import settings as django_settings
@@ -95,7 +94,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
         data = data or _resending.label_of(job.key or "").encode()
         try:
             result = _records.decode(_records.fields_of(data), result_id, self.alias)
-        except (AttributeError, KeyError, TypeError, ValueError):
+        except AttributeError, KeyError, TypeError, ValueError:
             raise TaskResultDoesNotExist(result_id) from None  # The job is not a Django task.
         if not result.is_finished:
             if job.state == "unknown":
@@ -258,5 +257,5 @@ def _apply(job: Snapshot, result: TaskResult) -> TaskResult:
 
 
 def _time(unix_seconds: float | None) -> datetime | None:
-    zone = datetime_timezone.utc if django_settings.USE_TZ else None
+    zone = UTC if django_settings.USE_TZ else None
     return None if unix_seconds is None else datetime.fromtimestamp(unix_seconds, zone)

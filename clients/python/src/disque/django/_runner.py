@@ -177,7 +177,7 @@ class Runner(TaskRules):
         else:
             try:
                 result = self._load(job)
-            except (GiveUp, NeedsNewerWorker):
+            except GiveUp, NeedsNewerWorker:
                 return is_final
             if result.is_finished:
                 return bool(result.status == TaskResultStatus.FAILED)

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from django.tasks import Task
 
@@ -17,7 +17,6 @@ from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._task_options import DEFAULT_LEASE, check_concurrency, refuse_retry
 
-F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
 
 
@@ -100,7 +99,7 @@ class Options:
         return replace(self, **own) if (own := own_options(task)) else self
 
 
-def options(
+def options[F](
     *,
     attempts: int | None = None,
     backoff: Backoff | None = None,

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any, Unpack
 
 from asgiref.sync import sync_to_async  # type: ignore[import-not-found, unused-ignore]
 from django.conf import settings
@@ -15,9 +15,6 @@ from .._work import current_job
 from . import _records
 from ._backend import DisqueBackend, ResultBatch, schedules
 from ._runner import backend_of
-
-if TYPE_CHECKING:
-    from typing_extensions import Unpack
 
 
 def schedule(
