@@ -5,8 +5,6 @@ has one number as its argument, and default options. The producers enqueue one t
 a change in the machine's load affects all alike. Each memory figure comes from a new server. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import socket

@@ -5,8 +5,6 @@ and a directory that has those for Node.js. Each command has one worker process.
 time, and all else is the default. Needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

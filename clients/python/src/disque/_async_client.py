@@ -1,7 +1,5 @@
 """The asyncio client, which `disque.asyncio` exports."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from contextlib import asynccontextmanager
 from types import TracebackType

@@ -1,7 +1,5 @@
 """The I/O of the asyncio client."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os

@@ -1,7 +1,5 @@
 """Refusals that are also Kombu's `OperationalError`, which applications catch around a publish."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """What `disque-worker` and `manage.py disque_worker` share: their options, and how they start worker processes."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import logging

@@ -1,7 +1,5 @@
 """Defaults of tasks that give way to the queue's policy."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Gives an asyncio client separate connections in each event loop, because a connection works only in its own."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncGenerator

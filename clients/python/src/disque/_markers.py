@@ -1,7 +1,5 @@
 """Reads and writes the markers in the JSON of tasks. docs/internals/workers.md specifies them."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Node addresses, and what a client has learned about the cluster."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

@@ -1,7 +1,5 @@
 """Fixtures that pytest finds through the entry point in pyproject.toml."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

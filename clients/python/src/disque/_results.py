@@ -1,7 +1,5 @@
 """What a handler returns, as the result of its job."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from typing import Any, Unpack

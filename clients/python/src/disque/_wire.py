@@ -1,7 +1,5 @@
 """The I/O of the blocking client."""
 
-from __future__ import annotations
-
 import os
 import select
 import socket

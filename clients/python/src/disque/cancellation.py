@@ -1,7 +1,5 @@
 """How a worker tells a handler to stop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading

@@ -1,7 +1,5 @@
 """The handle of an enqueued task: its status, its result and its error."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, cast

@@ -1,7 +1,5 @@
 """OpenTelemetry spans for adding and processing jobs, by the semantic conventions for messaging."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any

@@ -1,7 +1,5 @@
 """Schedules, bindings, dead letters and queue policy."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime

@@ -1,7 +1,5 @@
 """Functions that run as jobs, with their arguments and results as JSON."""
 
-from __future__ import annotations
-
 import contextlib
 import copy
 import functools

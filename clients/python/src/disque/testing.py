@@ -1,7 +1,5 @@
 """For an application's tests: `capture` runs tasks without a server, and `TemporaryServer` starts a real one."""
 
-from __future__ import annotations
-
 import os
 import random
 import shutil

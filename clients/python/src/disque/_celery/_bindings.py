@@ -9,8 +9,6 @@ keeps it from some nodes, it also renews `QBIND kombu.exchange/EXCHANGE TYPE/KEY
 which any reader deletes after that time.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

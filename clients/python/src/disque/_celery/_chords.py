@@ -5,8 +5,6 @@ DEDUP gives a position to one writer. The task that finds every part in the log 
 Entries name their task, so a repeated delivery is not counted twice.
 """
 
-from __future__ import annotations
-
 import logging
 import uuid
 from typing import Any, Protocol

@@ -1,7 +1,5 @@
 """Clients for Celery. It opens a new connection after each error, so the nodes that they discover are kept here."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

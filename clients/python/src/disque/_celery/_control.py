@@ -11,8 +11,6 @@ A thread moves the commands into memory as they arrive. So none expires while a 
 has them before it starts the next task.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

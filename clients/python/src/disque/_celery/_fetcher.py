@@ -1,7 +1,5 @@
 """A GETJOB that does not block, for Kombu's event loops."""
 
-from __future__ import annotations
-
 import math
 import socket
 import time

@@ -1,7 +1,5 @@
 """Renews the leases of Kombu's messages, also after the connection that fetched them has closed."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

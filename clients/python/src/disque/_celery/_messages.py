@@ -1,7 +1,5 @@
 """Kombu's messages as job bodies, and revocations that outlive the workers."""
 
-from __future__ import annotations
-
 import base64
 import sys
 import time

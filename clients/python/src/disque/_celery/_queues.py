@@ -1,7 +1,5 @@
 """What Kombu asks about a queue, answered for the whole cluster instead of one node."""
 
-from __future__ import annotations
-
 from .._client import _features
 from .._connection._protocol import Word
 from .._nodes import Address

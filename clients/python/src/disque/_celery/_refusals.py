@@ -1,7 +1,5 @@
 """Makes a dead letter of each message that a worker cannot run. Celery itself discards such a message."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Extends `celery inspect scheduled` with the delayed tasks that the servers hold."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from typing import Any

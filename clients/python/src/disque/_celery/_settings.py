@@ -1,7 +1,5 @@
 """Reads addresses and TLS options from Celery's settings, and keeps passwords out of Celery's reports."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import re

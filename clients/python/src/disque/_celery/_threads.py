@@ -1,7 +1,5 @@
 """The background threads of one Kombu connection."""
 
-from __future__ import annotations
-
 import atexit
 import sys
 import threading

@@ -1,7 +1,5 @@
 """A descriptor that makes an event loop return from its wait."""
 
-from __future__ import annotations
-
 import _socket
 import socket
 import weakref

@@ -1,7 +1,5 @@
 """Asks the server to hold a callback until its members have ended, and leaves the wait to workers where it cannot."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

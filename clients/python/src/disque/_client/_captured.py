@@ -3,8 +3,6 @@
 It also keeps plain jobs from reaching a server meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Protocol
 

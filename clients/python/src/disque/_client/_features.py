@@ -1,7 +1,5 @@
 """Bulk add, prepared jobs, schedules, queue policy, topics and dead letters, for both clients."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """Job IDs. The server writes their middle part in base64, and also reads it in base64url."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import re

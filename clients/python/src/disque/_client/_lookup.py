@@ -3,8 +3,6 @@
 A lookup raises `Unsupported` if it needs the answer of a node of Disque 1.0-rc1.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Mapping

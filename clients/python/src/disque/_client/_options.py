@@ -1,7 +1,5 @@
 """The options of a job, and how they are sent."""
 
-from __future__ import annotations
-
 import functools
 import re
 from collections.abc import Collection, Mapping

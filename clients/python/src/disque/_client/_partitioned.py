@@ -1,7 +1,5 @@
 """What clients know of partitioned tasks. They get only the name of a queue, also for a successor or from an outbox."""
 
-from __future__ import annotations
-
 import logging
 import shlex
 from collections.abc import Callable

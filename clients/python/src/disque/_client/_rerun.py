@@ -4,8 +4,6 @@ The job is offered under one key after another, until the server says that it is
 so they run one at a time. A reply of `known` never suffices, because a node that is cut off answers from old replicas.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Adds a task's job with a generated key, so that it can be sent again if its reply is lost."""
 
-from __future__ import annotations
-
 import base64
 import math
 import os

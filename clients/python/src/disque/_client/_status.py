@@ -1,7 +1,5 @@
 """Says where a job stands, and waits for its end."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Where clients and workers report spans. `disque.opentelemetry.enable` replaces the tracer, which does nothing."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ An attempt goes on after its time is up, because the node may be healthy and onl
 one then uses its connection, so a client waits for slow DNS once.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import time

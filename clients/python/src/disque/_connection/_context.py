@@ -1,7 +1,5 @@
 """Sets a context variable within a block."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
 
 

@@ -1,7 +1,5 @@
 """The deadline of a call, which all its commands share: for connecting, failing over and the replies."""
 
-from __future__ import annotations
-
 import math
 import time
 from contextlib import AbstractContextManager, nullcontext

@@ -3,8 +3,6 @@
 This module takes no locks, because another thread could hold one at the fork.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -3,8 +3,6 @@
 Background threads watch the silent nodes meanwhile. The first answer of any node ends the outage.
 """
 
-from __future__ import annotations
-
 import os
 import threading
 import time

@@ -1,7 +1,5 @@
 """Chooses nodes and keeps connections to them, for both clients. All I/O is left to a `Wire`."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -1,7 +1,5 @@
 """Requests and replies, without I/O."""
 
-from __future__ import annotations
-
 import functools
 import time
 from collections.abc import Callable, Generator, Sequence

@@ -3,8 +3,6 @@
 A node that reaches no peer cannot know whether it is cut off or the last survivor. A client can: it asks the others.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The sockets and streams of redis-py's connections. No other module uses the private attributes that hold them."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
 

@@ -4,8 +4,6 @@ It keeps one at most while a connection uses it. Building another reads all the 
 machine takes longer than a call may wait for a node.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

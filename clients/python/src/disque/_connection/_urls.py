@@ -1,7 +1,5 @@
 """Splits and redacts node URLs. `urllib` cannot: they may name several hosts and contain unescaped passwords."""
 
-from __future__ import annotations
-
 import re
 from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote

@@ -1,7 +1,5 @@
 """Reads the version of a server, and warns of one that is too old for this package."""
 
-from __future__ import annotations
-
 import logging
 import re
 

@@ -1,7 +1,5 @@
 """The I/O of the outbox's sender: with threads for an `Engine`, and with asyncio for an `AsyncEngine`."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Writes and reads the column `job` of the outbox. docs/internals/workers.md specifies this stored format."""
 
-from __future__ import annotations
-
 import json
 import secrets
 from collections.abc import Callable, Mapping

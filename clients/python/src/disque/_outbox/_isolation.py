@@ -4,8 +4,6 @@ Each transaction sets its own level. SQLAlchemy's option `isolation_level` would
 the level that SQLAlchemy knows, and not one that the application has set by SQL.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

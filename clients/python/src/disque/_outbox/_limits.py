@@ -4,8 +4,6 @@ The outbox applies them before its INSERT, because the server sees the job only 
 tests/clients/outbox/test_options.py compares them with the server.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Mapping

@@ -1,7 +1,5 @@
 """Makes a stuck outbox visible: in the log, and in the metrics of the worker's supervisor."""
 
-from __future__ import annotations
-
 import time
 from typing import Literal
 

@@ -4,8 +4,6 @@ The decision needs the statement's connection, so it is made while SQLAlchemy ex
 gets nothing but its `execute`, and does not connect if a test has replaced that.
 """
 
-from __future__ import annotations
-
 from collections import ChainMap
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """Sends the committed rows of the outbox, and deletes them. A `Driver` performs its I/O, blocking or with asyncio."""
 
-from __future__ import annotations
-
 import re
 import secrets
 import time

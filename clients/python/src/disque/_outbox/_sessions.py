@@ -1,7 +1,5 @@
 """Decides through which bind an application's session writes its rows."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Mapping
 from typing import Any

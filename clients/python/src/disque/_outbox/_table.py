@@ -1,7 +1,5 @@
 """The table `disque_outbox` and its SQL statements. All times come from the database's clock."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from datetime import datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """Serializes the concurrent calls of `aenqueue` in one session, which takes only one statement at a time."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress

@@ -1,7 +1,5 @@
 """Judges a worker process that has stopped responding, because its event loop is blocked or a thread holds the GIL."""
 
-from __future__ import annotations
-
 import math
 import signal
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The supervisor's HTTP port, with health checks and metrics."""
 
-from __future__ import annotations
-
 import socket
 import socketserver
 import threading

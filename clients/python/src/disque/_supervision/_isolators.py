@@ -3,8 +3,6 @@
 The process that has fetched the suspect renews its lease until the isolator is ready.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Renews, in the supervisor, the leases that no worker process can: those of frozen and of dead processes."""
 
-from __future__ import annotations
-
 import logging
 import os
 import threading

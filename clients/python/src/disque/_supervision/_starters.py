@@ -4,8 +4,6 @@ The process leads a new session, and so a process group, which the subprocesses 
 group in the terminal's session, it can still read the terminal, as a debugger does.
 """
 
-from __future__ import annotations
-
 import codecs
 import os
 import signal

@@ -1,7 +1,5 @@
 """A worker process, as its supervisor sees it."""
 
-from __future__ import annotations
-
 import math
 import os
 import signal

@@ -4,8 +4,6 @@ A retiring process finishes its jobs beside its replacement. If the application 
 it listens on a port, processes are replaced in place: the new one starts after the old one has ended.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -3,8 +3,6 @@
 They normally notice that themselves, but cannot while a task blocks them or Ctrl-Z has suspended them.
 """
 
-from __future__ import annotations
-
 import math
 import os
 import subprocess

@@ -3,8 +3,6 @@
 The server has usually held the callback until then (see `_after`). Otherwise the worker snoozes it.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple

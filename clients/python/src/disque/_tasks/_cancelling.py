@@ -1,7 +1,5 @@
 """Cancels the job of a handle, or the job that a redrive has made of it."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from .._client import _ids, _lookup, _status

@@ -1,7 +1,5 @@
 """Keeps enqueued tasks in memory, for tests without a server. `disque.testing` exports it."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import time

@@ -1,7 +1,5 @@
 """Compares a value with the copy that its receiver would get. No message quotes the value, which may be secret."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Iterator, Mapping, Set

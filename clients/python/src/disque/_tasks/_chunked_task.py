@@ -1,7 +1,5 @@
 """A task whose function gets many jobs at once."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Coroutine, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The rules of chunks, which workers and captures share. A chunk is the jobs that one call of a task gets."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace

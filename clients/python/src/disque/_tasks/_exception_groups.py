@@ -1,7 +1,5 @@
 """Looks into exception groups, such as the one that `asyncio.TaskGroup` raises for the errors of its tasks."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from .._work import GiveUp, Snooze, TryAgain

@@ -1,7 +1,5 @@
 """What a job's code has raised, as the text that is stored with the job."""
 
-from __future__ import annotations
-
 import traceback
 
 from .._work import GiveUp, Snooze, TryAgain

@@ -3,8 +3,6 @@
 Pydantic filters only what it can validate, so this module follows the annotation's core schema itself.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import math
 from collections import deque

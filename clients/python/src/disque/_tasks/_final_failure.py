@@ -1,7 +1,5 @@
 """Calls a task's `on_final_failure`, in a worker of either kind and in a capture."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import math

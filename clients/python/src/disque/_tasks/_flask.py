@@ -4,8 +4,6 @@ They would vanish with the job's context variables, without their teardown funct
 one connection for each job. Keeping them for the thread instead would show the next job this job's `flask.g`.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Awaitable
 from typing import Any

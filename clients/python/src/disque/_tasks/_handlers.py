@@ -1,7 +1,5 @@
 """Ensures that a handler's body has run before its job is acknowledged."""
 
-from __future__ import annotations
-
 import asyncio
 import functools
 import inspect

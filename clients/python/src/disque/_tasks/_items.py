@@ -1,7 +1,5 @@
 """Converts the items and the results of a chunked task. The fields of an item are the arguments of its job."""
 
-from __future__ import annotations
-
 import annotationlib
 import collections.abc
 import dataclasses

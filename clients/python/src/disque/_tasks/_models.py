@@ -3,8 +3,6 @@
 Importing pydantic takes a tenth of a second, so this module is imported only for a type that needs it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json

@@ -1,7 +1,5 @@
 """Finds each NaN and infinity in a value. Pydantic writes them as null, which an optional or untyped field accepts."""
 
-from __future__ import annotations
-
 import contextlib
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """Reads what the function of a chunked task has returned. No value makes finished work repeat, or hides a failure."""
 
-from __future__ import annotations
-
 import asyncio
 import concurrent.futures
 from collections.abc import Awaitable, Collection, Iterator, Mapping

@@ -1,7 +1,5 @@
 """The names of partitions. A partition is the queue `TASK/KEY`, whose limits apply to one customer."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from urllib.parse import quote

@@ -1,7 +1,5 @@
 """Periodic tasks: the schedules that code declares."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass

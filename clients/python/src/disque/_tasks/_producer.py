@@ -1,7 +1,5 @@
 """The clients with which tasks are enqueued: the one that their worker makes, and one of the other kind."""
 
-from __future__ import annotations
-
 import functools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager

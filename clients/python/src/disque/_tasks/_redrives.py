@@ -1,7 +1,5 @@
 """Follows the failed members of a callback to the jobs that redrives have made of them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from .._client import _ids, _status

@@ -1,7 +1,5 @@
 """Decides by an exception's type whether a task is retried."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from .._work import TryAgain

@@ -1,7 +1,5 @@
 """What a worker enforces for every job of a task, whoever has added it."""
 
-from __future__ import annotations
-
 import random
 import re
 from collections.abc import Mapping

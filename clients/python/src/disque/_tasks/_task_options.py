@@ -1,7 +1,5 @@
 """The options of tasks: their defaults, and clear names for those that mean something else in other task queues."""
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Mapping

@@ -4,8 +4,6 @@ The event loop's default executor would not do: it has few threads, which the ap
 too, and the program cannot exit while one of them runs.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import os

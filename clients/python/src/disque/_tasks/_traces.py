@@ -1,7 +1,5 @@
 """Shortens a stack trace to a number of bytes, so that the application's frames stay and Python's format too."""
 
-from __future__ import annotations
-
 import bisect
 import functools
 import itertools

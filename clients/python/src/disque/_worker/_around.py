@@ -1,7 +1,5 @@
 """The hooks of `around`: which ones a worker can use, and how the asyncio worker enters them."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import AsyncIterator, Callable, Iterable

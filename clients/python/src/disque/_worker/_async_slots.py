@@ -1,7 +1,5 @@
 """The tasks of a running asyncio `Worker`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

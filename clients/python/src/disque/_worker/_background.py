@@ -1,7 +1,5 @@
 """Records the work that a job starts in subprocesses and executor threads, which its time limit does not stop."""
 
-from __future__ import annotations
-
 import asyncio.subprocess
 import functools
 import multiprocessing.process

@@ -1,7 +1,5 @@
 """A worker process under a supervisor: how it is told to stop, what it reports, and how it exits."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import logging

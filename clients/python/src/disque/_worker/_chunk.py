@@ -1,7 +1,5 @@
 """One call of a chunked task in a worker. To the slots it is a delivery, with one slot and one time limit."""
 
-from __future__ import annotations
-
 import itertools
 import random
 import time

@@ -1,7 +1,5 @@
 """One job in a worker, from its fetch until the server is told the outcome."""
 
-from __future__ import annotations
-
 import itertools
 import math
 import os

@@ -5,8 +5,6 @@ One fetch is open at a time, and the slots that become free meanwhile share the 
 that the first has left out. A worker with partitioned tasks needs several fetches, which `_sources` plans.
 """
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from dataclasses import dataclass, field

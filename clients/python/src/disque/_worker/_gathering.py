@@ -7,8 +7,6 @@ The chunks for the same queue and size form a line. Only the first fetches, and 
 So the jobs that the worker's own fetches bring meanwhile do not end up in small calls.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import defaultdict, deque

@@ -3,8 +3,6 @@
 Processes that share a database connection read each other's replies, so a task can get another task's rows.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import socket

@@ -8,8 +8,6 @@ The supervisor can read it after a crash, and while the process is frozen. A job
 | 1024 * n | cell n, from 1: a byte that says whether it is in use, and then a `Record` |
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 import mmap

@@ -1,7 +1,5 @@
 """Keeps a job from being delivered again while it is being worked on."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -1,7 +1,5 @@
 """A job of a chunked task in a worker. It has its own lease and outcome, and its `Chunk` has the slot."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from typing import Any

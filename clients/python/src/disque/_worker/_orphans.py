@@ -1,7 +1,5 @@
 """The jobs of a worker process that has ended. Another process gives them back, since that takes the application."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """A running worker's process, with threads or asyncio: which jobs may start in it, and when it must be replaced."""
 
-from __future__ import annotations
-
 import base64
 import math
 import random

@@ -1,7 +1,5 @@
 """What Linux tells about processes and threads. On other systems, these functions find nothing."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

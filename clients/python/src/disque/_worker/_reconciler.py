@@ -1,7 +1,5 @@
 """Keeps the server's schedules in line with the periodic tasks that a running worker declares."""
 
-from __future__ import annotations
-
 import hashlib
 import math
 import time

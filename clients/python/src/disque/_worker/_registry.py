@@ -1,7 +1,5 @@
 """What both workers have in common: their handlers, tasks and hooks."""
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """What a worker process tells its supervisor. Without one, it does nothing."""
 
-from __future__ import annotations
-
 import math
 import threading
 from collections import Counter

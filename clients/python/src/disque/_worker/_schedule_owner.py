@@ -4,8 +4,6 @@ A version is a hash of its declarations, and the later the cluster has first see
 renewing a record, which is a delayed job in `QUEUE.schedules`. An older version takes over once that has stopped.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The senders of a worker's outboxes, which run between its start and stop hooks."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

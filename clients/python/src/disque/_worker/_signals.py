@@ -1,7 +1,5 @@
 """Shares SIGTERM and SIGINT between asyncio workers and the application that runs them, such as a web server."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The threads of a running `Worker`."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import deque

@@ -12,8 +12,6 @@ sources, each with at most one open fetch, which take turns while slots are scar
   fetching from a backlog.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """Runs many calls at once, so that their commands share round trips."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextvars import copy_context
 from typing import Any

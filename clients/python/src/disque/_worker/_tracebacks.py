@@ -4,8 +4,6 @@ They would keep a failed task's local variables until a full garbage collection.
 because a log handler or an error tracker may read their variables later.
 """
 
-from __future__ import annotations
-
 import inspect
 import traceback
 from contextlib import suppress

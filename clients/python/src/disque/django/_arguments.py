@@ -1,7 +1,5 @@
 """Converts the positional and keyword arguments of a Django task by its annotations."""
 
-from __future__ import annotations
-
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence

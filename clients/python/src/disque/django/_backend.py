@@ -1,7 +1,5 @@
 """Enqueues Django's tasks as jobs, and reads their results. A result's ID is that of its job."""
 
-from __future__ import annotations
-
 import copy
 import functools
 from collections.abc import Iterable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Turns the `concurrency` of tasks into limits for queues, since GETJOB can choose a queue, but not a task."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Collection, Iterator
 

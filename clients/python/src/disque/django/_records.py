@@ -1,7 +1,5 @@
 """A `TaskResult` as JSON, and the records that hold what a task's own job and outcome cannot."""
 
-from __future__ import annotations
-
 import json
 from datetime import datetime
 from typing import Any

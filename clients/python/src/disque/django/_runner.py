@@ -1,7 +1,5 @@
 """Runs Django's tasks in a worker, and records how their attempts end."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Collection, Mapping

@@ -1,7 +1,5 @@
 """The options of a backend, and those that a task sets for itself."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace

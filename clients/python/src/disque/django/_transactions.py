@@ -1,7 +1,5 @@
 """Holds a task back until the database transactions around its `enqueue` have committed."""
 
-from __future__ import annotations
-
 import threading
 import weakref
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The result of a task whose job has ended without a worker, and whose outcome no longer says which task it was."""
 
-from __future__ import annotations
-
 import functools
 from typing import Any
 

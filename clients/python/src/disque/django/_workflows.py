@@ -1,7 +1,5 @@
 """What `django.tasks` lacks: periodic tasks, and batches with a callback."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Unpack
 

@@ -1,7 +1,5 @@
 """`manage.py disque_worker`."""
 
-from __future__ import annotations
-
 import logging
 import os
 import sys
