@@ -15,7 +15,6 @@ from collections.abc import Iterable
 import disque
 import disque.asyncio
 import pydantic
-import typing_extensions
 from disque.testing import capture
 from pydantic import BaseModel, Field
 from servers import PATIENCE, eventually
@@ -185,7 +184,7 @@ class Examples(ConversionTest):
         class Plain:
             cents: int
 
-        class Typed(typing_extensions.TypedDict):
+        class Typed(typing.TypedDict):
             cents: decimal.Decimal
 
         self.send(dict[str, list[Newer]], {"a": [Newer(cents=1, currency="USD")]})

@@ -9,7 +9,6 @@ import typing
 
 import disque
 import pydantic
-import typing_extensions
 from pydantic import BaseModel, Field
 from test_conversion import Charge, ConversionTest, Patch, Refund
 
@@ -18,7 +17,7 @@ class Reading(BaseModel, frozen=True):
     value: float | None
 
 
-class Total(typing_extensions.TypedDict):
+class Total(typing.TypedDict):
     day: datetime.date
     count: int
 

@@ -23,8 +23,8 @@ const EXPECTED = [{ twice: 42 }, { ok: true }, 'dead'];
 
 const node = (...words) =>
   promisify(execFile)(process.execPath, words, { cwd }).catch((error) => assert.fail(error.stdout + error.stderr));
-const compile = (...words) =>
-  node('node_modules/typescript/bin/tsc', '--strict', '--noEmit', '--skipLibCheck', '--types', 'node', ...words);
+const compile = (compiler, ...words) =>
+  node(`node_modules/${compiler}/bin/tsc`, '--strict', '--noEmit', '--skipLibCheck', '--types', 'node', ...words);
 
 describe('the installed package', { concurrency: true }, () => {
   test('works from ESM, with the classes that require gives', async () => {
@@ -36,11 +36,10 @@ describe('the installed package', { concurrency: true }, () => {
     assert.match(readFileSync(new URL('node_modules/disque-client/LICENSE', cwd), 'utf8'), /Redistribution and use/);
   });
 
-  test('works from CommonJS in a Node that cannot require ESM', async () => {
-    const flags = process.features.require_module ? ['--no-experimental-require-module'] : [];
+  test('works from CommonJS', async () => {
     const code =
       "require('./round-trip.js')(require('disque-client'), require('disque-client/testing')).then(JSON.stringify).then(console.log)";
-    assert.deepEqual(JSON.parse((await node(...flags, '--eval', code)).stdout), EXPECTED);
+    assert.deepEqual(JSON.parse((await node('--eval', code)).stdout), EXPECTED);
   });
 
   test("survives the next npm install after the README's command", async (t) => {
@@ -123,7 +122,7 @@ describe('the installed package', { concurrency: true }, () => {
       }`;
     writeFileSync(join(directory, 'mailer.ts'), mailer);
     const options =
-      '--strict --skipLibCheck --types node --module node16 --experimentalDecorators --emitDecoratorMetadata';
+      '--strict --skipLibCheck --types node --module nodenext --experimentalDecorators --emitDecoratorMetadata';
     await node('node_modules/typescript/bin/tsc', ...options.split(' '), join(directory, 'worker.ts'));
     const words = ['node_modules/.bin/disque-worker', join(directory, 'worker.js')];
     const command = spawn(process.execPath, words, { cwd, stdio: ['ignore', 'pipe', 'inherit'] });
@@ -141,7 +140,9 @@ describe('the installed package', { concurrency: true }, () => {
 
   test('has types for CommonJS and ESM', async () => {
     copyFileSync(new URL('types.ts', cwd), new URL('esm.mts', cwd));
-    await compile('--module', 'node16', 'types.ts', 'esm.mts');
-    await compile('--module', 'commonjs', '--moduleResolution', 'node10', '--ignoreDeprecations', '6.0', 'types.ts');
+    await compile('typescript', '--module', 'node16', 'types.ts', 'esm.mts');
+    // TypeScript 7 no longer has this resolution, which ignores `exports`.
+    const node10 = ['--module', 'commonjs', '--moduleResolution', 'node10', '--ignoreDeprecations', '6.0'];
+    await compile('typescript6', ...node10, 'types.ts');
   });
 });

@@ -33,9 +33,8 @@ import servers
 from incidents import packages
 from incidents.runner import exit_on_signals
 
-PYTHON_PACKAGES = ["procrastinate==3.10.0", "SQLAlchemy==2.1.10", "psycopg[binary]==3.3.11"]
-# Later major versions of pg-boss do not run on Node.js 20.
-NODE_PACKAGES = ["pg-boss@10.4.2", "pg@8.23.1"]
+PYTHON_PACKAGES = ["procrastinate==3.12.0", "SQLAlchemy==2.1.11", "psycopg[binary]==3.3.11"]
+NODE_PACKAGES = ["pg-boss@12.45.0", "pg@8.23.1"]
 PEERS = {"Python": "Procrastinate", "Node.js": "pg-boss"}
 #: With their decimal places.
 COLUMNS = {"added ms": 2, "start ms": 0, "tasks/s": 0, "sent/s": 0, "group sent/s": 0, "takeover s": 1}

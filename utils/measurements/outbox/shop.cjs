@@ -8,7 +8,7 @@ const { setTimeout } = require('node:timers/promises');
 const { Outbox, Worker } = require('disque-client');
 
 // Only the measurement installs these, so the type check must not look for them.
-const [{ Pool }, PgBoss] = ['pg', 'pg-boss'].map(createRequire(__filename));
+const [{ Pool }, { PgBoss }] = ['pg', 'pg-boss'].map(createRequire(__filename));
 const [action, queue, count] = process.argv.slice(2);
 const numbers = [...Array(Number(count)).keys()];
 
