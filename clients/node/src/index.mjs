@@ -1,3 +1,25 @@
-// The entry point for `import`. It adds no default export, as importing CommonJS directly would.
+// The entry point for `import`. Importing CommonJS directly would add a default export, and `export *` one named
+// 'module.exports', which `require` would take for the whole of any module that passes it on.
 
-export * from './index.js';
+export {
+  CommitUnconfirmed,
+  Disque,
+  DisqueError,
+  GiveUp,
+  JobAborted,
+  JobFailed,
+  NoResult,
+  Outbox,
+  ProcessDied,
+  Refused,
+  ReplyLost,
+  ResultDiscarded,
+  ResultExpired,
+  Snooze,
+  Then,
+  TimedOut,
+  TryAgain,
+  Unreachable,
+  Unsupported,
+  Worker,
+} from './index.js';

@@ -64,9 +64,10 @@ async function loadWorker() {
   const { file, exportName } = settings;
   Reflect.set(globalThis, IS_LOADING, true);
   const loaded = await awaitLoading(import(pathToFileURL(resolve(file)).href), () => `the import of ${file}`);
-  // The exports of a CommonJS module are its default export.
+  // The exports of a CommonJS module are its default export, which Node.js also gives the name 'module.exports'.
   const isCommonJs = typeof loaded.default === 'object' && !isWorker(loaded.default);
   const exported = { ...loaded, ...(isCommonJs ? loaded.default : {}) };
+  delete exported['module.exports'];
   const entries = Object.entries(exported).filter(([name]) => !exportName || name === exportName);
   let values = entries.map(([, value]) => value);
   // An application that starts asynchronously exports a promise of its worker. Beside a worker, a promise is something else.
