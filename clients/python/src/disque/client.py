@@ -1,7 +1,5 @@
 """The blocking client."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from types import TracebackType
