@@ -108,7 +108,7 @@ def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
     is_usual = attempts in (None, DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) and not isinstance(attempts, Default)
     if is_usual and ("max_deliveries" not in declared or attempts != declared["max_deliveries"]):
         return True
-    if backoff is not None and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
+    if backoff and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
         return True
     return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)
 
