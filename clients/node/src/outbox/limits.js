@@ -43,7 +43,7 @@ const RULES = {
   key: NAME,
   group: NAME,
   // A TTL must outlast the delay. With `at`, or without a TTL, the server adds the two itself.
-  delay: [(ms, { at, ttl }) => ms < MAX_DURATION || at != null || ttl === null, 'be less than 68 years'],
+  delay: [(ms, { at, ttl }) => ms < MAX_DURATION || at != null || ttl == null, 'be less than 68 years'],
   at: [(ms) => FIRST_TIME <= ms && ms <= LAST_TIME, 'be in a year from 0 to 9999'],
   backoff: [isBackoff, 'be the first and the longest pause, in this order and up to 68 years'],
   attributes: [

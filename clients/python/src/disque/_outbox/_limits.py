@@ -46,7 +46,7 @@ def check(stored: Mapping[str, Any]) -> None:
     if stored.get("group") is not None and any(map(is_id, stored.get("after") or ())):
         raise ValueError("the option after cannot be combined with group")
     # A TTL must outlast the delay. With `at`, or without a TTL, the server adds the two itself.
-    if (stored.get("delay") or 0) >= MAX_DURATION and stored.get("at") is None and stored.get("ttl", 1) is not None:
+    if (stored.get("delay") or 0) >= MAX_DURATION and stored.get("at") is None and stored.get("ttl") is not None:
         raise ValueError("the option delay must be less than 68 years")
 
 
