@@ -7,6 +7,7 @@ import threading
 
 from harness import HOST, LOCKED_PORT, PASSWORD, PORT, Suite, Wire, equal, refused
 
+import setuptools  # It provides distutils, which the old redis-py imports.
 import django
 import redis
 from django.conf import settings
