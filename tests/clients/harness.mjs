@@ -136,7 +136,7 @@ export async function restartServer() {
   })
   await until(async () => {
     try {
-      return (await info('run_id')) !== before
+      return (await info('run_id')) !== before && (await info('loading')) === '0'
     } catch {
       return false
     }

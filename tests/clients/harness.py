@@ -138,7 +138,7 @@ def restart_server():
         try:
             wire = Wire()
             try:
-                return wire.info("run_id") != before
+                return wire.info("run_id") != before and wire.info("loading") == "0"
             finally:
                 wire.close()
         except OSError:

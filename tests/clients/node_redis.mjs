@@ -168,7 +168,7 @@ const cases = [
   })],
 
   ["operators' commands are understood", mode => using(mode, async (client, run) => {
-    equal((await client.configGet('*')).appendonly, 'no')
+    equal((await client.configGet('*')).appendonly, 'yes')
     equal({ ...(await client.configGet('slowlog-max-len')) }, { 'slowlog-max-len': '128' })
     equal((await client.info()).includes('\r\nloading:0\r\n'), true)
     equal((await client.commandInfo(['addjob']))[0].arity, -4)

@@ -287,7 +287,7 @@ def plain_pipeline_keeps_the_order(suite, mode):
 def operators_commands_are_understood(_suite, mode):
     client = mode.open()
     config = client.config_get("*")
-    equal((type(config), config["maxmemory-policy"], config["appendonly"]), (dict, "acks", "no"))
+    equal((type(config), config["maxmemory-policy"], config["appendonly"]), (dict, "acks", "yes"))
     equal(client.config_set("slowlog-max-len", 64), True)
     equal(client.config_get("slowlog-max*"), {"slowlog-max-len": "64"})
     info = client.info()

@@ -116,10 +116,8 @@ async def cancelled_worker_gets_no_job(suite, mode):
     async with mode.open() as client:
         task = asyncio.create_task(client.execute_command("GETJOB", "FROM", queue))
         await until_blocked(wire, 1)
-        while not task.done():
-            # In Python 3.11 the library may lose a cancellation that comes while it is still writing.
-            task.cancel()
-            await asyncio.wait([task], timeout=0.1)
+        task.cancel()
+        await asyncio.wait([task])
         await until_blocked(wire, 0)
         id = await client.execute_command("ADDJOB", queue, "body", 0)
         (row,) = await client.execute_command("GETJOB", "NOHANG", "WITHCOUNTERS", "FROM", queue)
@@ -179,7 +177,7 @@ async def large_bodies(suite, mode):
 
 async def operators_commands(_suite, mode):
     async with mode.open() as client:
-        equal((await client.config_get("*"))["appendonly"], "no")
+        equal((await client.config_get("*"))["appendonly"], "yes")
         equal((await client.info())["loading"], 0)
         equal(len(await client.client_list()) >= 1, True)
         equal((await client.command())["qlen"]["arity"], 2)

@@ -72,7 +72,7 @@ def one_shot(suite):
         equal(cli(*protocol, "GETJOB", "NOHANG", "FROM", queue), ("\n", 0))
         equal(cli(*protocol, "--no-raw", "ACKJOB", id), ("(integer) 1\n", 0))
         equal(cli(*protocol, "--no-raw", "SHOW", id), ("(nil)\n", 0))
-    equal(cli("--no-raw", "-3", "CONFIG", "GET", "appendonly"), ('1# "appendonly" => "no"\n', 0))
+    equal(cli("--no-raw", "-3", "CONFIG", "GET", "appendonly"), ('1# "appendonly" => "yes"\n', 0))
     equal("unknown command 'NOSUCH'" in cli("NOSUCH")[0], True)
     equal(cli("-x", "ADDJOB", queue, stdin=b"body")[0].startswith("ERR wrong number"), True)
 
