@@ -47,9 +47,13 @@ const actions = {
     await peer.start();
     await peer.createQueue('record');
   },
-  fill: () => transact(queue, numbers),
+  async fill() {
+    if (queue === 'peer') await peer.start();
+    await transact(queue, numbers);
+  },
   'fill-group': () => transact(queue, numbers, 'group'),
   async trickle() {
+    if (queue === 'peer') await peer.start();
     const commits = [];
     for (const number of numbers) {
       await setTimeout(50 + 200 * Math.random());
@@ -59,6 +63,7 @@ const actions = {
     return commits;
   },
   async time() {
+    await peer.start();
     /** @type {Record<string, number[]>} */
     const times = { none: [], outbox: [], peer: [] };
     for (const number of numbers)
