@@ -6,7 +6,6 @@ import decimal
 import enum
 import functools
 import random
-import sys
 import threading
 import typing
 import uuid
@@ -16,7 +15,6 @@ from collections.abc import Iterable
 import disque
 import disque.asyncio
 import pydantic
-import typing_extensions
 from disque.testing import capture
 from pydantic import BaseModel, Field
 from servers import PATIENCE, eventually
@@ -186,7 +184,7 @@ class Examples(ConversionTest):
         class Plain:
             cents: int
 
-        class Typed(typing_extensions.TypedDict):
+        class Typed(typing.TypedDict):
             cents: decimal.Decimal
 
         self.send(dict[str, list[Newer]], {"a": [Newer(cents=1, currency="USD")]})
@@ -215,10 +213,8 @@ class Examples(ConversionTest):
             self.assertRaises(TypeError, task.enqueue, uuid.UUID(int=1), colour="red")
 
     def test_an_annotation_may_name_what_is_defined_later_or_only_for_type_checkers(self):
-        # Only Python 3.14 evaluates annotations lazily by itself.
-        future = "" if sys.version_info >= (3, 14) else "from __future__ import annotations\n"
         code = "@worker.task\ndef task(a: Missing, b: list[Missing] | None, c: list[Later]) -> Missing: pass"
-        exec(future + code, names := {"worker": disque.Worker("disque://nowhere.invalid")})
+        exec(code, names := {"worker": disque.Worker("disque://nowhere.invalid")})
         names["Later"] = Colour
         names["task"].enqueue(1, [2], [Colour.RED])
         self.assertEqual(self.tasks.calls(names["task"]), [{"a": 1, "b": [2], "c": [Colour.RED]}])

@@ -8,7 +8,7 @@ const { setTimeout } = require('node:timers/promises');
 const { Outbox, Worker } = require('disque-client');
 
 // Only the measurement installs these, so the type check must not look for them.
-const [{ Pool }, PgBoss] = ['pg', 'pg-boss'].map(createRequire(__filename));
+const [{ Pool }, { PgBoss }] = ['pg', 'pg-boss'].map(createRequire(__filename));
 const [action, queue, count] = process.argv.slice(2);
 const numbers = [...Array(Number(count)).keys()];
 
@@ -47,9 +47,13 @@ const actions = {
     await peer.start();
     await peer.createQueue('record');
   },
-  fill: () => transact(queue, numbers),
+  async fill() {
+    if (queue === 'peer') await peer.start();
+    await transact(queue, numbers);
+  },
   'fill-group': () => transact(queue, numbers, 'group'),
   async trickle() {
+    if (queue === 'peer') await peer.start();
     const commits = [];
     for (const number of numbers) {
       await setTimeout(50 + 200 * Math.random());
@@ -59,6 +63,7 @@ const actions = {
     return commits;
   },
   async time() {
+    await peer.start();
     /** @type {Record<string, number[]>} */
     const times = { none: [], outbox: [], peer: [] };
     for (const number of numbers)

@@ -1,7 +1,5 @@
 """How a worker tells a handler to stop."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import threading
@@ -65,7 +63,7 @@ class Cancellation:
         self._listeners.add(wake)
         try:
             if not self.is_set():
-                with contextlib.suppress(asyncio.TimeoutError):
+                with contextlib.suppress(TimeoutError):
                     await asyncio.wait_for(event.wait(), timeout)
             return self.is_set()
         finally:

@@ -3,8 +3,6 @@
 A lookup raises `Unsupported` if it needs the answer of a node of Disque 1.0-rc1.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Mapping
@@ -77,7 +75,7 @@ def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
     for at, id in enumerate(ids):
         try:
             job = yield from _send(core, id)
-        except (Refused, Unanswered, Unsupported):
+        except Refused, Unanswered, Unsupported:
             return ids[at:]
         if is_unfinished(job) or time.monotonic() > until:
             return ids[at:]

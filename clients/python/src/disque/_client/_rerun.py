@@ -4,8 +4,6 @@ The job is offered under one key after another, until the server says that it is
 so they run one at a time. A reply of `known` never suffices, because a node that is cut off answers from old replicas.
 """
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
@@ -88,7 +86,7 @@ def _is_taken(command: Callable[..., Call[Any]], queue: str, key: bytes) -> Call
     """Whether an unfinished job has this key, as far as the server says. A wrong answer costs one more run."""
     try:
         shown = to_fields((yield from command(["SHOW", "KEY", queue, key], repeatable=True)))
-    except (Refused, ReplyLost):
+    except Refused, ReplyLost:
         return False
     return bool(shown) and shown["state"] not in (b"done", b"acked")
 

@@ -1,7 +1,5 @@
 """The I/O of the outbox's sender: with threads for an `Engine`, and with asyncio for an `AsyncEngine`."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
@@ -92,7 +90,7 @@ class AsyncDriver:
         await asyncio.gather(*map(self.run, calls))
 
     async def sleep(self, seconds: float) -> None:
-        with suppress(asyncio.TimeoutError):
+        with suppress(TimeoutError):
             await asyncio.wait_for(self.stopping.wait(), seconds)
 
     @asynccontextmanager

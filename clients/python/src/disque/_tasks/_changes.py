@@ -1,7 +1,5 @@
 """Compares a value with the copy that its receiver would get. No message quotes the value, which may be secret."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Iterator, Mapping, Set
@@ -98,5 +96,5 @@ def _are_equal(sent: Any, copy: Any) -> bool:
         return sent is copy
     try:
         return bool(sent == copy)
-    except (ArithmeticError, TypeError, ValueError):  # An array compares item by item.
+    except ArithmeticError, TypeError, ValueError:  # An array compares item by item.
         return type(sent) is type(copy)

@@ -3,8 +3,6 @@
 Importing pydantic takes a tenth of a second, so this module is imported only for a type that needs it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import functools
 import json
@@ -120,7 +118,7 @@ class Converter:
     def allows_none(self) -> bool:
         try:
             self._adapter.validate_python(None)
-        except (AttributeError, TypeError, ValueError):  # A validator may not expect it.
+        except AttributeError, TypeError, ValueError:  # A validator may not expect it.
             return False
         return True
 

@@ -1,7 +1,5 @@
 """The options of tasks: their defaults, and clear names for those that mean something else in other task queues."""
 
-from __future__ import annotations
-
 import functools
 import logging
 from collections.abc import Mapping
@@ -110,7 +108,7 @@ def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
     is_usual = attempts in (None, DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) and not isinstance(attempts, Default)
     if is_usual and ("max_deliveries" not in declared or attempts != declared["max_deliveries"]):
         return True
-    if backoff is not None and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
+    if backoff and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
         return True
     return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)
 

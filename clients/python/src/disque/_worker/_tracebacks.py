@@ -4,8 +4,6 @@ They would keep a failed task's local variables until a full garbage collection.
 because a log handler or an error tracker may read their variables later.
 """
 
-from __future__ import annotations
-
 import inspect
 import traceback
 from contextlib import suppress
@@ -34,4 +32,3 @@ def _clear_if_in_cycle(frame: FrameType, chain: dict[int, BaseException]) -> Non
     is_caller = str(frame.f_globals.get("__name__")).startswith(_CALLERS)
     if is_caller or any(id(value) in chain for value in frame.f_locals.values()):
         frame.clear()
-        _ = frame.f_locals  # Before Python 3.13, this is a copy of the variables, which only an access updates.

@@ -1,7 +1,5 @@
 """Runs Django's tasks in a worker, and records how their attempts end."""
 
-from __future__ import annotations
-
 import time
 import traceback
 from collections.abc import Callable, Collection, Mapping
@@ -177,7 +175,7 @@ class Runner(TaskRules):
         else:
             try:
                 result = self._load(job)
-            except (GiveUp, NeedsNewerWorker):
+            except GiveUp, NeedsNewerWorker:
                 return is_final
             if result.is_finished:
                 return bool(result.status == TaskResultStatus.FAILED)

@@ -1,12 +1,10 @@
 """The options of a backend, and those that a task sets for itself."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
-from typing import Any, TypeVar
+from typing import Any
 
 from django.tasks import Task
 
@@ -17,7 +15,6 @@ from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._task_options import DEFAULT_LEASE, check_concurrency, refuse_retry
 
-F = TypeVar("F")
 Backoff = tuple[Duration, Duration] | Duration | str
 
 
@@ -100,7 +97,7 @@ class Options:
         return replace(self, **own) if (own := own_options(task)) else self
 
 
-def options(
+def options[F](
     *,
     attempts: int | None = None,
     backoff: Backoff | None = None,
