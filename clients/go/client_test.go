@@ -461,7 +461,7 @@ func TestADeadLetterNamesTheFieldThatDoesNotFit(t *testing.T) {
 		`{"start":` + zoned + `}`:                "fits",
 		`{"photo":"AA==","start":` + naive + `}`: "the field start: parsing time",
 		`{"start":` + zoned + `,"stops":[{"at":` + zoned + `},{"name":"b","at":` + naive + `}]}`: "the field stops.1.at: parsing time",
-		`{"photo":"not base64"}`: "the field photo: illegal base64",
+		`{"photo":"not base64"}`: "field trip.photo of type []uint8: illegal base64",
 	} {
 		result, err := task.Find(s.client, text(s.server.ask("ADDJOB", "trip", body, 0, "KEEP", 60))).Result(s.ctx)
 		checkContains(t, fmt.Sprint(result, err), want)
