@@ -177,7 +177,11 @@ pub fn parse_instant(text: &[u8]) -> Option<UnixMillis> {
     }
     // `date` and databases write `UTC`, and a space before the offset.
     let text = text.replace("UTC", "Z").replace(" Z", "Z").replace(" +", "+").replace(" -", "-");
-    let at = text.parse::<jiff::Timestamp>().ok()?.as_millisecond();
+    // A `Timestamp` cannot hold the last day of the year 9999, which programs use for "never".
+    let pieces = jiff::fmt::temporal::Pieces::parse(&text).ok().filter(|pieces| pieces.date().year() >= 0)?;
+    let local =
+        pieces.date().to_datetime(pieces.time()?).duration_since(jiff::civil::date(1970, 1, 1).into());
+    let at = local.as_millis() - 1000 * i128::from(pieces.to_numeric_offset()?.seconds());
     Some(UnixMillis(u64::try_from(at).unwrap_or(0)))
 }
 
@@ -263,6 +267,7 @@ mod tests {
             ("1798200000250000", 1_798_200_000_250),
             ("1798200000250000000", 1_798_200_000_250),
             ("1969-12-31T00:00Z", 0),
+            ("9999-12-31T23:59:59Z", 253_402_300_799_000),
         ] {
             assert_eq!(parse_instant(text.as_bytes()), Some(UnixMillis(ms)), "{text}");
         }
@@ -285,6 +290,7 @@ mod tests {
             "2027-03-01T09:00:00.Z",
             "99999999999999999999",
             "2027-3-1T09:00Z",
+            "-000001-12-31T23:59:59Z",
             "2027-03-01T09:00ZZ",
             "öööööööööö",
         ] {
