@@ -46,8 +46,7 @@ trap stop_background_work EXIT
 # Installs the programs that the tests and the lints need, and any further ones given as PROGRAM:DEBIAN-PACKAGE.
 install_programs() {
     local pair as_root missing=()
-    for pair in chromium:chromium faketime:faketime ip:iproute2 nginx:nginx-light node:nodejs npm:npm tmux:tmux \
-        python3:python3-venv g++:g++ "$@"; do
+    for pair in chromium:chromium faketime:faketime ip:iproute2 nginx:nginx-light tmux:tmux g++:g++ "$@"; do
         command -v "${pair%%:*}" >/dev/null || missing+=("${pair##*:}")
     done
     [ ${#missing[@]} -gt 0 ] || return 0
