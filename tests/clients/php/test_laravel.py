@@ -70,7 +70,7 @@ def test_a_job_runs_although_its_lease_cannot_be_extended(laravel, node):
 
 
 def test_laravel_counts_the_tries_whatever_the_queues_policy_says(laravel, node):
-    node.ask("QCONF", "SET", "default", "max-deliveries", 1, "backoff", "1h..2h", "retry", 0, "ttl", 1)
+    node.ask("QCONF", "SET", "default", "max-deliveries", 1, "backoff", "1h..2h", "retry", 0)
     push(laravel, "'a', failures: 9, tries: 9, backoff: [0, 0, 3600]")
     worker = laravel.work()
     assert [run["attempt"] for run in laravel.wait_for(3)] == [1, 2, 3]
@@ -100,6 +100,8 @@ def test_the_ttl_counts_from_the_end_of_the_delay(laravel, node):
     day = 86400
     later = f"return Queue::later({40 * day}, new Job('a'))"
     assert fields(node.ask("SHOW", laravel.php(later)))["ttl"] > 2**30, "there is none by default"
+    node.ask("QCONF", "SET", "default", "ttl", "2d")
+    assert round(fields(node.ask("SHOW", laravel.php(later)))["ttl"] / day) == 42
     laravel.use(f"{url_of(node)}/0?ttl={3 * day}")
     job = fields(node.ask("SHOW", laravel.php(later)))
     assert (job["delay"], round(job["ttl"] / day), job["retry"]) == (40 * day, 43, 90)
