@@ -11,6 +11,12 @@
   </properties>
 
   <dependencies>
+    <!-- Only Jedis's log says why a sentinel has refused it. This comes first, so that its version of slf4j-api wins. -->
+    <dependency>
+      <groupId>org.slf4j</groupId>
+      <artifactId>slf4j-simple</artifactId>
+      <version>2.0.20</version>
+    </dependency>
     <!-- Keep either Jedis or Lettuce, and delete the other's class. -->
     <dependency>
       <groupId>redis.clients</groupId>
@@ -26,12 +32,6 @@
       <groupId>com.google.code.gson</groupId>
       <artifactId>gson</artifactId>
       <version>2.15.0</version>
-    </dependency>
-    <!-- Only Jedis's log says why a sentinel has refused it. -->
-    <dependency>
-      <groupId>org.slf4j</groupId>
-      <artifactId>slf4j-simple</artifactId>
-      <version>2.0.20</version>
     </dependency>
   </dependencies>
 
