@@ -280,7 +280,7 @@ fn configuration_is_a_map() {
     for protocol in PROTOCOLS {
         let mut connection = connect(&server, protocol);
         let config: HashMap<String, String> = run(&mut connection, "CONFIG GET *");
-        assert_eq!(config["appendonly"], "no", "{protocol}");
+        assert_eq!(config["appendonly"], "yes", "{protocol}");
         let list: String = run(&mut connection, "CLIENT LIST");
         assert!(list.contains(" lib-name=redis-rs lib-ver=1.8.6 "), "{list}");
     }
