@@ -30,13 +30,13 @@ fn drawn_workloads_get_what_one_node_gives_them() {
 #[test]
 fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_rate() {
     // Under `rate 634/m`, workers at two nodes request permits, and take jobs of other queues before those arrive.
-    check(Workload::draw(1079));
+    check(Workload::draw_small(1079));
 }
 
 #[test]
 fn a_pattern_worker_without_a_permit_does_not_keep_the_urgent_jobs_of_a_limited_queue() {
     // Under `in-flight 2`, the workers of another node hold both permits.
-    check(Workload::draw(329));
+    check(Workload::draw_small(329));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use crate::simulator::turns::{Workload, compare};
+use crate::simulator::turns::{Record, Workload, compare};
 
 const USAGE: &str = "\
 usage: disque-sim --turns FROM..TO                       run these seeds, and list those that fail
@@ -37,6 +37,10 @@ pub fn main(args: &[String]) -> ExitCode {
 fn replay(seed: u64, trace_from: Option<u64>) -> bool {
     let comparison = compare(Workload::draw(seed), trace_from);
     print!("{}{}", comparison.workload, comparison.table());
+    let Record { messages, moves, gained_replicas, longest_fetch: (longest, _), .. } = comparison.cluster;
+    println!(
+        "{messages} messages, {moves} moves, {gained_replicas} gained replicas, longest fetch {longest} µs"
+    );
     let violations = comparison.violations();
     violations.iter().for_each(|violation| println!("{}: {}", violation.kind, violation.text));
     violations.is_empty()
@@ -44,7 +48,7 @@ fn replay(seed: u64, trace_from: Option<u64>) -> bool {
 
 #[derive(Default)]
 struct Totals {
-    /// How many seeds have failed, by the kind of their first violation.
+    /// How many seeds have failed, by the kind of violation.
     failed: BTreeMap<&'static str, u64>,
     jobs: u64,
     messages: u64,
@@ -57,11 +61,13 @@ fn range(seeds: Range<u64>) -> bool {
         while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
             let comparison = compare(Workload::draw(seed), None);
             let mut totals = totals.lock().expect("no thread panicked");
-            if let Some(violation) = comparison.violations().first() {
+            let mut violations = comparison.violations();
+            violations.dedup_by_key(|violation| violation.kind);
+            for violation in violations {
                 println!("seed {seed}: {}: {}", violation.kind, violation.text);
                 *totals.failed.entry(violation.kind).or_default() += 1;
             }
-            totals.jobs += comparison.cluster.waits.iter().map(|waits| waits.delivered).sum::<u64>();
+            totals.jobs += comparison.cluster.delivered();
             totals.messages += comparison.cluster.messages;
         }
     };

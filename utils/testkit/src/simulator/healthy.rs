@@ -6,8 +6,13 @@ use super::trace::Talk;
 use super::world::World;
 
 impl World {
-    /// Starts nodes that meet each other. A message takes up to `latency` microseconds.
-    pub(super) fn healthy(seed: u64, nodes: usize, latency: u64, (talk, from): (Talk, u64)) -> World {
+    /// Starts nodes, of which the first `members` meet each other. A message takes up to `latency` microseconds.
+    pub(super) fn healthy(
+        seed: u64,
+        (nodes, members): (usize, usize),
+        latency: u64,
+        (talk, from): (Talk, u64),
+    ) -> World {
         let plan = Plan {
             nodes,
             joiners: 0,
@@ -24,7 +29,7 @@ impl World {
             ..Plan::draw(seed, 1)
         };
         let (mut world, _) = World::with_nodes(plan, talk, from);
-        for node in 0..nodes {
+        for node in 0..members {
             (0..node).for_each(|other| world.meet(other, node));
         }
         world

@@ -74,7 +74,8 @@ struct Run {
 /// Runs a seed. Returns how often each status was the answer, or the description of an answer that was never true.
 pub fn check(seed: u64) -> Result<BTreeMap<String, u64>, String> {
     let mut rng = Rng::new(seed);
-    let world = World::healthy(seed, rng.between(3, 7) as usize, rng.spread(100, 5 * MS), (Talk::Silent, 0));
+    let nodes = rng.between(3, 7) as usize;
+    let world = World::healthy(seed, (nodes, nodes), rng.spread(100, 5 * MS), (Talk::Silent, 0));
     let jobs = (0..JOBS).map(|_| Job::draw(&mut rng)).collect();
     let mut run = Run { world, rng, jobs, requests: Vec::new(), answers: Vec::new() };
     run.advance_to(START);

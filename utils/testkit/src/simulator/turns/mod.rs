@@ -4,6 +4,8 @@
 //! in the cluster, for a permit, a vote or a transfer. That matters for very short jobs, so one node also runs the workload with
 //! jobs, and with fetches, that take those round trips longer. Its results also depend on how the workers' fetches happen to
 //! interleave. The cluster must therefore do about as well as the worst of several runs on one node.
+//!
+//! The same runs bound what that costs: the time of a fetch, the moves and replicas of jobs, and the messages.
 
 mod run;
 mod workload;
@@ -18,7 +20,15 @@ pub use workload::{Fetch, Source, Supply, Worker, Workload};
 
 /// The share of one node's deliveries that each queue must get.
 const MIN_SHARE_PERCENT: u64 = 80;
-/// How many round trips a job may take longer, and wait longer.
+/// The share that all queues together must get.
+const MIN_TOTAL_PERCENT: u64 = 90;
+/// How often a job may move from node to node, on average.
+const MAX_MOVES: u64 = 2;
+/// For how long a node may fetch jobs ahead of its workers. Only those jobs may wait with a further replica.
+const PREFETCH_TIME: u64 = 200 * MS;
+/// By how much the messages per job may differ between two runs, one of which has further queues.
+const MESSAGE_NOISE_PERCENT: u64 = 20;
+/// How many round trips a fetch may take, and a job may take longer and wait longer.
 const ROUND_TRIPS: u64 = 3;
 /// How long a new job is kept for an idle worker before it goes to a busy one, with the timers' resolution.
 const HEAD_START: u64 = 12 * MS;
@@ -29,6 +39,8 @@ const SINGLE_RUNS: u64 = 9;
 pub struct Comparison {
     pub workload: Workload,
     pub cluster: Record,
+    /// The run of the cluster without the workload's empty queues, if it has any.
+    pub without_empty_queues: Option<Record>,
     /// The runs on one node. The first has the workload's own timing.
     pub singles: Vec<Record>,
 }
@@ -44,15 +56,18 @@ pub struct Violation {
 pub fn compare(workload: Workload, trace_from: Option<u64>) -> Comparison {
     let talk = if trace_from.is_some() { Talk::Print } else { Talk::Silent };
     let cluster = run::run(&workload, workload.nodes, Timing::default(), (talk, trace_from.unwrap_or(0)));
-    let mut comparison = Comparison { workload, cluster, singles: Vec::new() };
+    let without_empty_queues = (workload.empty_queues > 0).then(|| {
+        let workload = Workload { empty_queues: 0, ..workload.clone() };
+        run::run(&workload, workload.nodes, Timing::default(), (Talk::Silent, 0))
+    });
+    let round_trips = ROUND_TRIPS * workload.round_trip();
+    let mut comparison = Comparison { workload, cluster, without_empty_queues, singles: Vec::new() };
     for number in 0..SINGLE_RUNS {
-        let queues_asked = if number < 6 { 1 } else { comparison.workload.queues_asked_per_job() };
-        let round_trips = ROUND_TRIPS * queues_asked * comparison.workload.round_trip();
         let (extra_job_time, extra_fetch_time) =
             [(0, 0), (round_trips, 0), (0, round_trips)][number as usize % 3];
         let timing = Timing { extra_job_time, extra_fetch_time, phases: (number >= 3).then_some(number) };
         comparison.singles.push(run::run(&comparison.workload, 1, timing, (Talk::Silent, 0)));
-        if comparison.violations().is_empty() {
+        if comparison.differences().next().is_none() {
             break;
         }
     }
@@ -63,9 +78,77 @@ impl Comparison {
     pub fn violations(&self) -> Vec<Violation> {
         let failures = self.cluster.failures.iter().chain(self.singles.iter().flat_map(|run| &run.failures));
         let failures = failures.map(|text| Violation { kind: "failure", text: text.clone() });
+        let costs =
+            [self.check_fetch_time(), self.check_moves(), self.check_replicas(), self.check_messages()];
+        failures.chain(self.differences()).chain(costs.into_iter().flatten()).collect()
+    }
+
+    /// Returns the respects in which the cluster has done worse than all runs on one node.
+    fn differences(&self) -> impl Iterator<Item = Violation> {
         let shares = self.workload.queues().into_iter().filter_map(|queue| self.check_share(queue));
         let waits = (0..self.workload.sources.len()).filter_map(|source| self.check_waits(source));
-        failures.chain(shares).chain(waits).collect()
+        self.check_total().into_iter().chain(shares).chain(waits)
+    }
+
+    fn check_total(&self) -> Option<Violation> {
+        let (delivered, expected) =
+            (self.cluster.delivered(), self.singles.iter().map(Record::delivered).min()?);
+        (100 * (delivered + self.workload.slots()) < MIN_TOTAL_PERCENT * expected).then(|| Violation {
+            kind: "total",
+            text: format!("the workers have got {delivered} jobs, and {expected} on one node"),
+        })
+    }
+
+    /// Bounds a fetch that has no reason to wait for a job by its round trips, and any other by its TIMEOUT.
+    fn check_fetch_time(&self) -> Option<Violation> {
+        let (workload, (took, from)) = (&self.workload, self.cluster.longest_fetch);
+        let by_round_trips = (workload.fetch.nohang.is_some() || workload.always_has_a_job())
+            .then_some(ROUND_TRIPS * workload.round_trip());
+        let by_timeout = workload.fetch.timeout.map(|timeout| timeout + workload.round_trip());
+        // Timers count in milliseconds.
+        let allowed = by_round_trips.into_iter().chain(by_timeout).min()? + 2 * MS;
+        (took > allowed).then(|| Violation {
+            kind: "fetch time",
+            text: format!("{took} µs from {} ms on; {allowed} µs are allowed", from / MS),
+        })
+    }
+
+    /// Returns how many jobs may have moved without being finished: those that workers have or wait for, and the prefetched ones.
+    fn jobs_under_way(&self) -> u64 {
+        2 * self.workload.slots() + self.cluster.delivered() * PREFETCH_TIME / self.workload.duration
+    }
+
+    fn check_moves(&self) -> Option<Violation> {
+        let (moves, delivered) = (self.cluster.moves, self.cluster.delivered());
+        (moves > MAX_MOVES * delivered + self.jobs_under_way())
+            .then(|| Violation { kind: "moves", text: format!("{moves} for {delivered} deliveries") })
+    }
+
+    /// A worker may leave a job behind in each queue, if it takes another one meanwhile.
+    fn check_replicas(&self) -> Option<Violation> {
+        let gained = self.cluster.gained_replicas;
+        let allowed = self.jobs_under_way() + self.workload.queues().len() as u64;
+        (gained > allowed).then(|| Violation {
+            kind: "replicas",
+            text: format!("waiting jobs have gained {gained}; {allowed} are allowed"),
+        })
+    }
+
+    fn check_messages(&self) -> Option<Violation> {
+        let (with, without) = (&self.cluster, self.without_empty_queues.as_ref()?);
+        let per_100_jobs = |run: &Record| 100 * run.messages / run.delivered().max(1);
+        // A run with fewer jobs spreads the same heartbeats over fewer.
+        let has_grown = |measure: &dyn Fn(&Record) -> u64| {
+            100 * measure(with) > (100 + MESSAGE_NOISE_PERCENT) * measure(without)
+        };
+        (has_grown(&per_100_jobs) && has_grown(&|run| run.messages)).then(|| Violation {
+            kind: "messages",
+            text: format!(
+                "{} per 100 jobs, and {} without the empty queues",
+                per_100_jobs(with),
+                per_100_jobs(without)
+            ),
+        })
     }
 
     /// Returns how many jobs of a queue a run has delivered.
@@ -77,10 +160,9 @@ impl Comparison {
 
     fn check_share(&self, queue: &str) -> Option<Violation> {
         let expected = self.singles.iter().map(|run| self.delivered(run, queue)).min()?;
-        // Each worker's last fetch may fall on either side of the end of the run.
-        let last_fetches = self.workload.workers.len() as u64 * self.workload.fetch.count;
         let delivered = self.delivered(&self.cluster, queue);
-        (100 * (delivered + last_fetches) < MIN_SHARE_PERCENT * expected).then(|| Violation {
+        // Each worker's last fetch may fall on either side of the end of the run.
+        (100 * (delivered + self.workload.slots()) < MIN_SHARE_PERCENT * expected).then(|| Violation {
             kind: "share",
             text: format!("{queue} has delivered {delivered} jobs, and {expected} on one node"),
         })

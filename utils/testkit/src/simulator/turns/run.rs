@@ -20,6 +20,12 @@ const BACKLOG_AT: u64 = 4 * SECOND;
 const BACKLOG_INTERVAL: u64 = 100;
 /// Trickles begin after the workers, which a node needs a moment to recognize as busy.
 const TRICKLE_AT: u64 = START + SECOND;
+/// How long after a node has begun to join producers use it.
+const JOIN_TIME: u64 = SECOND;
+/// How long the nodes run on without workers, so that they delete the acknowledged jobs.
+const REST: u64 = 2 * SECOND;
+/// How many replicas a job is added with.
+const REPLICAS: u64 = 3;
 
 /// The deliveries of one source.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,13 +62,26 @@ pub struct Record {
     pub waits: Vec<Waits>,
     /// The messages between nodes while the workers ran.
     pub messages: u64,
+    /// The jobs that went from one node to another.
+    pub moves: u64,
+    /// How many replicas the unfinished jobs have at the end, beyond those that they were added with.
+    pub gained_replicas: u64,
+    /// The longest fetch, and when it began.
+    pub longest_fetch: (u64, u64),
     /// Errors, failed audits, and jobs that were delivered twice or before an earlier one of their group.
     pub failures: Vec<String>,
+}
+
+impl Record {
+    pub fn delivered(&self) -> u64 {
+        self.waits.iter().map(|waits| waits.delivered).sum()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Action {
     Configure,
+    Join,
     Add {
         job: usize,
     },
@@ -103,6 +122,7 @@ struct WorkerState {
     jobs: VecDeque<(String, u64)>,
     fetches: usize,
     open_fetch: Option<ClientId>,
+    fetched_at: u64,
 }
 
 struct Run<'a> {
@@ -115,24 +135,33 @@ struct Run<'a> {
     last_of_group: BTreeMap<(usize, u64), u64>,
     workers: Vec<WorkerState>,
     requests: Vec<Purpose>,
+    /// The queues that the workers name.
+    queues: Vec<String>,
+    acknowledged: u64,
     record: Record,
 }
 
 /// Runs a workload on so many nodes. On one node, all clients use that one.
 pub(super) fn run(workload: &Workload, nodes: usize, timing: Timing, (talk, from): (Talk, u64)) -> Record {
+    let joins_at = workload.joins_at.filter(|_| nodes > 1);
+    let members = nodes - usize::from(joins_at.is_some());
+    let empty_queues = (0..workload.empty_queues).map(|number| format!("{PREFIX}empty{number}"));
     let mut run = Run {
         workload,
-        world: World::healthy(workload.seed, nodes, workload.latency, (talk, from)),
+        world: World::healthy(workload.seed, (nodes, members), workload.latency, (talk, from)),
         timing,
         agenda: BinaryHeap::from([Reverse((CONFIGURE_AT, Action::Configure))]),
         jobs: workload.sources.iter().enumerate().flat_map(|source| jobs_of(workload, source)).collect(),
         last_of_group: BTreeMap::new(),
         workers: workload.workers.iter().map(|_| WorkerState::default()).collect(),
         requests: Vec::new(),
+        queues: empty_queues.chain(workload.queues().into_iter().map(String::from)).collect(),
+        acknowledged: 0,
         record: Record { waits: vec![Waits::default(); workload.sources.len()], ..Record::default() },
     };
     run.agenda
         .extend(run.jobs.iter().enumerate().map(|(job, plan)| Reverse((plan.added_at, Action::Add { job }))));
+    run.agenda.extend(joins_at.map(|at| Reverse((START + at, Action::Join))));
     for (worker, shift) in workload.workers.iter().enumerate() {
         let phase =
             timing.phases.map_or(0, |seed| Rng::new(seed).split(worker as u64).below(workload.job_time));
@@ -149,11 +178,10 @@ pub(super) fn run(workload: &Workload, nodes: usize, timing: Timing, (talk, from
 /// Draws the jobs of a source, which are the same in every run.
 fn jobs_of(workload: &Workload, (index, source): (usize, &Source)) -> Vec<Job> {
     let mut rng = Rng::new(workload.seed).split(30 + index as u64);
+    let backlog = workload.duration / workload.time_between_jobs() * 11 / 10 + 2 * workload.slots();
     let (first_at, interval, count) = match source.supply {
-        Supply::Backlog => {
-            let count = workload.duration / workload.time_between_jobs() * 11 / 10 + 2 * workload.slots();
-            (BACKLOG_AT, BACKLOG_INTERVAL, count)
-        }
+        Supply::Backlog => (BACKLOG_AT, BACKLOG_INTERVAL, backlog),
+        Supply::PartOfBacklog(parts) => (BACKLOG_AT, BACKLOG_INTERVAL * parts, backlog.div_ceil(parts)),
         Supply::Trickle(interval) => {
             (TRICKLE_AT, interval, (START + workload.duration - TRICKLE_AT) / interval)
         }
@@ -200,15 +228,18 @@ impl Run<'_> {
                     self.send(0, &format!("QCONF SET {policy}"), Purpose::Other);
                 }
             }
+            Action::Join => self.world.meet(0, self.workload.nodes - 1),
             Action::Add { job } => self.add(job),
             Action::Continue { worker } => self.continue_working(worker),
             Action::Fetch { worker } => self.fetch(worker),
-            Action::Leave { worker } => {
-                if let Some(client) = self.workers[worker].open_fetch.take() {
-                    let node = self.workload.workers[worker].node % self.world.nodes.len();
-                    self.world.step(node, Input::ClientGone { client });
-                }
-            }
+            Action::Leave { worker } => self.leave(worker),
+        }
+    }
+
+    fn leave(&mut self, worker: usize) {
+        if let Some(client) = self.workers[worker].open_fetch.take() {
+            let node = self.workload.workers[worker].node % self.world.nodes.len();
+            self.world.step(node, Input::ClientGone { client });
         }
     }
 
@@ -223,6 +254,8 @@ impl Run<'_> {
     fn add(&mut self, job: usize) {
         let Job { source, node, group, .. } = self.jobs[job];
         let Source { queue, priority, delay, .. } = &self.workload.sources[source];
+        let has_joined = self.workload.joins_at.is_none_or(|at| self.world.now >= START + at + JOIN_TIME);
+        let node = if has_joined { node } else { node % (self.workload.nodes - 1) };
         let options = [
             group.map(|group| format!("GROUP {source}-{group}")),
             (*priority != 0).then(|| format!("PRIORITY {priority}")),
@@ -237,6 +270,7 @@ impl Run<'_> {
         let shift = self.workload.workers[worker];
         if let Some((id, _)) = self.workers[worker].jobs.pop_front() {
             self.send(shift.node, &format!("ACKJOB {id}"), Purpose::Other);
+            self.acknowledged += 1;
         }
         let state = &mut self.workers[worker];
         if let Some((_, takes)) = state.jobs.front() {
@@ -254,13 +288,16 @@ impl Run<'_> {
         if self.world.now >= START.saturating_add(shift.until) {
             return;
         }
-        let mut queues = self.workload.queues();
-        let first = if fetch.rotates { (worker + state.fetches) % queues.len() } else { 0 };
-        queues.rotate_left(first);
-        state.fetches += 1;
+        let mut queues = Vec::from_iter(self.queues.iter().map(String::as_str));
+        let with_jobs = &mut queues[self.workload.empty_queues..];
+        if fetch.rotates {
+            with_jobs.rotate_left((worker + state.fetches) % with_jobs.len());
+        }
+        (state.fetches, state.fetched_at) = (state.fetches + 1, self.world.now);
         let from = if fetch.is_pattern { format!("PATTERN {PREFIX}*") } else { queues.join(" ") };
         let nohang = if fetch.nohang.is_some() { "NOHANG" } else { "" };
-        let line = format!("GETJOB {nohang} COUNT {} FROM {from}", fetch.count);
+        let timeout = fetch.timeout.unwrap_or(0) / MS;
+        let line = format!("GETJOB {nohang} TIMEOUT {timeout} COUNT {} FROM {from}", fetch.count);
         self.workers[worker].open_fetch = Some(self.send(shift.node, &line, Purpose::Fetch { worker }));
     }
 
@@ -272,7 +309,9 @@ impl Run<'_> {
         match self.requests[(client.0 - FIRST_LOCAL_CLIENT) as usize] {
             Purpose::Add { job } => self.jobs[job].confirmed_at = Some(now),
             Purpose::Fetch { worker } => {
-                self.workers[worker].open_fetch = None;
+                let WorkerState { open_fetch, fetched_at, .. } = &mut self.workers[worker];
+                *open_fetch = None;
+                self.record.longest_fetch = self.record.longest_fetch.max((now - *fetched_at, *fetched_at));
                 for row in reply.items() {
                     let text =
                         |at: usize| String::from_utf8_lossy(row.items()[at].bytes().unwrap_or_default());
@@ -282,7 +321,7 @@ impl Run<'_> {
                         .push_back((text(1).into_owned(), takes + self.timing.extra_job_time));
                 }
                 let first = self.workers[worker].jobs.front().map(|(_, takes)| *takes);
-                let pause = first.or(self.workload.fetch.nohang).expect("a blocking fetch gets a job");
+                let pause = first.or(self.workload.fetch.nohang).unwrap_or(0);
                 self.agenda.push(Reverse((now + pause, Action::Continue { worker })));
             }
             Purpose::Other => {}
@@ -326,6 +365,14 @@ impl Run<'_> {
                 self.note_wait(index);
             }
         }
+        (0..self.workers.len()).for_each(|worker| self.leave(worker));
+        let end = self.world.now + REST;
+        while self.world.run_next(end) {}
+        let engines = || self.world.nodes.iter().filter_map(|node| node.engine.as_ref());
+        let replicas = engines().map(|engine| engine.job_count() as u64).sum::<u64>();
+        let unfinished = self.jobs.len() as u64 - self.acknowledged;
+        self.record.gained_replicas = replicas.saturating_sub(REPLICAS * unfinished);
+        self.record.moves = engines().map(|engine| engine.cluster_info().jobs_came).sum();
         (0..self.world.nodes.len()).for_each(|node| self.world.audit(node));
         self.record.failures.extend(self.world.ledger.violations.iter().map(|found| format!("{found:?}")));
         self.record

@@ -20,6 +20,10 @@ pub struct Workload {
     /// The arguments of each QCONF SET.
     pub policies: Vec<String>,
     pub sources: Vec<Source>,
+    /// How many queues that never get a job the workers name before the others.
+    pub empty_queues: usize,
+    /// When the last node joins the others, from the start of the workload. It has no workers.
+    pub joins_at: Option<u64>,
     pub workers: Vec<Worker>,
     pub fetch: Fetch,
     /// The mean time that a worker needs for a job, and by how many percent that varies in both directions.
@@ -44,6 +48,8 @@ pub struct Source {
 pub enum Supply {
     /// More jobs than the workers can take are added before they start.
     Backlog,
+    /// Like `Backlog`, but spread over this many sources.
+    PartOfBacklog(u64),
     /// One job is added in each such interval, at a random time in its first half.
     Trickle(u64),
 }
@@ -62,6 +68,8 @@ pub struct Fetch {
     pub count: u64,
     /// With NOHANG, the pause after a null reply.
     pub nohang: Option<u64>,
+    /// The TIMEOUT, after which the worker fetches again at once.
+    pub timeout: Option<u64>,
     pub is_pattern: bool,
     /// Whether each fetch begins with the next queue.
     pub rotates: bool,
@@ -91,14 +99,64 @@ impl Workload {
             duration: (100 * job_time).max(5 * SECOND),
             policies: Vec::new(),
             sources: Vec::new(),
+            empty_queues: 0,
+            joins_at: None,
             workers: workers.iter().map(|node| Worker { node: *node, from: 0, until: u64::MAX }).collect(),
-            fetch: Fetch { count: 1, nohang: None, is_pattern: false, rotates: false },
+            fetch: Fetch { count: 1, nohang: None, timeout: None, is_pattern: false, rotates: false },
             job_time,
             jitter_percent: 0,
         }
     }
 
+    /// Draws a workload with 1 to 200 queues, up to nine nodes, and round trips of up to 40 ms.
     pub fn draw(seed: u64) -> Workload {
+        let (mut workload, rng) = (Workload::draw_small(seed), &mut Rng::new(seed).split(21));
+        if rng.permille(200) {
+            workload.nodes = rng.between(workload.nodes as u64, 9) as usize;
+        }
+        if rng.permille(300) {
+            workload.latency = rng.spread(5 * MS, 20 * MS);
+        }
+        if workload.fetch.nohang.is_none() && rng.permille(250) {
+            workload.fetch.timeout = Some(rng.spread(10, 1000).max(workload.duration / MS / 2000) * MS);
+        }
+        match rng.below(4) {
+            0 if !workload.fetch.is_pattern => workload.empty_queues = rng.spread(1, 197) as usize,
+            1 => workload.draw_customers(rng),
+            _ => {}
+        }
+        // A change of members holds the permits of limits back for a while.
+        let has_limits = workload.queues().iter().any(|queue| workload.is_limited(queue));
+        if workload.nodes > 3 && !has_limits && rng.permille(300) {
+            let last = workload.nodes - 1;
+            if workload.workers.iter().all(|worker| worker.node != last) {
+                workload.joins_at = Some(rng.below(workload.duration / 2));
+            }
+        }
+        workload
+    }
+
+    /// Adds many similar queues before the others, as of one task's customers.
+    fn draw_customers(&mut self, rng: &mut Rng) {
+        let (count, nodes) = (rng.spread(4, 197), self.draw_producers(rng));
+        let supply = match self.draw_trickle(rng) {
+            Supply::Trickle(interval) if rng.permille(400) => Supply::Trickle(interval * count),
+            _ => Supply::PartOfBacklog(count),
+        };
+        let per_minute = 60 * SECOND * rng.between(10, 120) / 100 / self.time_between_jobs() / count;
+        let policy = rng.pick(&[None, Some("in-flight"), Some("rate")]);
+        for number in (0..count).rev() {
+            let source = Source::new(&format!("customer{number}"), supply, &nodes);
+            self.policies.extend(policy.map(|field| match field {
+                "rate" => format!("{} rate {}/h", source.queue, (60 * per_minute).max(1)),
+                _ => format!("{} in-flight 1", source.queue),
+            }));
+            self.sources.insert(0, source);
+        }
+    }
+
+    /// Draws a workload with up to three queues, seven nodes, and round trips of up to 10 ms.
+    pub fn draw_small(seed: u64) -> Workload {
         let rng = &mut Rng::new(seed).split(20);
         let (nodes, job_time) = (rng.pick(&[3, 3, 3, 4, 5, 7]), rng.spread(MS, 10 * SECOND));
         let most_workers = if job_time < 10 * MS { 3 } else { 8 };
@@ -127,6 +185,7 @@ impl Workload {
         self.fetch = Fetch {
             count: rng.pick(&[1, 1, 1, 2, 4]),
             nohang: rng.permille(250).then(|| rng.spread(10 * MS, SECOND).min(self.duration / 100)),
+            timeout: None,
             is_pattern,
             rotates: !is_pattern && rng.permille(300),
         };
@@ -214,7 +273,7 @@ impl Workload {
         let goes_by_age = self.fetch.is_pattern
             && !self.policies.iter().any(|policy| policy.starts_with(&format!("{PREFIX}* ")));
         self.sources.iter().enumerate().any(|(index, other)| {
-            matches!(other.supply, Supply::Backlog)
+            !matches!(other.supply, Supply::Trickle(_))
                 && (index == source || goes_by_age && other.queue != self.sources[source].queue)
         })
     }
@@ -239,13 +298,13 @@ impl Workload {
         self.sources.iter().enumerate().filter(competes).map(|(_, other)| other.groups.max(1)).sum()
     }
 
-    /// Returns for how many queues a fetch may need round trips, one after the other. It can be refused by a limited queue, and
-    /// then need the vote of another.
-    pub(super) fn queues_asked_per_job(&self) -> u64 {
-        let is_behind_limit = |source: &Source| {
-            self.queues().iter().any(|queue| *queue != source.queue && self.is_limited(queue))
-        };
-        1 + u64::from(self.sources.iter().any(|source| source.groups > 0 && is_behind_limit(source)))
+    /// Whether every fetch could get a job at once on one node.
+    pub(super) fn always_has_a_job(&self) -> bool {
+        self.sources.iter().any(|source| {
+            matches!(source.supply, Supply::Backlog)
+                && (source.groups, source.delay) == (0, 0)
+                && !self.is_limited(&source.queue)
+        })
     }
 
     fn is_limited(&self, queue: &str) -> bool {
@@ -278,6 +337,7 @@ impl fmt::Display for Workload {
             (0, u64::MAX) => worker.node.to_string(),
             (from, until) => format!("{} ({}..{})", worker.node, from / MS, until.min(*duration) / MS),
         };
+        writeln!(f, "{} empty queues, last node joins at {:?} µs", self.empty_queues, self.joins_at)?;
         writeln!(f, "workers at {}", Vec::from_iter(self.workers.iter().map(shift)).join(", "))?;
         self.sources.iter().enumerate().try_for_each(|(index, source)| writeln!(f, "{index} {source:?}"))
     }
