@@ -53,7 +53,9 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
         Request::Key(KeyRequest::Show { queue, .. }) => see(Need::Queue(queue, Right::Read)),
         Request::Key(KeyRequest::Cancel { queue, .. }) => see(Need::Queue(queue, Right::Write)),
         Request::GetJob(get) => get.queues.iter().for_each(|queue| see(Need::Queue(queue, Right::Read))),
-        Request::GetByPattern(get) => see(Need::Queue(get.pattern, Right::Read)),
+        Request::GetFromSources(get) => {
+            get.sources.iter().for_each(|source| see(Need::Queue(source.text(), Right::Read)))
+        }
         Request::WaitJob(wait, ..) => jobs(&wait.ids, Right::Read),
         Request::AckJob { ids, .. }
         | Request::FastAck { ids }

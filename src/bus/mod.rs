@@ -39,8 +39,8 @@ mod ownership;
 mod pages;
 mod policy_changes;
 mod protection;
-pub(crate) mod pulls;
 mod replica_status;
+pub(crate) mod routing;
 mod row_checksum;
 mod session;
 #[cfg(test)]

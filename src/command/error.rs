@@ -80,6 +80,8 @@ pub enum CommandError {
     PreparedNotPositive,
     /// PATTERN of GETJOB does not end with a star.
     PatternForm,
+    /// The list of a GETJOB has something other than pairs of QUEUE or PATTERN and a text.
+    SourceForm,
     /// COUNT of QREAD is out of range.
     ReadCount,
     /// FROM or TO of QREAD or REPLAY is not a time.
@@ -343,7 +345,10 @@ impl CommandError {
             CommandError::BadJobId => "BADID Invalid Job ID format.",
             CommandError::PatternForm => {
                 "ERR PATTERN takes the beginning of the queues' names and a star, such as news.*; \
-                 to fetch from a queue that is called PATTERN, name it last"
+                 to fetch from a queue that is called PATTERN, write QUEUE before each name instead of FROM"
+            }
+            CommandError::SourceForm => {
+                "ERR after the first QUEUE or PATTERN, GETJOB takes only further pairs of QUEUE name or PATTERN prefix*"
             }
             CommandError::Wildcard => {
                 "ERR the only wildcard is one * at the end of a name, as in ev.*; to select jobs further, use attributes and WHERE"

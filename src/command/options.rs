@@ -102,6 +102,11 @@ impl<T> OptionRow<T> {
         OptionRow { doc, ..self }
     }
 
+    /// Documents that another option can take the place of this one.
+    pub(super) const fn optional(self) -> OptionRow<T> {
+        OptionRow { doc: ArgDoc { optional: true, ..self.doc }, ..self }
+    }
+
     /// Makes this flag's token count as a name inside a list of pairs, as it did before the flag existed.
     pub(super) const fn yielding_to_pairs(self) -> OptionRow<T> {
         OptionRow { ends_pairs: false, ..self }

@@ -9,11 +9,11 @@ use super::job::{ID, IDS};
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{
-    Attempt, Failure, Fenced, FencedAct, GetByPattern, GetJob, Global, NackReply, Order, Query, QueueRequest,
-    Request, Wait, With, WorkerRequest,
+    Attempt, Failure, Fenced, FencedAct, GetFromSources, GetJob, Global, NackReply, Order, Query,
+    QueueRequest, Request, Source, Wait, With, WorkerRequest,
 };
 use crate::types::extras::MAX_PROGRESS;
-use crate::types::{Args, JobId, Millis};
+use crate::types::{ArgList, Args, JobId, Millis};
 
 pub(super) const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the queue");
 
@@ -172,11 +172,19 @@ struct GetJobOptions {
     count: u64,
     with: With,
     lease: Option<Millis>,
-    /// The index of the first argument after FROM.
-    first_queue: Option<usize>,
+    sources: Option<SourceList>,
 }
 
-static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 9] = [
+/// Where the sources of a GETJOB begin.
+#[derive(Clone, Copy)]
+enum SourceList {
+    /// The index of the first argument after FROM.
+    Names(usize),
+    /// The index of the first QUEUE or PATTERN.
+    Pairs(usize),
+}
+
+static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 11] = [
     OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
     OptionRow::value(
         "TIMEOUT",
@@ -225,14 +233,35 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 9] = [
     OptionRow::rest(
         "FROM",
         "queue",
-        "queues in order of preference, or a prefix, as in `FROM PATTERN news.*`",
-        |options, first| {
-            options.first_queue = Some(first);
+        "queues in order of preference",
+        |options: &mut GetJobOptions, first| {
+            options.sources = Some(SourceList::Names(first));
         },
-    ),
+    )
+    .optional(),
+    OptionRow::rest(
+        "QUEUE",
+        "queue",
+        "in place of `FROM`: one queue of a list in order of preference",
+        begin_pairs,
+    )
+    .optional()
+    .accumulating(),
+    OptionRow::rest(
+        "PATTERN",
+        "pattern",
+        "in that list: all queues with a prefix, as in `news.*`",
+        begin_pairs,
+    )
+    .optional()
+    .accumulating(),
 ];
 
-static GETJOB_DOCS: [ArgDoc; 9] = options::docs(&GETJOB_OPTIONS);
+fn begin_pairs(options: &mut GetJobOptions, first: usize) {
+    options.sources = Some(SourceList::Pairs(first - 1));
+}
+
+static GETJOB_DOCS: [ArgDoc; 11] = options::docs(&GETJOB_OPTIONS);
 
 fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = GetJobOptions {
@@ -241,32 +270,48 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         count: 1,
         with: With::default(),
         lease: None,
-        first_queue: None,
+        sources: None,
     };
     options::parse(&GETJOB_OPTIONS, &args, 1, &mut options, options::refuse)?;
-    let Some(first_queue) = options.first_queue else { return Err(CommandError::Syntax) };
     let wait = match (options.no_hang, options.timeout) {
         (true, _) => Wait::Moment,
         (false, Millis(0)) => Wait::Forever,
         (false, timeout) => Wait::For(timeout),
     };
-    // `FROM PATTERN prefix*`. With any other number of arguments, PATTERN is the name of a queue.
-    if args.len() == first_queue + 2 && args.at(first_queue).eq_ignore_ascii_case(b"PATTERN") {
-        let (count, with, lease) = (options.count, options.with, options.lease);
-        let pattern = args.into_arg(first_queue + 1);
-        if !pattern.ends_with(b"*") {
-            return Err(CommandError::PatternForm);
+    let GetJobOptions { count, with, lease, .. } = options;
+    let first = match options.sources.ok_or(CommandError::Syntax)? {
+        SourceList::Pairs(first) => first,
+        // `FROM PATTERN prefix*`. With any other number of arguments, PATTERN is the name of a queue.
+        SourceList::Names(first)
+            if args.len() == first + 2 && args.at(first).eq_ignore_ascii_case(b"PATTERN") =>
+        {
+            first
         }
-        arguments::name_or_prefix(pattern)?;
-        return Ok(Request::GetByPattern(Box::new(GetByPattern { pattern, count, wait, with, lease })));
+        SourceList::Names(first) => {
+            return Ok(Request::GetJob(GetJob { queues: args.list_from(first), count, wait, with, lease }));
+        }
+    };
+    let sources = parse_sources(args.list_from(first))?;
+    Ok(Request::GetFromSources(Box::new(GetFromSources { sources, count, wait, with, lease })))
+}
+
+/// Parses pairs of `QUEUE name` and `PATTERN prefix*`.
+fn parse_sources(words: ArgList<'_>) -> Result<Vec<Source<&[u8]>>, CommandError> {
+    let (mut words, mut sources) = (words.iter(), Vec::new());
+    while let Some(token) = words.next() {
+        sources.push(match words.next() {
+            Some(name) if token.eq_ignore_ascii_case(b"QUEUE") => Source::Queue(name),
+            Some(pattern) if token.eq_ignore_ascii_case(b"PATTERN") => {
+                if !pattern.ends_with(b"*") {
+                    return Err(CommandError::PatternForm);
+                }
+                arguments::name_or_prefix(pattern)?;
+                Source::Pattern(pattern)
+            }
+            _ => return Err(CommandError::SourceForm),
+        });
     }
-    Ok(Request::GetJob(GetJob {
-        queues: args.list_from(first_queue),
-        count: options.count,
-        wait,
-        with: options.with,
-        lease: options.lease,
-    }))
+    Ok(sources)
 }
 
 /// Parses a lease duration, which must be positive.

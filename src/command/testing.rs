@@ -153,7 +153,7 @@ fn show(request: &Request<'_>) -> String {
             format!("Move {} to {} {count} {rate}", text(from), to.map_or("where it was".to_owned(), text))
         }
         Request::Queue(QueueRequest::Move { from, what, .. }) => format!("Move {} {what:?}", text(from)),
-        Request::GetByPattern(request) => format!("{request:?}"),
+        Request::GetFromSources(request) => format!("{request:?}"),
         Request::Queue(QueueRequest::ReadKept(request)) => format!("{request:?}"),
         Request::Queue(QueueRequest::Replay { queue, what, .. }) => {
             format!("Replay {} {what:?}", text(queue))

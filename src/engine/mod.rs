@@ -61,9 +61,10 @@ pub(crate) use api::request::ShowGlobal;
 pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
 pub use api::request::{
     ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, ClusterRequest, Failure, Fenced,
-    FencedAct, GetByPattern, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs,
+    FencedAct, GetFromSources, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs,
     NackReply, OnceAdded, Order, PauseState, QConf, QScan, Query, QueueRequest, ReadKept, ReplayJobs,
-    Replication, Request, Restriction, ScanBudget, TopicRequest, Unique, Wait, WaitJob, With, WorkerRequest,
+    Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait, WaitJob, With,
+    WorkerRequest,
 };
 pub use api::schedule::{
     CronRequest,

@@ -221,7 +221,7 @@ impl Monitoring<'_> {
 
     /// Returns each purpose of docs/internals/health.md, and whether it includes this member.
     #[cfg_attr(not(feature = "internals"), allow(dead_code, reason = "only tests ask"))]
-    pub fn purposes_of(self, member: &NodeId) -> [(&'static str, bool); 18] {
+    pub fn purposes_of(self, member: &NodeId) -> [(&'static str, bool); 19] {
         let node = self.0.nodes.find_member(member);
         let purposes = self.0.nodes.purposes(self.0.store.now);
         purposes.map(|(name, nodes)| (name, node.is_some_and(|node| nodes.contains(node))))

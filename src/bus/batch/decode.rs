@@ -10,7 +10,6 @@ use super::super::error::BatchFault;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
-use super::super::pulls::{Availability, Pull, Supply};
 use super::super::words::{
     Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
 };
@@ -98,6 +97,8 @@ impl<'a> Input<'a> {
             kind::REPORTS => self.queue_reports()?,
             kind::PULL => self.pull()?,
             kind::SUPPLY => self.supply()?,
+            kind::WANTJOBS => self.want_jobs()?,
+            kind::HAVEJOBS => self.have_jobs()?,
             kind::TRYPERMITS => self.try_permits()?,
             kind::ASKENDS => Message::AskEnds { jobs: self.job_ids() },
             kind::OPENJOBS => Message::OpenJobs { jobs: self.job_ids() },
@@ -221,28 +222,6 @@ impl<'a> Input<'a> {
             names.push(self.name("queue name")?.into());
         }
         Ok(Message::Names { prefix, names })
-    }
-
-    /// Decodes PULL.
-    fn pull(&mut self) -> Decoded<Message<'a>> {
-        let (needed, extra) = (self.number(u32::MAX.into())? as u32, self.number(u32::MAX.into())? as u32);
-        let min_priority = self.number(u64::MAX)?.cast_signed();
-        let [is_awaited, is_first] = self.array()?.map(|flag| flag != 0);
-        let pull = Pull { needed, extra, min_priority, is_awaited, is_first };
-        Ok(Message::Pull { queue: self.name("queue name")?.into(), pull })
-    }
-
-    /// Decodes SUPPLY.
-    fn supply(&mut self) -> Decoded<Message<'a>> {
-        let (priority, oldest) = (self.number(u64::MAX)?.cast_signed(), Ctime(self.number(u64::MAX)?));
-        let (following, [availability, is_answer]) = (self.number(u32::MAX.into())? as u32, self.array()?);
-        let availability = match availability {
-            0 => Availability::NoJobs,
-            1 => Availability::Held,
-            _ => Availability::Ready,
-        };
-        let (queue, supply) = (self.name("queue name")?.into(), Supply { availability, priority, oldest });
-        Ok(Message::Supply { queue, supply, is_answer: is_answer != 0, following })
     }
 
     /// Decodes TRYPERMITS.

@@ -62,6 +62,7 @@
 //! | 85 ASKSHOW   |                              | request ID: number; job ID; 1 byte: 1 to follow redrives |
 //! | 86 SHOWN     |                              | request ID; for each job: the job; term, and time to its requeue plus one or 0: numbers; 4 bytes: status, 1 if the body is left out, 1 if an owner follows, 1 if a worker follows; the owner's node ID; the worker's time of delivery, address and name |
 //! | 87 TRYPERMITS |                             | round, received, used, wanted: numbers; queue: name   |
+//! | 100 WANTJOBS, 101 HAVEJOBS |                | see `routing.rs`                                      |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
 //!
@@ -113,6 +114,7 @@ mod encode;
 mod entries;
 mod ownership;
 mod payload;
+mod routing;
 
 pub(crate) use encode::encode;
 pub(super) use encode::{encode_your_jobs, put_with_length};

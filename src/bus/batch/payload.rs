@@ -5,6 +5,7 @@ use super::super::ownership::{Bid, JobReport};
 use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number};
 use super::ownership::put_report;
+use super::routing::{put_request, put_supply_report};
 use crate::types::job_view::JobView;
 use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
 
@@ -49,7 +50,9 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         Message::Reports { .. }
         | Message::Pull { .. }
         | Message::Supply { .. }
-        | Message::TryPermits { .. } => put_routing(message, to),
+        | Message::TryPermits { .. }
+        | Message::WantJobs { .. }
+        | Message::HaveJobs { .. } => put_routing(message, to),
         Message::AskShow { request_id, job, follows } => to.numbers(&[*request_id]).id(job).flag(*follows),
         Message::Shown { request_id, views } => to.numbers(&[*request_id]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),
@@ -94,6 +97,13 @@ fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
         Message::TryPermits { queue, round, received, used, wanted } => {
             to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
         }
+        Message::WantJobs { request_id, rows } => {
+            to.numbers(&[*request_id]).each(rows, |to, row| to.with(row, put_request))
+        }
+        Message::HaveJobs { request_id, follows_loss, rows } => to
+            .numbers(&[*request_id])
+            .flag(*follows_loss)
+            .each(rows, |to, row| to.with(row, put_supply_report)),
         _ => unreachable!("the caller has handled the others"),
     }
 }

@@ -16,8 +16,8 @@ use super::to_static::ToStatic;
 use super::{Gossip, Notice};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
-use crate::bus::pulls::{Pull, Supply};
 use crate::bus::replica_status::ReplicaStatus;
+use crate::bus::routing::{EarlierPull, Report, Request, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::job_view::JobView;
 use crate::types::{
@@ -358,7 +358,7 @@ with_carried_rows! {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// The request.
-        pull: Pull,
+        pull: EarlierPull,
     } = PULL(83), Current, Immediate;
     /// Answers PULL, or tells a subscriber that the sender's supply has changed.
     Supply {
@@ -400,4 +400,21 @@ with_carried_rows! {
         /// How many more permits it could use now.
         wanted: u32,
     } = TRYPERMITS(87), Current, Immediate;
+    /// Watches queues, pulls jobs and declines offers. Without rows, it says that the sender has an idle worker. Needs
+    /// protocol level 3.
+    WantJobs {
+        /// If not 0, the receiver answers after it has sent all reports that it owes the sender.
+        request_id: u64,
+        /// The requests.
+        rows: Vec<Request>,
+    } = WANTJOBS(100), Current, Immediate;
+    /// Reports the sender's supply to a node that watches these queues. Needs protocol level 3.
+    HaveJobs {
+        /// The latest request that this answers, or 0.
+        request_id: u64,
+        /// Whether earlier messages may have been lost, so that the receiver must watch its queues anew.
+        follows_loss: bool,
+        /// The reports.
+        rows: Vec<Report>,
+    } = HAVEJOBS(101), Current, Immediate;
 }

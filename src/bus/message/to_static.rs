@@ -6,8 +6,8 @@ use std::borrow::Cow;
 use super::{Gossip, Notice, Totals};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
-use crate::bus::pulls::{Pull, Supply};
 use crate::bus::replica_status::ReplicaStatus;
+use crate::bus::routing::{EarlierPull, Report, Request, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::job_view::JobView;
 use crate::types::{
@@ -43,7 +43,7 @@ macro_rules! to_static {
 
 to_static! {
     owned: bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), Bid, Ctime, End, EndRange, EndReason, Gossip, GroupWord, HybridClock, JobId,
-        (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Pull, QueueFigures, QueueReport, Supply, Totals, crate::types::UnixMillis;
+        (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, EarlierPull, Report, Request, QueueFigures, QueueReport, Supply, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, JobView, Piece, Sibling;
 }
 

@@ -409,12 +409,15 @@ fn check_queue(
     batch: Option<Usage>,
 ) -> Result<(), Refusal> {
     let mut used = name.map_or(Usage::default(), |name| replicator.reserved_in(name));
-    if let Some(queue) = name.and_then(|name| store.queues.queue(name)) {
+    if let Some((name, queue)) = name.and_then(|name| Some((name, store.queues.queue(name)?))) {
         let may_be_held =
             policy.pause.output || policy.in_flight > 0 || policy.rate != Rate::NONE || is_grouped(job);
-        // `line` holds the blocked workers. Each takes one job, unless a pause, a limit or a group holds it
-        // back.
-        let taken = if queue.is_empty() && !may_be_held { u64::from(queue.line.len()) } else { 0 };
+        // Each blocked worker takes one job, unless a pause, a limit or a group holds it back.
+        let taken = if queue.is_empty() && !may_be_held {
+            store.queues.blocked(name, queue, &store.jobs).into()
+        } else {
+            0
+        };
         used = Usage {
             jobs: used.jobs.saturating_sub(taken) + queue.len() as u64,
             bytes: used.bytes + queue.bytes(),

@@ -9,6 +9,7 @@ pub(crate) mod nested;
 pub(crate) mod pages;
 pub(crate) mod restriction;
 pub(crate) mod scans;
+mod sources;
 pub(crate) mod states;
 pub(crate) mod topics;
 
@@ -24,8 +25,9 @@ pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
+pub use sources::{GetFromSources, Source};
 pub use states::{ActiveJob, JobState, JobStates};
-pub use topics::{Binder, GetByPattern, ReadKept, ReplayJobs, TopicRequest};
+pub use topics::{Binder, ReadKept, ReplayJobs, TopicRequest};
 
 /// A parsed command that runs in the engine. It borrows from the connection's read buffer.
 #[derive(Debug)]
@@ -40,8 +42,8 @@ pub enum Request<'a> {
     Key(KeyRequest<'a>),
     /// GETJOB.
     GetJob(GetJob<'a>),
-    /// GETJOB … FROM PATTERN.
-    GetByPattern(Box<GetByPattern<'a>>),
+    /// GETJOB with QUEUE or PATTERN.
+    GetFromSources(Box<GetFromSources<'a>>),
     /// WAITJOB, with the ACL restrictions of its client.
     WaitJob(WaitJob<'a>, Box<WaitRestriction>),
     /// ACKJOB: acknowledges jobs. All lists of IDs hold only well-shaped ones.

@@ -31,6 +31,8 @@ pub(in crate::engine) enum Connection {
 /// How promptly a member answers. Each condition is usually preceded by those above it.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) enum Pace {
+    /// Shortly before this time, it has kept a worker waiting in vain, or left a ping unanswered for a moment.
+    Late(UnixMillis),
     /// It has answered no replica for a moment, although another member has. It may be in a garbage collection.
     Overdue,
     /// It is overdue, and as many replicas wait for it as this node will buffer.
@@ -126,6 +128,7 @@ impl Condition for Pace {
     fn members(self, cluster: &Cluster) -> NodeSet {
         let (lag, members) = (&cluster.lag, cluster.members());
         match self {
+            Pace::Late(now) => cluster.late_members(now),
             Pace::Overdue => lag.overdue,
             Pace::Backlogged => lag.backlogged,
             Pace::Slow => lag.avoided,

@@ -89,6 +89,12 @@ impl Cluster {
         self.with(Pace::Lagging)
     }
 
+    /// Returns the members whose jobs, votes and permits a worker does not wait for if it can get another job. Its time is
+    /// lost meanwhile, so the first sign of a stall suffices.
+    pub(crate) fn passed_over_peers(&self, now: UnixMillis) -> NodeSet {
+        self.with(Pace::Late(now))
+    }
+
     /// Returns the members that have lost what they held only in memory. A firewall can refuse connections too, so a majority
     /// must agree.
     pub(crate) fn ended_processes(&self, now: UnixMillis) -> NodeSet {
@@ -135,7 +141,7 @@ impl Cluster {
 
 impl Cluster {
     /// Returns each purpose by its name in the table.
-    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 18] {
+    pub(in crate::engine) fn purposes(&self, now: UnixMillis) -> [(&'static str, NodeSet); 19] {
         [
             ("expected_targets", self.expected_targets()),
             ("replica_targets", self.replica_targets()),
@@ -148,6 +154,7 @@ impl Cluster {
             ("departing_holders", self.departing_holders()),
             ("recipients", self.recipients()),
             ("unawaited_peers", self.unawaited_peers()),
+            ("passed_over_peers", self.passed_over_peers(now)),
             ("ended_processes", self.ended_processes(now)),
             ("voters", self.voters()),
             ("readiness_sources", self.readiness_sources()),

@@ -13,7 +13,7 @@
 
 use super::health::{Connection, Pace};
 use super::{Cluster, StepContext};
-use crate::engine::timeouts::{MIN_STALL, REPLICA_TIMEOUT};
+use crate::engine::timeouts::{MIN_STALL, REPLICA_TIMEOUT, ROUND_TRIP};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// Shorter delays are not counted.
@@ -29,6 +29,8 @@ const TOTAL_TO_PROLONG: Millis = Millis(500);
 const TOTAL_TO_WATCH: Millis = Millis(200);
 /// A member is avoided only if its total is so many times that of another.
 const MIN_RATIO: u64 = 8;
+/// For how long a member is late after a worker has waited for it in vain. One that has stalled once often stalls again.
+const LATE_PERIOD: Millis = Millis(2000);
 
 /// The sum of the delays of about the last [`WINDOW`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,6 +64,7 @@ pub(super) struct Stalls {
     pub(super) pongs: Total,
     /// Whether the member is pinged again when it has answered the outstanding ping.
     pub(super) needs_ping: bool,
+    late_until: UnixMillis,
 }
 
 impl Cluster {
@@ -230,6 +233,31 @@ impl Cluster {
     /// no disk, so the process or the link of such a member has stalled.
     pub(in crate::engine) fn with_late_ping(&self, nodes: NodeSet, now: UnixMillis) -> NodeSet {
         nodes.filter(|node| self.ping_late_at(node).is_some_and(|at| at <= now))
+    }
+
+    /// Returns how long a worker waits for the answer of a member. That answer may have to wait for the disk too.
+    pub(in crate::engine) fn answer_timeout(&self) -> Millis {
+        Millis(2 * (MIN_STALL.0 + self.longest_distance().0))
+    }
+
+    /// Returns the round trip to the farthest member, without its stalls.
+    pub(in crate::engine) fn longest_distance(&self) -> Millis {
+        let distances = self.with(Connection::Answered).iter().map(|node| self.table[node].lag.distance());
+        distances.max().unwrap_or_default().min(Millis(ROUND_TRIP))
+    }
+
+    /// Records that a worker has waited in vain for these members.
+    pub(in crate::engine) fn note_late(&mut self, nodes: NodeSet, now: UnixMillis) {
+        for node in nodes.intersection(self.members()).iter() {
+            self.table.lag_mut(node).1.stalls.late_until = now + LATE_PERIOD;
+        }
+    }
+
+    pub(super) fn late_members(&self, now: UnixMillis) -> NodeSet {
+        let members = self.members();
+        members
+            .filter(|node| now < self.table[node].lag.stalls.late_until)
+            .union(self.with_late_ping(members, now))
     }
 
     /// Pings those of `nodes` that have no unanswered ping.

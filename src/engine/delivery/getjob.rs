@@ -1,53 +1,70 @@
-//! GETJOB: delivers the available jobs of the named queues, or blocks the client until there is one.
+//! GETJOB: gives a worker the jobs that it would get if the cluster were one node.
 //!
-//! Read the files in this order:
+//! A fetch *takes* the jobs that are here, *asks* other nodes for what its jobs lack, or *blocks*. After a wait it runs again
+//! from the start. Read the files in this order:
 //!
-//! 1. This file: takes the jobs that are available now.
-//! 2. `getjob/waiters.rs`: the table of blocked clients.
-//! 3. `getjob/blocking.rs`: blocks clients, and serves them or times them out.
-//! 4. `getjob/gathering.rs`, `getjob/shares.rs` and `getjob/remote_jobs.rs`: give a busy worker the jobs that it would get from a
-//!    single node. `getjob/gatherers.rs` lists the workers that wait for them.
-//! 5. `getjob/batches.rs`: fills the `COUNT` of a blocked client.
-//! 6. `getjob/charges.rs`: the memory that a blocked client reserves.
+//! 1. This file: runs a fetch.
+//! 2. `getjob/taking.rs`: takes the jobs that are deliverable now. That is all that a single node needs.
+//! 3. `getjob/plan.rs` and `getjob/rules.rs`: choose the queues of the cluster from which the jobs should come.
+//! 4. `getjob/asking.rs`: requests their jobs, permits and votes, and waits for the answers. `getjob/askers.rs` lists the clients.
+//! 5. `getjob/blocking.rs`: blocks clients, and serves, wakes or times them out.
+//! 6. `getjob/waiters.rs` and `getjob/charges.rs`: the table of all waiting clients, and their memory.
 //!
 //! Every job passes through this file, so the rare cases are in functions that are marked as cold or never inlined.
-//!
-//! A queue with a `rate` or `in-flight` limit needs a permit from its coordinator for each delivery.
 
-mod batches;
+mod askers;
+pub(super) mod asking;
 mod blocking;
 pub(super) mod charges;
-mod gatherers;
-pub(super) mod gathering;
-mod remote_jobs;
-pub(super) mod shares;
+mod plan;
+mod rules;
+mod taking;
 pub(super) mod waiters;
 
 use super::Delivery;
-use super::limits::awaits_permit;
-use super::routing::rc1::Need;
-use crate::engine::api::request::{GetJob, Wait};
-use crate::engine::api::{ClientId, Effects, Refusal, Reply};
+use crate::engine::api::request::{GetFromSources, GetJob, Source, Wait, With};
+use crate::engine::api::{ClientId, Effects, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::limiter::Limiter;
-use crate::engine::store::{Queue, Store};
-use crate::types::{Millis, NodeSet, UnixMillis};
-use blocking::FetchOptions;
-use charges::intern_if_capacity;
-use gathering::{Choice, GATHER_TIMEOUT};
-use waiters::Continuation;
+use crate::types::{Millis, UnixMillis};
 
-/// The terms on which a worker gets a job.
+/// How often a fetch asks other nodes before it settles for any job that is here.
+const MAX_ROUNDS: u8 = 3;
+/// The longest time for which `NOHANG` waits for other nodes.
+const NOHANG_TIMEOUT: Millis = Millis(250);
+
+/// Returns the sources of a fetch, in the order in which its client prefers them.
+pub(super) trait Sources<'a>: Fn() -> Self::Iter {
+    type Iter: Iterator<Item = Source<&'a [u8]>>;
+}
+
+impl<'a, I: Iterator<Item = Source<&'a [u8]>>, F: Fn() -> I> Sources<'a> for F {
+    type Iter = I;
+}
+
+/// One GETJOB, without its sources.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Terms<'a> {
-    pub(super) lease: Option<Millis>,
-    /// The prefix of its pattern, from which dead letters and status checks may be hidden.
-    pub(super) prefix: Option<&'a [u8]>,
+pub(super) struct Fetch {
+    client: ClientId,
+    /// Its position in the order of arrival.
+    ticket: u64,
+    /// Its `COUNT`, and how many jobs it takes in this run. A client that was blocked shares the jobs with others.
+    count: u64,
+    wanted: u64,
+    with: With,
+    lease: Option<Millis>,
+    wait: Wait,
+    deadline: UnixMillis,
+    /// How often it has asked since it began, or was last blocked.
+    rounds: u8,
+    /// Whether it has got all that it has asked for.
+    is_answered: bool,
+    /// The first request for reports that it has sent. When that is answered, it knows all jobs that existed when it began.
+    first_request: Option<u64>,
 }
 
 impl Delivery {
-    /// Handles GETJOB: replies with the available jobs, or blocks the client.
+    /// Handles `GETJOB … FROM` with names.
     #[inline]
     pub(crate) fn get_job(
         &mut self,
@@ -56,202 +73,105 @@ impl Delivery {
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
-        let options = FetchOptions { with: request.with, lease: request.lease, count: request.count };
-        self.fetch(local, client, || request.queues.iter(), (request.wait, UnixMillis::NEVER), options, out);
+        let fetch =
+            self.begin_fetch(local, client, (request.count, request.wait), (request.with, request.lease));
+        self.run(local, fetch, || request.queues.iter().map(Source::Queue), out);
     }
 
-    /// Runs a GETJOB from the queues that `names` returns. It may gather until the given time, which is NEVER at first.
-    #[inline(always)]
-    fn fetch<'a, Names: ExactSizeIterator<Item = &'a [u8]>>(
+    /// Handles a GETJOB that may have patterns.
+    pub(crate) fn get_from_sources(
         &mut self,
         local: &mut Local,
         client: ClientId,
-        names: impl Fn() -> Names,
-        (wait, gathers_until): (Wait, UnixMillis),
-        options @ FetchOptions { with, lease, count }: FetchOptions,
+        request: &GetFromSources<'_>,
         out: &mut Effects,
     ) {
-        let mut queues = std::mem::take(&mut self.queue_buffer);
-        queues.clear();
-        queues.extend(names().filter_map(|name| local.store.queues.find(name)));
-        let mut has_choice = names().len() > 1;
-        // Every named queue counts as in use for `idle-delete`, even if the client gets its jobs from another one.
-        for queue_id in &queues {
-            if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
-                queue.note_worker_activity();
-                has_choice |= !queue.suppliers().is_empty();
+        for prefix in request.sources.iter().filter_map(|source| source.prefix()) {
+            if let Err(refusal) = self.patterns.admit(&mut local.store, prefix, request.wait) {
+                return out.reply(client, Reply::Refused(refusal));
             }
         }
-        if has_choice && !local.nodes.is_alone() && wait != Wait::No && local.store.now < gathers_until && {
-            open_missing(&mut local.store, &mut queues, names());
-            let choice =
-                if names().len() == 1 && wait != Wait::Moment { Choice::Single } else { Choice::Named };
-            self.gather_named(local, &queues, (count, choice), out)
-        } {
-            let gathers_until = gathers_until.min(local.store.now + GATHER_TIMEOUT);
-            let continuation =
-                Continuation::Named { queues: names().map(Into::into).collect(), count, wait, gathers_until };
-            self.wait_for_shares(local, client, (with, lease), continuation, out);
+        let fetch =
+            self.begin_fetch(local, client, (request.count, request.wait), (request.with, request.lease));
+        self.run_listed(local, fetch, &request.sources, out);
+    }
+
+    #[inline]
+    fn begin_fetch(
+        &mut self,
+        local: &Local,
+        client: ClientId,
+        (count, wait): (u64, Wait),
+        (with, lease): (With, Option<Millis>),
+    ) -> Fetch {
+        let deadline = match wait {
+            Wait::Moment if local.coordinators.can_ask(&local.nodes) => local.store.now + NOHANG_TIMEOUT,
+            Wait::No | Wait::Moment => local.store.now,
+            Wait::Forever => UnixMillis::NEVER,
+            Wait::For(span) => local.store.now + span,
+        };
+        let ticket = self.waiters.next_ticket();
+        Fetch {
+            client,
+            ticket,
+            count,
+            wanted: count,
+            with,
+            lease,
+            wait,
+            deadline,
+            rounds: 0,
+            is_answered: false,
+            first_request: None,
+        }
+    }
+
+    #[inline(never)]
+    fn run_listed(&mut self, local: &mut Local, fetch: Fetch, sources: &[Source<&[u8]>], out: &mut Effects) {
+        let mut prefixes = sources.iter().filter_map(|source| source.prefix());
+        if prefixes.all(|prefix| self.patterns.note_use(&mut local.store, prefix)) {
+            self.run(local, fetch, || sources.iter().copied(), out)
         } else {
+            self.retry_soon(local, fetch, || sources.iter().copied())
+        }
+    }
+
+    /// Runs a fetch until it has its reply, or waits.
+    #[inline(always)]
+    fn run<'a>(&mut self, local: &mut Local, mut fetch: Fetch, sources: impl Sources<'a>, out: &mut Effects) {
+        let mut queues = std::mem::take(&mut self.queue_buffer);
+        queues.clear();
+        queues.extend(sources().map(|source| find_queue(local, source)));
+        let may_ask = local.coordinators.can_ask(&local.nodes) && local.store.now < fetch.deadline;
+        let asks_first = may_ask && fetch.rounds < MAX_ROUNDS && !fetch.is_answered;
+        if !(asks_first && self.ask(local, &mut fetch, &sources, &mut queues, out)) {
             // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
-            self.take_round_robin(local, &queues, count, Terms { lease, prefix: None }, out);
+            self.take(local, &fetch, &sources, &queues, out);
             let rows = out.rows_since(mark);
             if !local.nodes.rc1_members().is_empty() {
-                self.ask_rc1_nodes_for_empty_queues(local, names(), out);
+                self.ask_rc1_nodes_for_empty_queues(local, sources().filter_map(Source::queue), out);
             }
-            if rows.is_empty()
-                && wait == Wait::No
-                && queues.iter().any(|queue_id| awaits_permit(local, *queue_id))
+            let may_go_on = fetch.rounds < MAX_ROUNDS || fetch.wait != Wait::Moment;
+            if !rows.is_empty() {
+                out.reply(fetch.client, Reply::Jobs { rows, with: fetch.with });
+            } else if !(may_ask
+                && !asks_first
+                && may_go_on
+                && self.ask(local, &mut fetch, &sources, &mut queues, out))
             {
-                // A transaction cannot wait for a permit, and it would be wrong to reply that there is no job.
-                out.reply(client, Reply::Refused(Refusal::PermitInTransaction));
-            } else if rows.is_empty() {
-                self.block(local, client, names(), wait, options, out);
-            } else {
-                if names().len() > 1 && local.coordinators.can_poll(&local.nodes) {
-                    self.pull_for_dry_queues(local, names(), out);
-                }
-                out.reply(client, Reply::Jobs { rows, with });
+                self.block(local, fetch, &sources, out);
             }
         }
         self.queue_buffer = queues;
     }
-
-    /// Asks the nodes that know no coordinators (`routing/rc1.rs`) for jobs of the requested queues that have none here.
-    fn ask_rc1_nodes_for_empty_queues<'a>(
-        &mut self,
-        local: &mut Local,
-        names: impl Iterator<Item = &'a [u8]>,
-        out: &mut Effects,
-    ) {
-        for name in names {
-            let found = local.store.queues.find_queue(name);
-            if found.is_some_and(|(_, queue)| queue.has_next()) {
-                continue;
-            }
-            let Some(queue_id) = intern_if_capacity(&mut local.store, name) else { continue };
-            local.store.queues.open(queue_id, local.store.now);
-            self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
-        }
-    }
-
-    /// Adds up to `wanted` jobs to the reply, one from each queue in turn. Always inlined, so that GETJOB pays nothing for
-    /// sharing this function with pattern fetches.
-    #[inline(always)]
-    pub(super) fn take_round_robin(
-        &mut self,
-        local: &mut Local,
-        queues: &[QueueId],
-        mut wanted: u64,
-        terms: Terms<'_>,
-        out: &mut Effects,
-    ) {
-        loop {
-            let wanted_before = wanted;
-            for queue_id in queues {
-                if wanted > 0 && self.deliver_one(local, *queue_id, wanted, terms, out) {
-                    wanted = if out.is_reply_full() { 0 } else { wanted - 1 };
-                }
-            }
-            if wanted == 0 || wanted == wanted_before {
-                return;
-            }
-        }
-    }
-
-    /// Adds the next job of a queue to the reply. Returns false if no job is deliverable. `wanted` is the number of jobs
-    /// that the client still wants, including this one.
-    pub(super) fn deliver_one(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        wanted: u64,
-        Terms { lease, prefix }: Terms<'_>,
-        out: &mut Effects,
-    ) -> bool {
-        debug_assert!(wanted > 0, "the client wants a job");
-        let deliver = |store: &mut Store, out: &mut Effects| match prefix {
-            None => store.deliver(queue_id, lease, out),
-            Some(prefix) => store.deliver_by_pattern(queue_id, prefix, lease, out),
-        };
-        let is_delivered = deliver(&mut local.store, out)
-            || (self.try_to_make_deliverable(local, queue_id, wanted, out) && deliver(&mut local.store, out));
-        if !is_delivered {
-            return false;
-        }
-        if !local.nodes.is_alone() {
-            prefix.into_iter().for_each(|prefix| self.patterns.note_delivery(prefix));
-            self.on_job_delivered(local, queue_id, out);
-        }
-        true
-    }
-
-    /// Skips purged jobs, and requests the vote (`groups`) and the permit (`limits.rs`) that the queue's next job lacks.
-    /// Returns true if a job is deliverable now, which happens if no other node had to be asked.
-    #[cold]
-    fn try_to_make_deliverable(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        wanted: u64,
-        out: &mut Effects,
-    ) -> bool {
-        if local.store.queues.queue(queue_id).is_some_and(Queue::is_purging) {
-            local.store.skip_purged(queue_id);
-            local.store.signal(queue_id);
-        }
-        if local.store.queues.queue(queue_id).is_some_and(Queue::has_groups) {
-            self.call_votes(local, queue_id, wanted, out);
-        }
-        let may_ask =
-            |queue: &Queue| queue.lacks_permit() && !queue.limiter().is_some_and(Limiter::awaits_notice);
-        if local.store.queues.queue(queue_id).is_some_and(may_ask) {
-            self.ask_for_permits(local, queue_id, 1, out);
-            // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
-            // be granted for a client that has left.
-            local.store.agenda.mark_ready(queue_id);
-        }
-        local.store.queues.queue(queue_id).is_some_and(Queue::has_next)
-    }
-
-    /// Updates routing after a delivery: other nodes may have more jobs, or need to know that this one has fewer.
-    fn on_job_delivered(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let now = local.store.now;
-        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let is_empty = queue.is_empty();
-        let is_pull_due = queue.traffic.as_mut().is_some_and(|traffic| {
-            traffic.demand.job_taken(now);
-            traffic.pulls.job_taken(is_empty, now)
-        });
-        if is_empty {
-            self.ask_rc1_nodes(local, queue_id, Need::ReachedZero, out);
-        }
-        if is_pull_due {
-            self.pull(local, queue_id, NodeSet::EMPTY, out);
-        }
-        // Have the queue's supply and demand re-evaluated at the end of the step.
-        local.store.agenda.mark_ready(queue_id);
-    }
 }
 
-/// Creates the named queues that do not exist here, so that they can be watched, and lists all in `queues`. Does nothing if the
-/// client will block, which creates them only if they all fit.
-fn open_missing<'a>(
-    store: &mut Store,
-    queues: &mut Vec<QueueId>,
-    names: impl ExactSizeIterator<Item = &'a [u8]>,
-) {
-    let has_jobs = |id: &QueueId| store.queues.queue(*id).is_some_and(|queue| !queue.is_empty());
-    if (queues.len() < names.len() || queues.iter().any(|id| store.queues.queue(*id).is_none()))
-        && queues.iter().any(has_jobs)
-    {
-        queues.clear();
-        for name in names {
-            if let Some(queue_id) = intern_if_capacity(store, name) {
-                store.queues.open(queue_id, store.now);
-                queues.push(queue_id);
-            }
-        }
-    }
+/// Returns the queue that a source names, if it exists. It counts as in use for `idle-delete`, even if the client gets its jobs
+/// from another one.
+#[inline]
+fn find_queue(local: &mut Local, source: Source<&[u8]>) -> Option<QueueId> {
+    let queue_id = local.store.queues.find(source.queue()?)?;
+    local.store.queues.queue_mut(queue_id)?.note_worker_activity();
+    Some(queue_id)
 }

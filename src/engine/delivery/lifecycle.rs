@@ -5,9 +5,10 @@
 //! catches up.
 
 use super::Delivery;
+use super::getjob::asking::Asking;
 use super::getjob::waiters::Waiters;
 use super::groups::Grouping;
-use super::patterns::prefixes::Patterns;
+use super::patterns::Patterns;
 use super::routing::TransferTotals;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
@@ -19,19 +20,19 @@ impl Delivery {
     /// Handles a change of the cluster or of this node. Work that visits all queues is only scheduled here.
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {
-            Lifecycle::CoordinatorsChanged => self.routing.schedule_coordinator_scan(!local.nodes.is_alone()),
-            Lifecycle::CatchingUp(nodes) => self.routing.schedule_reminders(nodes),
             Lifecycle::NodeForgotten(node) => self.routing.forget_node(node),
             Lifecycle::Leaving(true) => self.redirect_waiters(local, out),
             Lifecycle::Flushed => {
                 self.waiters = Waiters::default();
+                self.asking = Asking::default();
                 self.grouping = Grouping::default();
                 self.patterns = Patterns::default();
                 self.queue_reviews.clear();
                 self.held_by_start_barrier.clear();
-                self.routing.forget_queues();
+                self.routing.forget_queues(local, out);
             }
-            Lifecycle::NodeBack(_)
+            Lifecycle::CoordinatorsChanged
+            | Lifecycle::NodeBack(_)
             | Lifecycle::NodeAnswers(_)
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::NodeSuspected(_)
@@ -42,49 +43,41 @@ impl Delivery {
             | Lifecycle::Restored => {}
         }
         if event.may_follow_lost_messages() && !local.nodes.is_alone() {
-            // Repeat the messages about permits for all queues, from the first slot of the queue table.
-            self.limits_scan = Some(0);
-            self.routing.forget_silence();
+            self.begin_limits_scan(&mut local.store, matches!(event, Lifecycle::CoordinatorsChanged));
             self.grouping.expect_lost_messages(&mut local.store);
-        }
-        if self.routing.has_work() || self.limits_scan.is_some() {
-            local.store.agenda.work_by(local.store.now);
+            let returned = match *event {
+                Lifecycle::NodeBack(node)
+                | Lifecycle::NodeAnswers(node)
+                | Lifecycle::NodeMeetsAgain(node) => Some(node),
+                _ => None,
+            };
+            self.routing.expect_lost_messages(local, returned, out);
+            self.asking.has_reports = true;
         }
     }
 
     /// Returns when [`Delivery::do_delivery_work`] is next due.
     pub(crate) fn next_delivery_work(&self, store: &Store) -> Option<UnixMillis> {
-        let scans = (self.routing.has_work() || self.limits_scan.is_some()).then_some(store.now + Millis(1));
+        let batches =
+            (self.limits_scan.is_some() || self.asking.has_backlog).then_some(store.now + Millis(1));
         let reviews = self.queue_reviews.first().map(|(at, _)| *at);
-        [
-            scans,
-            reviews,
-            self.routing.repeats_at(),
+        let timers = [
+            self.routing.next_deadline(store.now),
             self.grouping.next_deadline(),
             self.patterns.next_deadline(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
+        ];
+        [batches, reviews].into_iter().chain(timers).flatten().min()
     }
 
     /// Runs one bounded round of each kind of background work.
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
-        self.gathering.resumed = 0;
-        self.continue_coordinator_scan(local, out);
-        self.continue_reminder_scan(local, out);
-        self.review_due_queues(local, out);
-        self.send_due_repeats(local, out);
         self.continue_limits_scan(local, out);
+        self.review_due_queues(local, out);
         self.review_due_votes(local, out);
         self.recheck_refusals(local, out);
-        self.patterns.review_due_prefixes(local, out);
-    }
-
-    /// Whether this node has unhandled messages to itself. It sends those when it is the coordinator of a queue.
-    #[inline]
-    pub(crate) fn has_messages_to_self(&self) -> bool {
-        self.routing.has_messages_to_self()
+        self.patterns.review_due_prefixes(&mut local.store);
+        self.do_routing_work(local, out);
+        self.continue_resuming();
     }
 
     /// Returns how many jobs were transferred from and to other nodes, and how many messages that took.
@@ -112,10 +105,10 @@ impl Delivery {
             if queue.line.len() != waiting {
                 return Err(format!("queue {slot} counts {} waiters, {waiting} wait", queue.line.len()));
             }
-            if queue.earmarks() != self.waiters.earmarks_on(queue_id) {
-                return Err(format!("queue {slot} counts {} earmarks", queue.earmarks()));
+            if queue.claimed() != self.asking.claimed_of(queue_id) {
+                return Err(format!("queue {slot} counts {} claimed jobs", queue.claimed()));
             }
-            if queue.has_next() && waiting > 0 && !queue.is_purging() && !local.rt.is_joining {
+            if queue.has_unclaimed_job() && waiting > 0 && !queue.is_purging() && !local.rt.is_joining {
                 return Err(format!("queue {slot} has jobs and waiting clients at rest"));
             }
         }

@@ -27,7 +27,7 @@ mod requests;
 
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
-use super::routing::watching::repeat_supply_reports;
+use super::routing::Peers;
 use crate::bus::Matching;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
@@ -35,11 +35,19 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::{Queue, Store};
-use crate::types::{NodeId, NodeIndex, UnixMillis};
+use crate::types::NodeIndex;
 pub(crate) use grants::permit_unused;
 
 /// How many slots of the queue table the limits scan visits in one round of background work.
 const SLOTS_PER_ROUND: usize = 256;
+
+/// A running scan of the queue table that repeats the messages about permits.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LimitsScan {
+    next_slot: usize,
+    /// Whether queues may have other coordinators, or their coordinators may have lost their state.
+    has_new_coordinators: bool,
+}
 
 impl Delivery {
     /// Grants and requests the permits that a queue's limits allow now. Call this after the queue has changed, or its
@@ -64,15 +72,59 @@ impl Delivery {
         local.store.queues.watch_idle(queue_id, local.store.now);
     }
 
-    /// Handles ASKPERMITS and PERMITS.
-    pub(super) fn receive_permit_message(
+    /// Requests the permits that the claimed jobs of a queue lack, and parks the queue if its coordinator is late. Returns how
+    /// many permits were finished according to the request.
+    pub(super) fn request_claimed_permits(
         &mut self,
         local: &mut Local,
-        from: NodeId,
         queue_id: QueueId,
+        peers: Peers,
+        out: &mut Effects,
+    ) -> u64 {
+        let lacks_permits =
+            |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.permits() < queue.claimed());
+        if !local.store.queues.queue(queue_id).is_some_and(lacks_permits) {
+            return 0;
+        }
+        self.ask_for_permits(local, queue_id, 0, out);
+        let (now, coordinator) = (local.store.now, local.coordinator(queue_id));
+        let is_late = coordinator
+            .and_then(|id| local.nodes.find_member(&id))
+            .is_some_and(|node| !peers.is_prompt(node));
+        let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
+            return 0;
+        };
+        if is_late {
+            limiter.await_answer(now);
+        }
+        limiter.finished()
+    }
+
+    /// Requests a permit for a worker that is about to take a job, if this node is the coordinator and so answers at once.
+    pub(super) fn try_own_permit(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        let may_ask =
+            |queue: &Queue| queue.lacks_permit() && !queue.limiter().is_some_and(Limiter::awaits_notice);
+        if local.store.queues.queue(queue_id).is_some_and(may_ask)
+            && local.coordinator(queue_id).is_none_or(|node| node == local.nodes.me())
+        {
+            self.ask_for_permits(local, queue_id, 1, out);
+            // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
+            // be granted for a client that has left.
+            local.store.agenda.mark_ready(queue_id);
+        }
+    }
+
+    /// Handles ASKPERMITS and PERMITS. Creates the queue if necessary, since its record holds the accounts.
+    pub(crate) fn permit_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        name: &[u8],
         message: Matching,
         out: &mut Effects,
     ) {
+        let (from, queue_id) = (local.nodes.id(sender), local.store.queues.intern(name));
+        local.store.queues.open(queue_id, local.store.now).touch(local.store.now);
         match message {
             Matching::AskPermits { round, received, used, wanted } => {
                 self.on_permit_request(
@@ -108,21 +160,30 @@ impl Delivery {
     /// Restarts the limits scan, because a coordinator may lack this node's requests and reports of leases. It ignores them
     /// while it does not know their limit, and drops them when it has lost this node.
     pub(crate) fn repeat_permit_requests(&mut self, store: &mut Store) {
-        self.limits_scan = Some(0);
+        self.begin_limits_scan(store, false);
+    }
+
+    pub(super) fn begin_limits_scan(&mut self, store: &mut Store, has_new_coordinators: bool) {
+        let has_new_coordinators =
+            has_new_coordinators || self.limits_scan.is_some_and(|scan| scan.has_new_coordinators);
+        self.limits_scan = Some(LimitsScan { next_slot: 0, has_new_coordinators });
         store.agenda.work_by(store.now);
     }
 
     /// Continues the limits scan, in which each limited queue repeats its requests and grants without backoff. The scan
     /// starts when links or members change, because messages may have been lost.
     pub(super) fn continue_limits_scan(&mut self, local: &mut Local, out: &mut Effects) {
-        let Some(start) = self.limits_scan else { return };
-        let end = (start + SLOTS_PER_ROUND).min(local.store.queues.slots());
-        for slot in start..end {
+        let Some(scan) = self.limits_scan else { return };
+        let end = (scan.next_slot + SLOTS_PER_ROUND).min(local.store.queues.slots());
+        for slot in scan.next_slot..end {
             let Some((queue_id, _)) = local.store.queues.slot(slot) else { continue };
-            repeat_supply_reports(&mut local.store, queue_id);
+            super::routing::earlier::offer_again(local, queue_id);
             let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
                 continue;
             };
+            if scan.has_new_coordinators {
+                limiter.reset_coordinator();
+            }
             limiter.reset_backoff();
             let has_granted = limiter.allocator.has_given();
             for grant in limiter.allocator.unconfirmed() {
@@ -133,16 +194,8 @@ impl Delivery {
             }
             local.store.agenda.mark_ready(queue_id);
         }
-        self.limits_scan = (end < local.store.queues.slots()).then_some(end);
-    }
-
-    /// Schedules a review of a queue for `at` at the latest. Creates the queue's `Traffic`, which holds the timer.
-    fn review_limits_by(&mut self, store: &mut Store, queue_id: QueueId, at: UnixMillis) {
-        let now = store.now;
-        if let Some(queue) = store.queues.queue_mut(queue_id) {
-            queue.traffic_mut(now);
-            self.review_queue_by(store, queue_id, at);
-        }
+        self.limits_scan =
+            (end < local.store.queues.slots()).then_some(LimitsScan { next_slot: end, ..scan });
     }
 }
 
@@ -166,5 +219,5 @@ pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
 /// a pattern stand, since its workers take whichever of many queues gets a permit.
 fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
     let queues = &local.store.queues;
-    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queue_id).next().is_none()
+    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queues.name(queue_id)).next().is_none()
 }

@@ -64,7 +64,6 @@ impl FeatureSet {
             | Lifecycle::NodeMeetsAgain(_)
             | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
-            | Lifecycle::CatchingUp(_)
             | Lifecycle::Leaving(false) => {}
         }
     }

@@ -1,8 +1,7 @@
 //! Selects each queue's coordinator: the first reachable node in the rendezvous hashing order of the queue's
 //! name.
 //!
-//! The coordinator matches the queue's jobs with workers on other nodes (`delivery/routing`), and grants the permits
-//! of its limits (`delivery/limits.rs`). There is no election, so each side of a network partition has its own
+//! The coordinator grants the permits of the queue's limits (`delivery/limits.rs`). There is no election, so each side of a network partition has its own
 //! coordinator. This file therefore also tracks this node's *side*: the nodes whose shares of each limit it may grant.
 
 use super::Local;
@@ -32,6 +31,8 @@ pub(crate) struct FormerSide {
 struct ActiveNodes {
     peers: NodeSet,
     includes_me: bool,
+    /// The peers that run 0.12.0.
+    earlier: NodeSet,
 }
 
 /// Which nodes can coordinate queues.
@@ -52,6 +53,12 @@ impl Coordinators {
         self.active.peers
     }
 
+    /// Returns those of them that run 0.12.0.
+    #[inline]
+    pub(crate) fn earlier_peers(&self) -> NodeSet {
+        self.active.earlier
+    }
+
     /// Returns this node's side of a possible partition: the nodes whose shares of each limit it may grant.
     pub(crate) fn side(&self) -> NodeSet {
         self.others_on_side().union(NodeSet::only(NodeIndex::MYSELF))
@@ -69,7 +76,7 @@ impl Coordinators {
 
     /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
     pub(crate) fn is_available(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
-        let ActiveNodes { peers, includes_me } = self.active;
+        let ActiveNodes { peers, includes_me, .. } = self.active;
         if *node == nodes.me() {
             includes_me
         } else {
@@ -87,20 +94,20 @@ impl Coordinators {
     /// Returns the nodes among which coordinators are selected: the stable active nodes, or all active nodes if
     /// none is stable.
     pub(crate) fn candidates(&self) -> NodeSet {
-        let ActiveNodes { peers, includes_me } = self.active;
+        let ActiveNodes { peers, includes_me, .. } = self.active;
         let all = if includes_me { peers.union(NodeSet::only(NodeIndex::MYSELF)) } else { peers };
         Some(all.without(self.unstable)).filter(|stable| !stable.is_empty()).unwrap_or(all)
     }
 
     /// Whether there are other nodes that can be asked for a job.
-    pub(crate) fn can_poll(&self, nodes: &Cluster) -> bool {
+    #[inline]
+    pub(crate) fn can_ask(&self, nodes: &Cluster) -> bool {
         !self.active.peers.is_empty() && !nodes.is_leaving()
     }
 
-    /// Whether a replica with these flags also offers its job to this node's directory, because no worker waits at
-    /// the sender. The flag is ignored if the sender is not active.
+    /// Whether a replica with these flags also offers its job to the queue's coordinator, as one from 0.12.0 can.
     pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
-        self.active.peers.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
+        self.active.earlier.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
     }
 
     /// Whether nodes that reach each other may have different coordinators, or one that does not reach them both.
@@ -121,10 +128,9 @@ impl Local {
     /// have changed. Call this after any change to the cluster.
     pub(super) fn update_coordinators(&mut self) {
         let others = self.nodes.coordinator_candidates();
-        let active = ActiveNodes {
-            peers: others.intersection(self.nodes.current_members()),
-            includes_me: !self.nodes.is_leaving(),
-        };
+        let peers = others.intersection(self.nodes.current_members());
+        let earlier = peers.intersection(self.nodes.earlier_members());
+        let active = ActiveNodes { peers, includes_me: !self.nodes.is_leaving(), earlier };
         let unstable = self.nodes.unstable_coordinators();
         if active != self.coordinators.active || unstable != self.coordinators.unstable {
             let (former_active, former_side) = (self.coordinators.active, self.coordinators.others_on_side());

@@ -54,7 +54,7 @@ impl Replicator {
                         .find(&id)
                         .is_none_or(|index| local.store.jobs[index].phase == Phase::Ended)
                     {
-                        local.store.emit(Event::TransferredJobEnded(id));
+                        local.store.emit(Event::TransferredJobEnded { job: id, from: sender });
                     }
                 }
             }

@@ -79,7 +79,7 @@ impl Replicator {
                 self.numbering.reset(&mut local.store);
                 self.sequencer = Sequencer::default();
             }
-            Lifecycle::CatchingUp(_) | Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
+            Lifecycle::CoordinatorsChanged | Lifecycle::PolicyChanged => {}
         }
     }
 

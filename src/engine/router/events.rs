@@ -26,7 +26,7 @@ impl Engine {
             || !self.local.store.agenda.events.is_empty()
             || !self.local.rt.outbox.is_empty()
             || self.local.store.jobs.groups().has_changed()
-            || self.delivery.has_messages_to_self()
+            || self.delivery.has_messages()
             || self.searches.has_ready()
         {
             self.settle_all(out);
@@ -50,7 +50,7 @@ impl Engine {
                     self.delivery.serve_waiters(&mut self.local, name, out);
                     overflow::enforce_capacity(&mut self.local, &mut self.replicator, name, out);
                     self.delivery.apply_limits(&mut self.local, name, out);
-                    self.delivery.balance(&mut self.local, name, out);
+                    self.delivery.inform_peers(&mut self.local, name, out);
                 }
             }
             self.local.store.agenda.ready.clear();
@@ -58,10 +58,10 @@ impl Engine {
             if self.local.store.agenda.events.is_empty()
                 && self.local.rt.outbox.is_empty()
                 && !self.local.store.jobs.groups().has_changed()
-                && !self.delivery.receive_messages_to_self(&mut self.local, out)
+                && !self.delivery.resume_after_reports(&mut self.local, out)
                 && !self.searches.start_ready_searches(&mut self.local, &mut self.replicator, out)
             {
-                return;
+                return self.delivery.send_messages(&mut self.local, out);
             }
         }
     }
@@ -94,13 +94,14 @@ impl Engine {
             Event::RecordChanged { job, counts } => ownership::announce(local, &job, counts, out),
             Event::BecameReplica(job) => replicator.became_replica(local, &job),
             Event::ReplicasWanted(job) => replicator.repair_soon(local, &job),
-            Event::JobArrived { queue, created, from } => {
-                delivery.job_arrived(&mut local.store, queue, created, from)
-            }
+            Event::JobArrived { queue, from } => delivery.job_arrived(&mut local.store, queue, from),
             Event::TooManyTombstones => features.deletions.collect(local, out),
-            Event::PeerHasPolicies | Event::WasSilent => delivery.repeat_permit_requests(&mut local.store),
-            Event::PartialPartitionChanged => delivery.review_all_reports(&mut local.store),
-            Event::TransferredJobEnded(job) => delivery.seek_again(local, &job, out),
+            Event::PeerHasPolicies | Event::WasSilent | Event::PartialPartitionChanged => {
+                delivery.repeat_permit_requests(&mut local.store)
+            }
+            Event::TransferredJobEnded { job, from } => {
+                delivery.transferred_job_ended(&mut local.store, &job, from)
+            }
             Event::Acquired(_)
             | Event::KeyResolved { .. }
             | Event::SuspendForKey { .. }
@@ -123,7 +124,7 @@ impl Engine {
             Event::UniqueJobSettled { origin, result } => {
                 features.unique_job_settled(local, replicator, searches, origin, result, out)
             }
-            Event::Offered(queue) => delivery.match_supply_and_demand(local, queue, out),
+            Event::Offered { queue, by } => delivery.offered_with_replica(local, queue, by, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
             Event::Dependency(event) => {

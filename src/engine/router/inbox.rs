@@ -125,6 +125,8 @@ impl Engine {
             | Message::Pull { .. }
             | Message::Supply { .. }
             | Message::TryPermits { .. }
+            | Message::WantJobs { .. }
+            | Message::HaveJobs { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -350,6 +352,8 @@ impl Engine {
         let queues = match &message {
             Message::Names { names, .. } => names.len(),
             Message::Reports { reports } => reports.len(),
+            Message::WantJobs { rows, .. } => rows.len().max(1),
+            Message::HaveJobs { rows, .. } => rows.len().max(1),
             _ => 1,
         };
         local.store.agenda.effort.add_routing(queues);
@@ -360,17 +364,18 @@ impl Engine {
             | Message::Pull { .. }
             | Message::TryPermits { .. }
             | Message::Reports { .. }
+            | Message::WantJobs { .. }
                 if features.joining.holds_jobs() =>
             {
                 features.joining.defer(local.nodes.id(sender), &message)
             }
-            Message::AskNames { prefix } => delivery.ask_names(local, sender, &prefix, out),
-            Message::Names { prefix, names } => delivery.names_message(local, sender, &prefix, names, out),
-            Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
-            Message::Pull { queue, pull } => delivery.pull_message(local, sender, &queue, pull, out),
-            Message::Supply { queue, supply, is_answer, following } => {
-                delivery.supply_message(local, sender, &queue, supply, is_answer.then_some(following))
+            Message::WantJobs { request_id, rows } => {
+                delivery.want_jobs(local, sender, request_id, rows, out)
             }
+            Message::HaveJobs { request_id, follows_loss, rows } => {
+                delivery.have_jobs(local, sender, (request_id, follows_loss), rows)
+            }
+            Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
             Message::TryPermits { queue, round, received, used, wanted } => delivery.try_permits(
                 local,
                 sender,
@@ -388,10 +393,11 @@ impl Engine {
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
-            Message::Match { queue, word } => delivery.match_message(local, sender, &queue, word, out),
-            Message::Reports { reports } => delivery.reports_message(local, sender, &reports, out),
-            Message::PollMany { queue, jobs } => delivery.poll_many_message(local, sender, &queue, jobs, out),
-            _ => unreachable!("the caller has handled the others"),
+            Message::Match {
+                queue,
+                word: word @ (Matching::AskPermits { .. } | Matching::Permits { .. }),
+            } => delivery.permit_message(local, sender, &queue, word, out),
+            _ => delivery.earlier_message(local, sender, message, out),
         }
     }
 

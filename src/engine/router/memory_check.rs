@@ -49,7 +49,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             check(local, inner)
         }
         // These reserve memory when they block.
-        Request::GetJob(_) | Request::GetByPattern(_) | Request::WaitJob(..) => Ok(()),
+        Request::GetJob(_) | Request::GetFromSources(_) | Request::WaitJob(..) => Ok(()),
         // A failure reason or a progress report is dropped if it does not fit.
         Request::Worker(WorkerRequest::Nack { .. } | WorkerRequest::Working { .. }) => Ok(()),
         // A node runs a bounded number of these tasks, and admission reserves their jobs.

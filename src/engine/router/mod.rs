@@ -353,8 +353,8 @@ impl Engine {
                 );
             }
             Request::Dequeue { ids } => worker::dequeue_jobs(&mut self.local.store, ids),
-            Request::GetByPattern(request) => {
-                return self.delivery.get_by_pattern(&mut self.local, client, &request, out);
+            Request::GetFromSources(request) => {
+                return self.delivery.get_from_sources(&mut self.local, client, &request, out);
             }
             Request::Cancel { ids } => self.replicator.cancel_jobs(&mut self.local, ids, out),
             Request::Hello => {

@@ -38,6 +38,13 @@ pub(crate) struct Blocked {
     deadlines: BTreeSet<(UnixMillis, ClientId)>,
 }
 
+impl WaitsFor {
+    /// Returns the slot of the waiter, if the client waits for a job.
+    pub(crate) fn job_slot(self) -> Option<u32> {
+        if let WaitsFor::Job(slot) = self { Some(slot) } else { None }
+    }
+}
+
 impl Blocked {
     pub(crate) fn new(seed: u64) -> Blocked {
         Blocked { clients: HashMap::with_hasher(FixedState::with_seed(seed)), deadlines: BTreeSet::new() }

@@ -30,9 +30,9 @@ pub(crate) enum Event {
     /// A job that a command waits for is now owned by this node, or has ended.
     Acquired(JobId),
     /// A job was transferred from the queue of another node.
-    JobArrived { queue: QueueId, created: UnixMillis, from: NodeIndex },
+    JobArrived { queue: QueueId, from: NodeIndex },
     /// A job that another node has sent for this node's workers has already ended.
-    TransferredJobEnded(JobId),
+    TransferredJobEnded { job: JobId, from: NodeIndex },
     /// A job has come from another node into a queue that is a topic.
     ImportedIntoTopic(JobId),
     /// The job for a deduplication key is created and replicated.
@@ -63,8 +63,8 @@ pub(crate) enum Event {
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job, for which a replay or a schedule waits, has succeeded or failed.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
-    /// This node, as the queue's coordinator, has learned of an available job from its replica.
-    Offered(QueueId),
+    /// A node of 0.12.0 has offered a job to the queue's coordinator, with a flag of its replica.
+    Offered { queue: QueueId, by: NodeIndex },
     /// A job that a client waits for has ended.
     JobEnded(JobId),
     /// Another node holds a job that a client waits for, and the job has not ended.
@@ -129,8 +129,6 @@ pub(crate) enum Lifecycle {
     NodeForgotten(NodeIndex),
     /// The other members have removed this node from their cluster.
     Removed,
-    /// The repair scan starts to send these members what they missed.
-    CatchingUp(NodeSet),
     /// The set of nodes that can coordinate queues has changed.
     CoordinatorsChanged,
     /// This node starts leaving the cluster (true), or cancels that (false).
@@ -154,7 +152,6 @@ impl Lifecycle {
             | Lifecycle::NodeForgotten(_)
             | Lifecycle::CoordinatorsChanged => true,
             Lifecycle::NodeSuspected(_)
-            | Lifecycle::CatchingUp(_)
             | Lifecycle::Leaving(_)
             | Lifecycle::PolicyChanged
             | Lifecycle::Removed

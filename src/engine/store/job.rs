@@ -229,8 +229,7 @@ impl JobFlags {
     pub(crate) const ANNOUNCED: JobFlags = JobFlags(1);
     /// This node delivered the job at least once. Never sent.
     pub(crate) const DELIVERED: JobFlags = JobFlags(4);
-    /// No worker is waiting for the job at the node that adds it. Set on the replica that is sent to the queue
-    /// coordinator.
+    /// The job is offered to the workers of other nodes while it waits for its replicas. 0.12.0 sets this on the replicas too.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
     /// The job's number of replicas is the default of a cluster of one or two nodes, and rises when members join.
     pub(crate) const GROWS: JobFlags = JobFlags(1 << 4);

@@ -15,15 +15,12 @@ pub(crate) mod allocator;
 pub(crate) mod capacity;
 pub(crate) mod chunks;
 mod deadlines;
-pub(crate) mod demand;
-pub(crate) mod directory;
 pub(crate) mod discipline;
 pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
 pub(crate) mod line;
 mod parking;
-pub(crate) mod pulls;
 mod purging;
 pub(crate) mod rules;
 pub(crate) mod suppliers;
@@ -245,7 +242,7 @@ impl Queue {
 
     /// Returns how many jobs were transferred from and to other nodes.
     pub(crate) fn moved(&self) -> Moved {
-        self.traffic.as_ref().map_or(Moved::default(), |traffic| traffic.demand.moved)
+        self.traffic.as_ref().map_or(Moved::default(), |traffic| traffic.moved)
     }
 
     /// Applies a changed policy.
@@ -351,7 +348,7 @@ impl Queue {
     pub(crate) fn next_to_vote_on(&self, others: usize, ahead: u32) -> Option<JobIndex> {
         self.discipline
             .as_ref()?
-            .next_to_vote_on(self.line.len() as usize + others, (self.earmarks() + ahead) as usize)
+            .next_to_vote_on(self.line.len() as usize + others, (self.claimed() + ahead) as usize)
     }
 
     /// Returns the next granted job if its vote has expired.
@@ -523,16 +520,15 @@ impl Queue {
 
     /// Whether nothing but the idle timeout keeps the queue from being removed.
     pub(crate) fn is_unused(&self) -> bool {
-        // `ask_at` is the time of the next review of whether to ask other nodes for jobs, or to offer them some.
-        let asks = self.traffic.as_ref().is_some_and(|traffic| traffic.ask_at.is_some());
+        let awaits_review = self.traffic.as_ref().is_some_and(|traffic| traffic.review_at.is_some());
         let is_counting = self.limiter().is_some_and(|limiter| !limiter.is_idle());
         let is_paused = self.policy.pause != PauseState::NONE;
         self.is_empty()
             && self.line.is_empty()
-            && self.earmarks() == 0
+            && self.claimed() == 0
             && !is_paused
             && !is_counting
-            && !asks
+            && !awaits_review
             && !self.policy.has_own_bindings()
     }
 

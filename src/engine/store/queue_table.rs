@@ -405,7 +405,7 @@ impl QueueTable {
         debug_assert!(queue.is_unused());
         self.idle.remove(&(queue.idle_check, id));
         let name = entry(&self.entries, id).name.bytes();
-        self.prefixes.set(id, name, |_| None);
+        self.prefixes.remove(id, name);
         self.scan_order.remove(id, name);
         self.queues -= 1;
         self.bytes -= QUEUE_BYTES;

@@ -6,7 +6,7 @@
 use crate::bus::NodesConf;
 use crate::engine::api::input::Input;
 use crate::engine::api::reply::GlobalAbout;
-use crate::engine::api::request::{GetByPattern, GetJob, Global, QConf, QueueRequest, Wait, With};
+use crate::engine::api::request::{GetFromSources, GetJob, Global, QConf, QueueRequest, Source, Wait, With};
 use crate::engine::api::{
     AddJob, ClientId, Effect, Effects, EngineSettings, PolicyField, Replication, Reply, Request,
 };
@@ -119,8 +119,15 @@ impl Node {
 
 /// Builds a request for `count` jobs from the queues `news.*`.
 fn fetch(count: u64, wait: Wait) -> Request<'static> {
-    Request::GetByPattern(
-        GetByPattern { pattern: b"news.*", count, wait, with: With::default(), lease: None }.into(),
+    Request::GetFromSources(
+        GetFromSources {
+            sources: vec![Source::Pattern(b"news.*")],
+            count,
+            wait,
+            with: With::default(),
+            lease: None,
+        }
+        .into(),
     )
 }
 

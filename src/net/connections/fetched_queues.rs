@@ -19,7 +19,7 @@ impl FetchedQueues {
     pub(super) fn note(&mut self, request: &Request<'_>) {
         match request {
             Request::GetJob(get) => self.replace(get.queues.iter()),
-            Request::GetByPattern(get) => self.replace([get.pattern].into_iter()),
+            Request::GetFromSources(get) => self.replace(get.sources.iter().map(|source| source.text())),
             _ => {}
         }
     }

@@ -520,9 +520,9 @@ impl Server {
 fn without_waiting(request: Request<'_>) -> Request<'_> {
     match request {
         Request::GetJob(get) => Request::GetJob(GetJob { wait: Wait::No, ..get }),
-        Request::GetByPattern(mut get) => {
+        Request::GetFromSources(mut get) => {
             get.wait = Wait::No;
-            Request::GetByPattern(get)
+            Request::GetFromSources(get)
         }
         other => other,
     }

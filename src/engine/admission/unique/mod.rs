@@ -561,7 +561,6 @@ impl KeyLookups {
             | Lifecycle::NodeSuspected(_)
             | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
-            | Lifecycle::CatchingUp(_)
             | Lifecycle::CoordinatorsChanged
             | Lifecycle::Leaving(_)
             | Lifecycle::PolicyChanged => {}

@@ -1,22 +1,6 @@
 //! Requests about topics, about queues that are selected by a pattern, and about retained jobs.
 
-use super::{Wait, With};
-use crate::types::{Ctime, Filter, Millis};
-
-/// The arguments of GETJOB with a pattern instead of names.
-#[derive(Debug)]
-pub struct GetByPattern<'a> {
-    /// A prefix of queue names, followed by `*`.
-    pub pattern: &'a [u8],
-    /// The maximum number of jobs to return, above zero. After blocking, only one is returned.
-    pub count: u64,
-    /// What to do if no job is available.
-    pub wait: Wait,
-    /// The fields to include in addition to queue, ID and body.
-    pub with: With,
-    /// The lease duration. `None` means the job's retry time.
-    pub lease: Option<Millis>,
-}
+use crate::types::{Ctime, Filter};
 
 /// The arguments of QREAD, which select a range of retained jobs.
 #[derive(Debug)]

@@ -1,228 +1,210 @@
-//! Blocks the clients that have found no job, and unblocks them when they get one, time out or disconnect.
+//! Blocks the clients that have found no job, and unblocks them when there is one, or they time out or disconnect.
 //!
-//! A blocked client is in the line of each of its queues (`waiters.rs`). Each line is served first come, first served.
+//! A blocked client is in the line of each queue that it names (`waiters.rs`), and is listed under each of its prefixes. The
+//! client that has waited longest is served first. One in a line gets a deliverable job directly. In all other cases the client is
+//! *woken*: its fetch runs again, and finds the job or asks for it.
 //!
-//! A queue that is marked as ready is served and re-evaluated at the end of the engine's current step.
+//! A queue that is marked as ready is served at the end of the engine's current step.
 
-use super::batches;
-use super::charges::{LINE_ENTRY_BYTES, charge_for, reserve_lines};
-use super::gathering::release_earmarks;
-use super::waiters::{Continuation, Polls, Waiter};
-use crate::bus::MAX_JOBS;
-use crate::engine::api::request::{Wait, With};
-use crate::engine::api::{ClientId, Effects, Refusal, Reply};
+use super::askers::Awaited;
+use super::charges::{charge_for, reserve_lines};
+use super::taking::Terms;
+use super::waiters::{OwnedSources, Waiter};
+use super::{Fetch, MAX_ROUNDS, Sources, rules};
+use crate::engine::api::request::{Source, Wait};
+use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::patterns::{MAX_LINES, PatternWait, RESCAN_DELAY};
-use crate::engine::delivery::routing::polls::POLL_TIMEOUT;
+use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::{QueueId, WaitsFor};
-use crate::engine::store::Queue;
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, UnixMillis};
 
-/// The options of a GETJOB that apply to the jobs in its reply.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct FetchOptions {
-    pub(super) with: With,
-    pub(super) lease: Option<Millis>,
-    pub(super) count: u64,
+/// How long a fetch that finds no job may wait beyond its deadline while a wildcard policy is applied to its queues.
+const MAX_SWEEP_WAIT: Millis = Millis(1000);
+/// For how long a queue wakes no client after one has found no job.
+const WAKE_PAUSE: Millis = Millis(10);
+
+/// What a queue does for the blocked client that has waited longest.
+enum Service {
+    Deliver(WaiterKey),
+    Wake(WaiterKey),
 }
 
 impl Delivery {
-    /// Blocks a client that has found no job in the named queues. Replies at once if it does not want to wait, or may not.
+    /// Blocks a client that has found no job. Replies at once if it does not want to wait, or may not.
     pub(super) fn block<'a>(
         &mut self,
         local: &mut Local,
-        client: ClientId,
-        names: impl Iterator<Item = &'a [u8]>,
-        wait: Wait,
-        FetchOptions { with, lease, count }: FetchOptions,
+        fetch: Fetch,
+        sources: &impl Sources<'a>,
         out: &mut Effects,
     ) {
-        let deadline = match wait {
-            Wait::No => return out.reply(client, Reply::NoJob),
-            // `Moment` is NOHANG: the client waits only while other nodes are polled for a job.
-            Wait::Moment if !local.coordinators.can_poll(&local.nodes) => {
-                return out.reply(client, Reply::NoJob);
+        let now = local.store.now;
+        let is_sweeping = |source: Source<&[u8]>| {
+            source.prefix().is_some_and(|prefix| local.store.queues.is_sweeping(prefix))
+        };
+        let reply = match fetch.wait {
+            // A transaction cannot wait for a permit, and it would be wrong to reply that there is no job.
+            Wait::No if sources().any(|source| lacks_only_permit(local, source)) => {
+                Reply::Refused(Refusal::PermitInTransaction)
             }
-            Wait::Moment => local.store.now + POLL_TIMEOUT,
-            _ if local.nodes.is_leaving() => return out.reply(client, Reply::Refused(Refusal::Leaving)),
-            Wait::Forever => UnixMillis::NEVER,
-            Wait::For(span) => local.store.now + span,
+            Wait::No => Reply::NoJob,
+            // A queue that a wildcard policy has just resumed may not be in the index yet.
+            _ if fetch.deadline <= now
+                && now < fetch.deadline + MAX_SWEEP_WAIT
+                && sources().any(is_sweeping) =>
+            {
+                return self.retry_soon(local, fetch, sources);
+            }
+            _ if fetch.deadline <= now => Reply::NoJob,
+            Wait::Moment if fetch.rounds >= MAX_ROUNDS => Reply::NoJob,
+            Wait::Moment
+                if fetch.first_request.is_some_and(|id| !self.routing.awaits_any_peer(local, id)) =>
+            {
+                Reply::NoJob
+            }
+            Wait::Moment if !local.coordinators.can_ask(&local.nodes) => Reply::NoJob,
+            _ if local.nodes.is_leaving() => Reply::Refused(Refusal::Leaving),
+            _ => match self.join_lines(local, fetch, sources, out) {
+                Ok(()) => return,
+                Err(refusal) => Reply::Refused(refusal),
+            },
         };
-        let (mut queues, reservation) = match reserve_lines(&mut local.store, names) {
-            Ok(reserved) => reserved,
-            Err(refusal) => return out.reply(client, Reply::Refused(refusal)),
-        };
-        let polls = (wait == Wait::Moment).then(|| {
-            Box::new(Polls { pending: queues.iter().rev().copied().collect(), incomplete: Vec::new() })
+        out.reply(fetch.client, reply);
+    }
+
+    /// Adds a client to the lines of its queues and under its prefixes, and has the other nodes report their jobs.
+    fn join_lines<'a>(
+        &mut self,
+        local: &mut Local,
+        mut fetch: Fetch,
+        sources: &impl Sources<'a>,
+        out: &mut Effects,
+    ) -> Result<(), Refusal> {
+        let (mut lines, reservation) = reserve_lines(&mut local.store, sources())?;
+        // NOHANG waits only until the other nodes have reported what they have now.
+        let request = (fetch.wait == Wait::Moment)
+            .then(|| fetch.first_request.unwrap_or_else(|| self.routing.request_answers()));
+        (fetch.wanted, fetch.is_answered, fetch.first_request) = (fetch.count, false, request);
+        fetch.rounds = if request.is_some() { fetch.rounds + 1 } else { 0 };
+        let store = &mut local.store;
+        let key = self.waiters.insert(|key| {
+            lines.retain(|queue_id| store.queues.open(*queue_id, store.now).line.join(key));
+            lines.iter().for_each(|queue_id| note_change_of_line(store, *queue_id));
+            let mut has_patterns = false;
+            for prefix in sources().filter_map(Source::prefix) {
+                store.queues.add_prefix_waiter(prefix, fetch.ticket, key);
+                has_patterns = true;
+            }
+            let sources = if has_patterns { owned(sources) } else { OwnedSources::default() };
+            Waiter { fetch, lines: lines.into(), sources, is_blocked: true, reservation }
         });
-        // A request may name a queue twice, but its client joins each line once.
-        queues.sort_unstable();
-        queues.dedup();
-        let (queues, batch_size) = (queues.into(), count.clamp(1, MAX_JOBS.into()) as u8);
-        let waiter = Waiter {
-            client,
-            queues,
-            deadline,
-            with,
-            batch_size,
-            lease,
-            polls,
-            continuation: None,
-            reservation,
-        };
-        self.join_lines(local, waiter, out);
-    }
-
-    /// Blocks a client that fetches by a pattern in the lines of `queues`. At `deadline` it fetches again.
-    pub(in crate::engine::delivery) fn wait_in_lines(
-        &mut self,
-        local: &mut Local,
-        client: ClientId,
-        mut queues: Vec<QueueId>,
-        deadline: UnixMillis,
-        pattern: PatternWait,
-        out: &mut Effects,
-    ) -> WaiterKey {
-        queues.sort_unstable();
-        queues.dedup();
-        let (with, lease, queues) = (pattern.with, pattern.lease, queues.into_boxed_slice());
-        let continuation = Continuation::Pattern(pattern);
-        let reservation = local.store.grant(charge_for(&local.store, &queues, &continuation));
-        let continuation = Some(Box::new(continuation));
-        let waiter = Waiter {
-            client,
-            queues,
-            deadline,
-            with,
-            batch_size: 1,
-            lease,
-            polls: None,
-            continuation,
-            reservation,
-        };
-        self.join_lines(local, waiter, out)
-    }
-
-    /// Adds a blocked pattern worker to one more line, and returns true. If the worker is already in too many lines and
-    /// the queue has no deliverable job, makes the worker fetch again soon instead, and returns false.
-    pub(in crate::engine::delivery) fn join_another_line(
-        &mut self,
-        local: &mut Local,
-        key: WaiterKey,
-        queue_id: QueueId,
-        out: &mut Effects,
-    ) -> bool {
-        debug_assert!(!self.waiters.is_in_line(key, queue_id), "a client joins each line once");
-        let waiter = self.waiters.slots[key.slot as usize].waiter.as_mut().expect("the client waits");
-        let queue = local.store.queues.open(queue_id, local.store.now);
-        if waiter.queues.len() >= MAX_LINES && !queue.has_next() {
-            waiter.deadline = waiter.deadline.min(local.store.now + RESCAN_DELAY);
-            local.rt.blocked.insert_until(waiter.client, WaitsFor::Job(key.slot), waiter.deadline);
-            local.store.agenda.work_by(waiter.deadline);
-            return false;
+        set_timer(local, &fetch, key, fetch.deadline);
+        if let Some(request_id) = request {
+            self.asking.askers.insert(key, Awaited::AllReports(request_id));
         }
-        queue.line.join(key, false);
-        // Insert the queue so that the list stays sorted.
-        let (before, after) =
-            waiter.queues.split_at(waiter.queues.partition_point(|other| *other < queue_id));
-        waiter.queues = [before, &[queue_id], after].concat().into();
-        local.store.memory.extend(&mut waiter.reservation, LINE_ENTRY_BYTES);
         if !local.nodes.is_alone() {
-            self.keep_asking_rc1_nodes(local, queue_id, out);
-            local.store.agenda.mark_ready(queue_id);
+            self.watch_for_blocked(local, key.slot, out);
         }
-        true
+        Ok(())
     }
 
-    /// Registers a waiter, adds it to the lines of its queues, and starts looking for jobs on other nodes.
-    pub(super) fn join_lines(&mut self, local: &mut Local, waiter: Waiter, out: &mut Effects) -> WaiterKey {
-        let (queues, deadline, is_poll) = (waiter.queues.clone(), waiter.deadline, waiter.polls.is_some());
-        let client = waiter.client;
-        let key = self.waiters.insert(waiter);
-        local.rt.blocked.insert_until(client, WaitsFor::Job(key.slot), deadline);
-        local.store.agenda.work_by(deadline);
-        for queue_id in queues {
-            local.store.queues.open(queue_id, local.store.now).line.join(key, is_poll);
-            if !local.nodes.is_alone() && !is_poll {
-                self.keep_asking_rc1_nodes(local, queue_id, out);
-                local.store.agenda.mark_ready(queue_id);
-            }
-        }
-        if is_poll {
-            self.poll_next(local, key, out);
-        }
+    /// Lets a client wait in no line. Its fetch runs again at `until` at the latest.
+    pub(super) fn suspend<'a>(
+        &mut self,
+        local: &mut Local,
+        fetch: Fetch,
+        sources: &impl Sources<'a>,
+        until: UnixMillis,
+    ) -> WaiterKey {
+        let (reservation, sources) = (local.store.grant(charge_for(&local.store, sources())), owned(sources));
+        let key = self.waiters.insert(|_| Waiter {
+            fetch,
+            lines: Box::default(),
+            sources,
+            is_blocked: false,
+            reservation,
+        });
+        set_timer(local, &fetch, key, until);
         key
     }
 
-    /// Delivers a queue's jobs to the clients in its line, until it runs out of either.
+    /// Has a fetch run again after the next round of background work.
+    pub(super) fn retry_soon<'a>(&mut self, local: &mut Local, fetch: Fetch, sources: impl Sources<'a>) {
+        self.suspend(local, fetch, &sources, local.store.now + Millis(1));
+    }
+
+    /// Serves the clients that wait for a queue, until it runs out of jobs or of clients.
+    #[inline]
     pub(crate) fn serve_waiters(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        while let Some(queue) = local.store.queues.queue(queue_id).filter(|queue| queue.line.has_listeners())
-        {
-            let matches_pattern = queue.line.is_watched();
+        let Some(queue) = local.store.queues.queue(queue_id) else { return };
+        let (has_listeners, has_claims) = (queue.line.has_listeners(), queue.claimed() > 0);
+        if queue.line.matches_pattern {
+            update_indexes(&mut local.store, queue_id);
+        }
+        if has_claims {
+            self.resume_askers(local, Some(queue_id), out);
+        }
+        if has_listeners && local.rt.is_joining {
             // A node that has just started or stalled delivers nothing until it knows what it has missed.
-            if local.rt.is_joining {
-                if matches_pattern {
-                    local.store.queues.update_prefixes(queue_id, &local.store.jobs);
-                }
-                self.held_by_start_barrier.insert(queue_id);
-                return;
-            }
-            if !queue.has_next() || queue.has_groups() {
-                self.prepare_queue_head(local, queue_id, out);
-            }
-            let queue = local
-                .store
-                .queues
-                .queue_mut(queue_id)
-                .filter(|queue| !queue.line.is_empty() && queue.has_next());
-            let Some(key) = queue.and_then(|queue| queue.line.pop_entry()) else {
-                if matches_pattern && self.add_pattern_worker_to_line(local, queue_id, out) {
-                    continue;
-                }
-                return;
-            };
-            // Skip the entry of a client that has already left the line.
-            if !self.waiters.is_live(key) {
-                continue;
-            }
-            let waiter = self.unblock(local, key.slot);
-            // Beside a backlog, the worker has only waited for a permit or a vote.
-            let queue = local.store.queues.queue_mut(queue_id);
-            let drained = queue.filter(|queue| queue.len() as u64 <= u64::from(waiter.batch_size).max(1));
-            if let Some(traffic) = drained.and_then(|queue| queue.traffic.as_mut()) {
-                traffic.pulls.worker_has_waited();
-            }
-            let mark = out.rows_mark();
-            match local.store.queues.queue(queue_id).filter(|_| waiter.batch_size > 1) {
-                Some(queue) => {
-                    let share = batches::share(queue, waiter.batch_size, local.store.now);
-                    self.take_round_robin(local, &[queue_id], share, waiter.terms(), out);
-                }
-                None => _ = self.deliver_one(local, queue_id, 1, waiter.terms(), out),
-            }
-            let rows = out.rows_since(mark);
-            if rows.is_empty() {
-                // The next job is hidden from the client's pattern, or the store has set the jobs aside, for example
-                // because their bodies are in an unreadable segment file. The client's request goes on.
-                return match waiter.continuation {
-                    Some(_) => self.continue_request(local, waiter, out),
-                    None => _ = self.join_lines(local, waiter, out),
-                };
-            }
-            if waiter.queues.len() > 1 && !local.nodes.is_alone() {
-                expect_worker_back(local, &waiter.queues);
-                if waiter.polls.is_some() && waiter.batch_size > 1 {
-                    // A poll ends at the first queue with a job, so the later ones would never get their share of a COUNT.
-                    waiter.queues.iter().for_each(|queue_id| self.keep_watching(local, *queue_id, out));
-                }
-            }
-            out.reply(waiter.client, Reply::Jobs { rows, with: waiter.with });
+            self.held_by_start_barrier.insert(queue_id);
+        } else if has_listeners {
+            self.serve_blocked(local, queue_id, out);
         }
     }
 
-    /// Removes purged jobs from the front of a queue, and calls the votes on grouped jobs that its waiters need.
+    fn serve_blocked(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+        while let Some(service) = self.next_service(local, queue_id, out) {
+            let is_served = match service {
+                Service::Deliver(key) => self.deliver_to_blocked(local, queue_id, key, out),
+                Service::Wake(key) => self.wake(local, queue_id, key, out),
+            };
+            if !is_served {
+                return;
+            }
+        }
+    }
+
+    fn next_service(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) -> Option<Service> {
+        let queue = local.store.queues.queue(queue_id)?;
+        if !queue.has_next() || queue.has_groups() {
+            self.prepare_queue_head(local, queue_id, out);
+        }
+        let in_line = local.store.queues.queue_mut(queue_id)?.line.first(|key| self.waiters.is_live(key));
+        let queue = local.store.queues.queue(queue_id)?;
+        let by_pattern =
+            queue.line.matches_pattern.then(|| local.store.queues.first_prefix_waiter(queue_id)).flatten();
+        let is_first = |key: &WaiterKey| {
+            by_pattern.is_none_or(|(ticket, _)| {
+                self.waiters.in_slot(key.slot).is_some_and(|it| it.fetch.ticket <= ticket)
+            })
+        };
+        let by_pattern = by_pattern.map(|(_, key)| key);
+        if queue.has_unclaimed_job() {
+            let is_paused =
+                queue.traffic.as_ref().is_some_and(|traffic| local.store.now < traffic.wakes_none_until);
+            return in_line
+                .filter(|key| is_paused || is_first(key))
+                .map(Service::Deliver)
+                .or(by_pattern.map(Service::Wake));
+        }
+        // The votes and permits of local jobs are requested for the clients in the line, where they keep their order.
+        let lacks_jobs =
+            || queue.line.len() + queue.claimed() > queue.candidate_count().saturating_add(queue.incoming());
+        let in_line = in_line.filter(|_| !queue.suppliers().is_empty() && lacks_jobs());
+        let key = in_line.filter(is_first).or(by_pattern)?;
+        let peers = self.routing.peers(local);
+        let facts = self.facts_of(local, (queue_id, queue), peers);
+        let has_chance = if Some(key) == in_line { facts.remote > 0 } else { true }
+            && rules::unclaimed(facts) > 0
+            || queue.next_to_vote_on(1, 0).is_some() && Some(key) != in_line
+            || peers.may_pull_from_late(queue);
+        has_chance.then_some(Service::Wake(key))
+    }
+
+    /// Removes purged jobs from the front of a queue, and calls the votes on grouped jobs that the clients in its line need.
     fn prepare_queue_head(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         if local.store.queues.queue(queue_id).is_some_and(Queue::is_purging) {
             local.store.skip_purged(queue_id);
@@ -237,89 +219,106 @@ impl Delivery {
         }
     }
 
-    /// Removes the waiter in `slot` from the table and from all lines. The caller must reply or block the client again,
-    /// unless it has disconnected.
+    /// Replies to a client in a queue's line with jobs. Returns false if the store has set them aside instead, for example
+    /// because their bodies are in an unreadable segment file.
+    fn deliver_to_blocked(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        key: WaiterKey,
+        out: &mut Effects,
+    ) -> bool {
+        let fetch = self.waiters.in_slot(key.slot).expect("the client waits").fetch;
+        let (mark, terms) = (out.rows_mark(), Terms { lease: fetch.lease, prefix: None });
+        let mut wanted =
+            if fetch.count == 1 { 1 } else { share_of_blocked(&local.store, queue_id).min(fetch.count) };
+        while wanted > 0 && self.deliver_one(local, queue_id, wanted, terms, out) && !out.is_reply_full() {
+            wanted -= 1;
+        }
+        let rows = out.rows_since(mark);
+        if !rows.is_empty() {
+            self.unblock(local, key.slot);
+            out.reply(fetch.client, Reply::Jobs { rows, with: fetch.with });
+        }
+        !rows.is_empty()
+    }
+
+    /// Runs the fetch of a blocked client again. Returns false if the queue should wake no further client for now.
+    fn wake(&mut self, local: &mut Local, queue_id: QueueId, key: WaiterKey, out: &mut Effects) -> bool {
+        let now = local.store.now;
+        let traffic = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref());
+        let mut not_before = traffic.map_or(now, |traffic| traffic.wakes_none_until.max(now));
+        if not_before == now && (local.nodes.is_alone() || self.asking.may_resume()) {
+            let client =
+                self.resume(local, key.slot, Some(share_of_blocked(&local.store, queue_id)), out).client;
+            let slot = local.rt.blocked.waits_for(client).and_then(WaitsFor::job_slot);
+            let has_blocked =
+                slot.and_then(|slot| self.waiters.in_slot(slot)).is_some_and(|waiter| waiter.is_blocked);
+            update_indexes(&mut local.store, queue_id);
+            if !has_blocked {
+                return true;
+            }
+            // A parked queue wakes nobody, and a refused permit was the likely cause.
+            if local.store.queues.queue(queue_id).is_none_or(Queue::is_parked) {
+                return false;
+            }
+            not_before = now + WAKE_PAUSE;
+            local.store.queues.open(queue_id, now).traffic_mut(now).wakes_none_until = not_before;
+        }
+        self.review_queue_by(&mut local.store, queue_id, not_before);
+        false
+    }
+
+    /// Ends the wait of the client in `slot`, and runs its fetch again, for at most `share` jobs if that is given.
+    pub(super) fn resume(
+        &mut self,
+        local: &mut Local,
+        slot: u32,
+        share: Option<u64>,
+        out: &mut Effects,
+    ) -> Fetch {
+        let Waiter { mut fetch, lines, sources, .. } = self.unblock(local, slot);
+        fetch.wanted = share.map_or(fetch.wanted, |share| share.min(fetch.count));
+        let sources = match sources.is_empty() {
+            true => lines
+                .iter()
+                .map(|queue_id| Source::Queue(local.store.queues.name(*queue_id).into()))
+                .collect(),
+            false => sources,
+        };
+        self.run_listed(local, fetch, &Vec::from_iter(sources.iter().map(Source::as_ref)), out);
+        fetch
+    }
+
+    /// Removes the waiter in `slot` from all tables. The caller must reply or run its fetch again, unless the client has
+    /// disconnected.
     fn unblock(&mut self, local: &mut Local, slot: u32) -> Waiter {
         let mut waiter = self.waiters.remove(slot);
-        local.rt.blocked.remove(waiter.client);
-        if let Some(continuation) = waiter.continuation.as_deref() {
-            if let Some(gatherer) = self.waiters.gatherers.remove(slot) {
-                release_earmarks(local, &gatherer.shares);
-            }
-            if let Continuation::Pattern(pattern) = continuation {
-                self.patterns.leave(&mut local.store, pattern);
-            }
+        local.rt.blocked.remove(waiter.fetch.client);
+        if !waiter.is_blocked || waiter.fetch.first_request.is_some() {
+            waiter.fetch.is_answered = self.end_asking(local, slot);
         }
-        local.store.release(std::mem::take(&mut waiter.reservation));
-        for queue_id in &waiter.queues {
-            let queue = local.store.queues.queue_mut(*queue_id).expect("a queue with waiting clients stays");
-            queue.line.leave(waiter.polls.is_some(), |key| self.waiters.is_live(key));
-            // The client's request for a permit must be withdrawn, or another pattern worker must replace it in the line.
-            let needs_review = !queue.is_empty() && (queue.line.is_watched() || queue.limiter().is_some());
-            local.store.queues.watch_idle(*queue_id, local.store.now);
-            if needs_review || !local.nodes.is_alone() {
-                local.store.agenda.mark_ready(*queue_id);
-            }
+        let store = &mut local.store;
+        store.release(std::mem::take(&mut waiter.reservation));
+        waiter
+            .prefixes()
+            .for_each(|prefix| store.queues.remove_prefix_waiter(prefix, waiter.fetch.ticket, store.now));
+        for queue_id in &waiter.lines {
+            let queue = store.queues.queue_mut(*queue_id).expect("a queue with waiting clients stays");
+            queue.line.leave(|key| self.waiters.is_live(key));
+            note_change_of_line(store, *queue_id);
+            store.queues.watch_idle(*queue_id, store.now);
         }
         waiter
     }
 
-    /// Replies to a `NOHANG` client that no node has a job for it, if it still waits.
-    pub(in crate::engine::delivery) fn fail_poll(
-        &mut self,
-        local: &mut Local,
-        key: WaiterKey,
-        out: &mut Effects,
-    ) {
-        if self.waiters.is_live(key) {
-            let waiter = self.unblock(local, key.slot);
-            out.reply(waiter.client, Reply::NoJob);
-        }
-    }
-
-    /// Handles the timer of the waiter in `slot`. That is its deadline, unless it is a poll that waits for the end of a stall.
+    /// Handles the timer of the waiter in `slot`.
     pub(crate) fn time_out_waiter(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
-        let waiter = self.waiters.slots[slot as usize].waiter.as_ref().expect("the client waits");
-        if waiter.polls.is_some() && local.store.now < waiter.deadline {
-            let key = self.waiters.key_of(slot);
-            // Restore the timer, for the case that the next poll gets no answer.
-            self.waiters.wake_after(local, key, POLL_TIMEOUT);
-            return self.poll_next(local, key, out);
-        }
-        if waiter.queues.len() > 1 && waiter.polls.is_none() && !local.nodes.is_alone() {
-            // The worker will probably be back. Withdrawing its demand meanwhile would cost two messages for each limited
-            // queue whose jobs are parked on another node.
-            let is_limited =
-                |id: &QueueId| local.store.queues.queue(*id).is_some_and(|queue| queue.limiter().is_some());
-            expect_worker_back(local, &Vec::from_iter(waiter.queues.iter().copied().filter(is_limited)));
-        }
         self.note_missing_answers(local, slot);
-        self.end_wait(local, slot, out);
-    }
-
-    /// Ends the wait of the client in `slot` without a job, and continues its request.
-    pub(in crate::engine::delivery) fn end_wait(&mut self, local: &mut Local, slot: u32, out: &mut Effects) {
-        let waiter = self.unblock(local, slot);
-        self.continue_request(local, waiter, out);
-    }
-
-    /// Runs the [`Continuation`] of an unblocked client. Replies that there is no job if it has none.
-    fn continue_request(&mut self, local: &mut Local, waiter: Waiter, out: &mut Effects) {
-        let Waiter { client, with, lease, continuation, .. } = waiter;
-        match continuation.map(|continuation| *continuation) {
-            None => out.reply(client, Reply::NoJob),
-            Some(Continuation::Pattern(pattern)) => self.fetch_by_pattern(local, client, pattern, out),
-            Some(Continuation::Named { queues, count, wait, gathers_until }) => {
-                let options = FetchOptions { with, lease, count };
-                self.fetch(
-                    local,
-                    client,
-                    || queues.iter().map(|name| &**name),
-                    (wait, gathers_until),
-                    options,
-                    out,
-                );
-            }
+        if self.waiters.in_slot(slot).is_some_and(|waiter| waiter.sources.is_empty()) {
+            out.reply(self.unblock(local, slot).fetch.client, Reply::NoJob);
+        } else {
+            self.resume(local, slot, None, out);
         }
     }
 
@@ -328,23 +327,58 @@ impl Delivery {
         self.unblock(local, slot);
     }
 
-    /// Refuses all blocked clients because this node is leaving, so that they connect to another node.
+    /// Refuses all waiting clients because this node is leaving, so that they connect to another node.
     pub(in crate::engine::delivery) fn redirect_waiters(&mut self, local: &mut Local, out: &mut Effects) {
-        for slot in 0..self.waiters.slots.len() as u32 {
-            if self.waiters.slots[slot as usize].waiter.is_some() {
-                let waiter = self.unblock(local, slot);
-                out.reply(waiter.client, Reply::Refused(Refusal::Leaving));
+        for slot in 0..self.waiters.slots() {
+            if self.waiters.in_slot(slot).is_some() {
+                out.reply(self.unblock(local, slot).fetch.client, Reply::Refused(Refusal::Leaving));
             }
         }
     }
 }
 
-/// Tells each of a worker's queues that the worker will be back, for example because it has left with a job.
-fn expect_worker_back(local: &mut Local, queues: &[QueueId]) {
-    let now = local.store.now;
-    for queue_id in queues {
-        if let Some(queue) = local.store.queues.queue_mut(*queue_id) {
-            queue.traffic_mut(now).demand.expect_worker_back(now);
-        }
+fn owned<'a>(sources: &impl Sources<'a>) -> OwnedSources {
+    sources().map(Source::to_owned).collect()
+}
+
+fn set_timer(local: &mut Local, fetch: &Fetch, key: WaiterKey, at: UnixMillis) {
+    local.rt.blocked.insert_until(fetch.client, WaitsFor::Job(key.slot), at);
+    local.store.agenda.work_by(at);
+}
+
+/// Has a queue reviewed whose jobs are held. Its requests for permits and its supply depend on the length of its line.
+fn note_change_of_line(store: &mut Store, queue_id: QueueId) {
+    if store.queues.queue(queue_id).is_some_and(|queue| !queue.is_empty() || !queue.suppliers().is_empty()) {
+        store.agenda.mark_ready(queue_id);
+    }
+}
+
+/// Updates a queue's entries in the indexes of patterns.
+fn update_indexes(store: &mut Store, queue_id: QueueId) {
+    if let Some(queue) = store.queues.queue_mut(queue_id).filter(|queue| queue.limiter().is_some()) {
+        let jobs = queue.obtainable_count();
+        // `apply_limits` follows, and sets the timer.
+        queue.limiter_mut().into_iter().for_each(|limiter| _ = limiter.review_rest(jobs, store.now));
+    }
+    store.queues.update_prefixes(queue_id, &store.jobs);
+}
+
+/// Returns how many jobs of a queue one of its blocked clients may take. The jobs of other nodes are divided equally among them.
+/// A job that is added on this node wakes one client with one job, as in Disque 1.0-rc1.
+fn share_of_blocked(store: &Store, queue_id: QueueId) -> u64 {
+    let is_remote = |queue: &&Queue| {
+        !queue.suppliers().is_empty()
+            || queue.traffic.as_ref().is_some_and(|traffic| traffic.is_importing(store.now))
+    };
+    let Some(queue) = store.queues.queue(queue_id).filter(is_remote) else { return 1 };
+    let clients = store.queues.blocked(queue_id, queue, &store.jobs).max(1);
+    queue.obtainable_count().saturating_sub(queue.claimed()).div_ceil(clients).max(1).into()
+}
+
+/// Whether a source has a job whose permit another node may grant at once.
+fn lacks_only_permit(local: &Local, source: Source<&[u8]>) -> bool {
+    match source.prefix() {
+        Some(prefix) => local.store.queues.with_jobs(prefix).any(|queue_id| awaits_permit(local, queue_id)),
+        None => local.store.queues.find(source.text()).is_some_and(|queue_id| awaits_permit(local, queue_id)),
     }
 }

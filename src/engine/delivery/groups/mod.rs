@@ -121,6 +121,14 @@ impl Delivery {
             {
                 queue.follow_group(group, &local.store.jobs);
                 local.store.signal(group.queue);
+            } else if local
+                .store
+                .queues
+                .slot(group.queue.0 as usize)
+                .is_some_and(|(_, queue)| !queue.suppliers().is_empty())
+            {
+                // The end of the job may have released a held one at another node.
+                local.store.signal(group.queue);
             }
         }
     }

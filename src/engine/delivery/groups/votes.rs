@@ -76,8 +76,8 @@ impl Delivery {
         }
     }
 
-    /// Calls votes until a queue has a vote for each of its earmarks, and `ahead` more.
-    pub(in crate::engine::delivery) fn call_votes_for_earmarks(
+    /// Calls votes until a queue has a vote for each claimed job, and `ahead` more.
+    pub(in crate::engine::delivery) fn call_votes_for_claims(
         &mut self,
         local: &mut Local,
         queue_id: QueueId,

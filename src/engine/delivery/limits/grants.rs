@@ -113,7 +113,7 @@ impl Delivery {
         }
         grants.into_iter().for_each(|grant| self.send_permits(local, queue_id, grant, out));
         if let Some(at) = review_at {
-            self.review_limits_by(&mut local.store, queue_id, at.max(now + Millis(1)));
+            self.review_queue_by(&mut local.store, queue_id, at.max(now + Millis(1)));
         }
     }
 
@@ -124,7 +124,7 @@ impl Delivery {
         let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else { return };
         limiter.allocator.resign(now - SHARE_GROWTH_DELAY);
         if limiter.allocator.has_accounts() {
-            self.review_limits_by(store, queue_id, now + SHARE_GROWTH_DELAY);
+            self.review_queue_by(store, queue_id, now + SHARE_GROWTH_DELAY);
         }
     }
 
@@ -140,7 +140,7 @@ impl Delivery {
             return requests::on_permits_received(&mut local.store, queue_id, grant);
         }
         let Given { node, round, total } = grant;
-        self.send_match(local, node, queue_id, Matching::Permits { round, total }, out);
+        self.routing.send_match(local, node, queue_id, Matching::Permits { round, total }, out);
     }
 }
 

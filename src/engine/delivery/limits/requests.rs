@@ -32,13 +32,12 @@ impl Delivery {
         let (now, me) = (local.store.now, local.nodes.me());
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
-        let is_for_earmarks = |queue: &Queue| queue.earmarks() > 0 && queue.line.len() + extra_clients == 0;
+        let is_for_claims = |queue: &Queue| queue.claimed() > 0 && queue.line.len() + extra_clients == 0;
         let may_try = coordinator != me
-            && local.store.queues.queue(queue_id).is_some_and(is_for_earmarks)
+            && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
             && may_withdraw(local, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let (jobs, clients) =
-            (queue.transferable_count() as u32, queue.line.len() + queue.earmarks() + extra_clients);
+        let (jobs, clients) = (queue.obtainable_count(), queue.line.len() + queue.claimed() + extra_clients);
         let Some(limiter) = queue.limiter_mut() else { return };
         let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.
@@ -57,7 +56,7 @@ impl Delivery {
             .map(|at| if at > now { at } else { now + ASK_AGAIN });
         let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
         if let Some(at) = [rests_until, repeat_at, lease_check_at].into_iter().flatten().min() {
-            self.review_limits_by(&mut local.store, queue_id, at);
+            self.review_queue_by(&mut local.store, queue_id, at);
         }
         if let Some(request) = request {
             self.send_permit_request(local, coordinator, queue_id, request, out);
@@ -100,7 +99,7 @@ impl Delivery {
                 out,
             );
         }
-        self.send_match(
+        self.routing.send_match(
             local,
             coordinator,
             queue_id,
@@ -135,7 +134,7 @@ impl Delivery {
 /// Takes the permits of a grant, and has the queue's blocked clients served at the end of the step.
 pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
     if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
-        limiter.take(grant);
+        limiter.take(grant, store.now);
         store.agenda.mark_ready(queue_id);
     }
 }

@@ -1,76 +1,57 @@
-//! Routing: moves queued jobs to the nodes at which workers wait (docs/internals/protocol/routing.md, "Routing").
+//! Routing: moves queued jobs to the nodes at which workers fetch (docs/internals/protocol/routing.md).
 //!
-//! Each queue has a coordinator (`local/coordinators.rs`). Nodes report to it their supply and their demand. The
-//! coordinator matches the two, and calls on the supplier to transfer the jobs directly to the other node.
+//! A node *watches* the queues and prefixes that its workers fetch from. Each other node *reports* its *supply* of those, and is
+//! a *supplier* while it has jobs. A job moves only when a fetch *pulls* it.
+//!
+//! | Message | Rows | From |
+//! | --- | --- | --- |
+//! | WANTJOBS | watch, pull, or decline an offer | the node of the worker |
+//! | HAVEJOBS | the supply, and how many pulled jobs are missing | the supplier |
 //!
 //! Read the files in this order:
 //!
-//! 1. `matching.rs`: reports, matches and calls. It serves workers that block.
-//! 2. `transfer.rs`: sends and counts the jobs.
-//! 3. `polls.rs`: serves `GETJOB NOHANG`.
-//! 4. `watching.rs` and `pulling.rs`: serve workers that never block, because they always find a local job.
-//! 5. `reviews.rs`: repeats reports on a timer, and after the cluster has changed. `repeats.rs` batches those of limited
-//!    queues.
-//! 6. `bypass.rs`: does without a coordinator that stalls, and without any during a partial partition.
-//! 7. `rc1.rs`: the protocol of nodes that are too old to support coordinators.
+//! 1. `watching.rs`: watches, and receives the reports.
+//! 2. `reporting.rs`: sends the reports. `interests.rs` lists who watches what.
+//! 3. `pulling.rs`: pulls for a fetch. `transfer.rs` answers a pull with jobs.
+//! 4. `outbox.rs`: sends one message per node and step, and tracks the answers.
+//! 5. `earlier.rs` and `rc1.rs`: the protocols of 0.12.0 and of Disque 1.0-rc1.
 //!
-//! `rules.rs` has their decisions on how many jobs to request and to send, as pure functions.
+//! `rules.rs` has their decisions, as pure functions.
 //!
-//! Invariants:
-//!
-//! * The coordinator's directory is soft state. Nodes repeat their reports, so a lost message or a new coordinator only
-//!   delays jobs.
-//! * A [`Matching`] message from this node to itself is queued, and handled before the step ends.
-//! * A queue has an entry in `Delivery::queue_reviews` exactly if its `Traffic::ask_at` is set, and with that time.
+//! Invariant: all state is soft. A watch is renewed while workers fetch, and each renewal repeats the reports, so a lost message
+//! only delays jobs.
 
-mod bypass;
-mod matching;
-pub(super) mod polls;
+pub(super) mod earlier;
+mod interests;
+mod outbox;
 pub(super) mod pulling;
 pub(super) mod rc1;
-mod repeats;
-mod reviews;
+mod reporting;
 mod rules;
 mod transfer;
-pub(super) mod watching;
+mod watching;
 
-use crate::bus::Matching;
-use crate::engine::runtime::QueueId;
+use super::Delivery;
+use crate::engine::api::Effects;
+use crate::engine::local::Local;
+use crate::engine::store::Queue;
+use crate::engine::store::queue::suppliers::Supplier;
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
-use repeats::Repeats;
+
+/// For how many round trips a pull brings jobs, so that quick workers spend little of their time waiting for pulls.
+const ROUND_TRIPS_PER_PULL: u64 = 8;
+const MAX_PULL_PERIOD: Millis = Millis(100);
 
 /// The routing state that all queues share. Each queue has its own state in its `Traffic`.
 #[derive(Debug, Default)]
 pub(crate) struct Routing {
-    /// The moving average of the time from a request for jobs to the arrival of a job.
-    fetch_time: Millis,
-    messages_to_self: Vec<MessageToSelf>,
+    outbox: outbox::Outbox,
+    watching: watching::Watching,
+    reporting: reporting::Reporting,
+    directory: earlier::Directory,
+    /// The peers at the last change of the cluster.
+    last_peers: NodeSet,
     pub(super) totals: TransferTotals,
-    /// The next slot of the queue table in the scan that reports to new coordinators, if that scan is running.
-    coordinator_scan: Option<usize>,
-    reminder_scan: Option<ReminderScan>,
-    repeats: Repeats,
-    /// The moving average of the time from a PULL to its answer, in quarters of a millisecond.
-    pull_quarters: u64,
-    /// The nodes that have left a PULL unanswered. No worker waits for them until they report their supply.
-    silent: NodeSet,
-    /// The nodes that have done so lately, and until when no worker waits for them even if they answer.
-    slow: (NodeSet, UnixMillis),
-}
-
-/// A message between this node and the coordinator of a queue, where the coordinator is this node.
-#[derive(Debug)]
-struct MessageToSelf {
-    queue_id: QueueId,
-    message: Matching,
-}
-
-/// A running scan of the queue table that repeats each queue's supply and demand, which other nodes may have missed.
-#[derive(Clone, Copy, Debug)]
-struct ReminderScan {
-    /// The members that have become reachable, and do not know which workers wait here.
-    returned: NodeSet,
-    next_slot: usize,
 }
 
 /// Routing statistics since the node started.
@@ -84,48 +65,91 @@ pub(crate) struct TransferTotals {
     pub(crate) messages: u64,
 }
 
+/// The nodes from which a fetch can get jobs.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Peers {
+    all: NodeSet,
+    /// Those that answer quickly enough for a worker to wait for them. The others are *late*.
+    prompt: NodeSet,
+    /// The late ones that owe this node no answer. Each may be sent one pull, for which no worker waits.
+    idle_late: NodeSet,
+    /// For how long the jobs of one pull should keep the workers busy.
+    pull_period: Millis,
+}
+
+impl Peers {
+    pub(super) fn is_prompt(self, node: NodeIndex) -> bool {
+        self.prompt.contains(node)
+    }
+
+    pub(super) fn are_all_prompt(self) -> bool {
+        self.prompt == self.all
+    }
+
+    /// Returns the prompt nodes from which a pull may bring a job.
+    pub(super) fn suppliers(self, queue: &Queue) -> impl Iterator<Item = &Supplier> {
+        suppliers_among(queue, self.prompt)
+    }
+
+    /// Returns how many jobs of a queue the local workers will take before a later pull is needed.
+    pub(super) fn jobs_ahead(self, queue: &Queue, now: UnixMillis) -> u32 {
+        queue.traffic.as_ref().map_or(0, |traffic| traffic.taken.within(self.pull_period, now))
+    }
+}
+
+fn suppliers_among(queue: &Queue, nodes: NodeSet) -> impl Iterator<Item = &Supplier> {
+    let is_useful =
+        move |supplier: &&Supplier| nodes.contains(supplier.node) && supplier.jobs(queue.acknowledged()) > 0;
+    queue.suppliers().iter().filter(is_useful)
+}
+
 impl Routing {
+    pub(super) fn peers(&self, local: &Local) -> Peers {
+        let all = if local.nodes.is_leaving() { NodeSet::EMPTY } else { local.coordinators.peers() };
+        let prompt =
+            all.without(local.nodes.passed_over_peers(local.store.now)).without(self.overdue_peers(local));
+        let period = Millis(ROUND_TRIPS_PER_PULL * local.nodes.longest_distance().0);
+        let idle_late = all.without(prompt).without(self.outbox.with_open_request(u64::MAX));
+        Peers { all, prompt, idle_late, pull_period: period.clamp(reporting::HEAD_START, MAX_PULL_PERIOD) }
+    }
+
+    /// Begins all watches anew, and has the peers do so that may have missed reports of this node.
+    pub(super) fn expect_lost_messages(
+        &mut self,
+        local: &mut Local,
+        returned: Option<NodeIndex>,
+        out: &mut Effects,
+    ) {
+        let peers = local.coordinators.peers();
+        let new = peers.without(std::mem::replace(&mut self.last_peers, peers));
+        self.announce_loss(local, returned.map_or(new, |node| new.union(NodeSet::only(node))), out);
+        self.outbox.forget_requests();
+        if local.nodes.earlier_members().is_empty() {
+            self.directory.clear();
+        }
+        let now = local.store.now;
+        self.watch_anew(&mut local.store, now);
+    }
+
     /// Drops the state that refers to queues, after all queues were deleted.
-    pub(super) fn forget_queues(&mut self) {
-        self.messages_to_self.clear();
-        self.coordinator_scan = None;
-        self.repeats = Repeats::default();
-    }
-
-    /// Returns when the next batch of repeated reports is due.
-    pub(super) fn repeats_at(&self) -> Option<UnixMillis> {
-        self.repeats.send_at
-    }
-
-    /// Whether a scan is running.
-    pub(super) fn has_work(&self) -> bool {
-        self.coordinator_scan.is_some() || self.reminder_scan.is_some()
-    }
-
-    /// Adds the time that a requested job took to arrive to the moving average.
-    fn note_fetch(&mut self, duration: Millis) {
-        // The new sample has a weight of a quarter.
-        self.fetch_time = Millis((3 * self.fetch_time.0 + duration.0) / 4);
-    }
-
-    pub(super) fn has_messages_to_self(&self) -> bool {
-        !self.messages_to_self.is_empty()
-    }
-
-    /// Restarts the scan that reports to new coordinators. A node without peers needs none.
-    pub(super) fn schedule_coordinator_scan(&mut self, has_peers: bool) {
-        self.coordinator_scan = has_peers.then_some(0);
-    }
-
-    /// Restarts the reminder scan, because `nodes` have become reachable.
-    pub(super) fn schedule_reminders(&mut self, nodes: NodeSet) {
-        let returned = self.reminder_scan.map_or(nodes, |scan| scan.returned.union(nodes));
-        self.reminder_scan = Some(ReminderScan { returned, next_slot: 0 });
+    pub(super) fn forget_queues(&mut self, local: &mut Local, out: &mut Effects) {
+        self.reporting.forget_queues();
+        self.announce_loss(local, local.coordinators.peers(), out);
     }
 
     pub(super) fn forget_node(&mut self, node: NodeIndex) {
-        if let Some(scan) = &mut self.reminder_scan {
-            scan.returned.remove(node);
-        }
+        self.reporting.forget_node(node);
+        self.last_peers.remove(node);
+    }
+
+    pub(super) fn next_deadline(&self, now: UnixMillis) -> Option<UnixMillis> {
+        self.watching.next_deadline().into_iter().chain(self.reporting.next_deadline(now)).min()
+    }
+}
+
+impl Delivery {
+    pub(super) fn do_routing_work(&mut self, local: &mut Local, out: &mut Effects) {
+        self.renew_due_watches(local, out);
+        self.continue_reporting(local);
     }
 }

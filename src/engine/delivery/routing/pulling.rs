@@ -1,232 +1,262 @@
-//! Pulls jobs from nodes without workers, for local workers that never block.
+//! Pulls the jobs of other nodes that a fetch lacks, or that come before those of this node.
 //!
-//! A busy worker waits only for jobs that come before those of its own node (`watching.rs`). Beside a local backlog, the equal
-//! jobs of a node without workers could therefore starve. So the worker's node pulls periodically, and only nodes without workers
-//! answer with jobs. `store/queue/pulls.rs` decides when.
-//!
-//! No worker waits for a slow node, or for one before protocol level 2. Those are sent NEEDJOBS instead, also for the queues that
-//! workers pass over.
+//! Jobs move only when a worker asks. Sent ahead, they would wait beside a worker that has begun a long job, or has left. Quick
+//! workers would then spend most of their time waiting, so their pulls also *prefetch* the jobs of a few round trips.
 
-use super::rules::{self, PeriodicPull};
-use super::watching::watchable_nodes;
-use crate::bus::MAX_JOBS;
-use crate::bus::pulls::Pull;
-use crate::engine::api::Effects;
+use super::rules::{self, Head, Precedence};
+use super::{Peers, Routing, suppliers_among};
+use crate::bus::routing::{Availability, Pull, Request, Want};
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
-use crate::engine::replication::ownership::transfer;
-use crate::engine::runtime::{Bulk, QueueId};
-use crate::engine::store::queue::pulls;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME};
 use crate::engine::store::{Queue, Store};
-use crate::types::{NodeIndex, NodeSet, UnixMillis};
+use crate::engine::timeouts::LAG_TIMEOUT;
+use crate::types::{NodeIndex, NodeSet};
+
+/// The most jobs of one queue that are prefetched, and the most queues of a pattern.
+const MAX_PREFETCHED_JOBS: u32 = 1000;
+const MAX_PREFETCHED_QUEUES: u32 = 32;
+/// How many jobs are pulled from a late node. They must last until its next answer.
+const JOBS_FROM_LATE_NODE: u32 = 16;
+
+/// The pulls that a fetch waits for.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine::delivery) struct Pulled {
+    /// The queue's total of pulled jobs, up to the last of them.
+    total: u64,
+    /// Whether any job will do, and not only one that comes before the local ones.
+    takes_any: bool,
+}
+
+impl Pulled {
+    /// Whether a fetch that wants so many jobs of the queue must still wait.
+    pub(in crate::engine::delivery) fn is_awaited(self, queue: &Queue, jobs: u32) -> bool {
+        let is_open = queue.traffic.as_ref().is_some_and(|traffic| traffic.suppliers.settled < self.total);
+        is_open && jobs > 0 && !(self.takes_any && queue.candidate_count() >= jobs)
+    }
+}
+
+impl Peers {
+    pub(in crate::engine::delivery) fn has_late_supplier(self, local: &Local, queue_id: QueueId) -> bool {
+        let suppliers = local.store.queues.queue(queue_id).map_or(&[][..], Queue::suppliers);
+        suppliers.iter().any(|supplier| !self.is_prompt(supplier.node))
+    }
+
+    /// Whether a fetch would pull from a late node because a queue has no job here.
+    pub(in crate::engine::delivery) fn may_pull_from_late(self, queue: &Queue) -> bool {
+        queue.candidate_count() == 0
+            && !queue.is_parked()
+            && suppliers_among(queue, self.idle_late).next().is_some()
+    }
+}
+
+impl Routing {
+    /// Drops a queue's outdated reports and pulls, and pulls from the late nodes, before a fetch considers it.
+    pub(in crate::engine::delivery) fn review_suppliers(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        peers: &mut Peers,
+    ) {
+        let has_news = |queue: &&mut Queue| !queue.suppliers().is_empty() || queue.incoming() > 0;
+        let (now, timeout) = (local.store.now, local.nodes.answer_timeout());
+        let Some(queue) = local.store.queues.queue_mut(queue_id).filter(has_news) else { return };
+        let suppliers = &mut queue.traffic_mut(now).suppliers;
+        suppliers.retain(|supplier| {
+            peers.all.contains(supplier.node) && now.since(supplier.reported_at) < WATCH_LIFETIME
+        });
+        if suppliers.incoming() > 0 && suppliers.pulled_at + timeout <= now {
+            local.nodes.note_late(suppliers.give_up(), now);
+            *peers = self.peers(local);
+        }
+        let queue = local.store.queues.queue(queue_id).expect("it was found above");
+        let is_wanted = |supplier: &&Supplier| {
+            !queue.is_parked() && precedence_of(&local.store, queue, supplier, 1) != Precedence::Later
+        };
+        let node = suppliers_among(queue, peers.idle_late).find(is_wanted).map(|supplier| supplier.node);
+        if let Some(node) = node {
+            let extra = if may_prefetch(&local.store, queue) { JOBS_FROM_LATE_NODE - 1 } else { 0 };
+            self.pull(&mut local.store, queue_id, node, Pull { needed: 1, extra, ..Pull::default() }, *peers);
+            local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.settle(node, 1 + extra);
+            self.outbox.expect_answer(node);
+            peers.idle_late.remove(node);
+        }
+    }
+
+    /// Forgets what the late nodes have reported about a queue, so that it leaves the indexes. They report it again soon.
+    pub(in crate::engine::delivery) fn forget_late_suppliers(
+        &mut self,
+        store: &mut Store,
+        queue_id: QueueId,
+        peers: Peers,
+    ) {
+        let suppliers = &mut store.queues.open(queue_id, store.now).traffic_mut(store.now).suppliers;
+        suppliers.retain(|supplier| peers.is_prompt(supplier.node));
+        self.watch_anew(store, store.now + LAG_TIMEOUT);
+    }
+
+    /// Pulls what a claim on `jobs` jobs lacks. The first pull of a fetch also asks for the jobs that no claim covers, since the
+    /// supplier may have more than it has reported. Returns what the fetch must wait for.
+    pub(in crate::engine::delivery) fn pull_for(
+        &mut self,
+        local: &mut Local,
+        (queue_id, jobs): (QueueId, u32),
+        unfilled: &mut u32,
+        peers: Peers,
+    ) -> Option<Pulled> {
+        let store = &mut local.store;
+        let queue = store.queues.queue(queue_id)?;
+        let (claimed, here, incoming) = (queue.claimed(), queue.candidate_count(), queue.incoming());
+        let ahead = if may_prefetch(store, queue) {
+            peers.jobs_ahead(queue, store.now).min(MAX_PREFETCHED_JOBS)
+        } else {
+            0
+        };
+        let mut extra = if incoming == 0 { ahead } else { 0 };
+        let takes_any = here < claimed;
+        if takes_any {
+            let mut lacking = (claimed - here).saturating_sub(incoming);
+            while lacking > 0
+                && let Some(supplier) = best_supplier(store, queue_id, peers)
+            {
+                // Nobody knows which of the held jobs an acknowledgement has released, so all their nodes are asked.
+                let needed = if supplier.supply.availability == Availability::Ready {
+                    lacking.min(supplier.supply.jobs)
+                } else {
+                    0
+                };
+                lacking -= needed;
+                let beyond = if lacking == 0 { std::mem::take(unfilled) } else { 0 };
+                let pull = Pull {
+                    needed: needed.max(1) + beyond,
+                    extra: std::mem::take(&mut extra),
+                    ..Pull::default()
+                };
+                self.pull(store, queue_id, supplier.node, pull, peers);
+            }
+        } else {
+            let (node, pull, is_awaited) = pull_beside_local_jobs(store, queue, (jobs, extra), peers)?;
+            self.pull(store, queue_id, node, pull, peers);
+            is_awaited.then_some(())?;
+        }
+        let suppliers = &store.queues.queue(queue_id)?.traffic.as_ref()?.suppliers;
+        (suppliers.incoming() > 0).then_some(Pulled { total: suppliers.pulled, takes_any })
+    }
+
+    fn pull(&mut self, store: &mut Store, queue_id: QueueId, node: NodeIndex, pull: Pull, peers: Peers) {
+        let (now, queue) = (store.now, store.queues.open(queue_id, store.now));
+        let is_last = queue
+            .suppliers()
+            .iter()
+            .any(|supplier| supplier.node == node && supplier.supply.jobs == pull.jobs());
+        let (counts, traffic) = ((queue.acknowledged(), queue.jobs_out()), queue.traffic_mut(now));
+        traffic.suppliers.note_pull(node, pull.jobs(), counts, now);
+        if pull.extra > 0 {
+            traffic.watchers.keeps_until = now + peers.pull_period;
+        }
+        let name = store.queues.name(queue_id).into();
+        self.outbox.request(node, Request { name, want: Want::Jobs(Pull { is_last, ..pull }) });
+    }
+}
 
 impl Delivery {
-    /// Makes the periodic pull of a queue, and renews its watch if that is due. Workers may wait for the answers of the nodes in
-    /// `awaited`.
-    #[cold]
-    pub(in crate::engine::delivery) fn pull(
+    /// Pulls a job for each of the next queues of a pattern that has none here, if its workers are quick.
+    pub(in crate::engine::delivery) fn prefetch_by_pattern(
         &mut self,
         local: &mut Local,
-        queue_id: QueueId,
-        awaited: NodeSet,
-        out: &mut Effects,
+        prefix: &[u8],
+        peers: Peers,
     ) {
-        let (now, watchable) = (local.store.now, watchable_nodes(local));
-        let Some(extra) = self.pull_from_unawaited_nodes(local, queue_id, out) else { return };
-        let suppliers = &mut local.store.queues.open(queue_id, now).traffic_mut(now).suppliers;
-        let (nodes, is_first) = match suppliers.is_renewal_due(watchable, now) {
-            true => (watchable, suppliers.renew(watchable, now)),
-            false => (watchable.intersection(suppliers.nodes()), false),
+        let store = &mut local.store;
+        let ahead =
+            self.patterns.get(prefix).taken.within(peers.pull_period, store.now).min(MAX_PREFETCHED_QUEUES);
+        let is_remote = |queue_id: &QueueId| {
+            store.queues.queue(*queue_id).is_some_and(|queue| {
+                queue.is_empty()
+                    && queue.incoming() == 0
+                    && queue.limiter().is_none()
+                    && may_prefetch(store, queue)
+            })
         };
-        let pull = Pull { extra, min_priority: i64::MIN, is_first, ..Pull::default() };
-        self.send_pull(local, queue_id, nodes.without(awaited), pull, out);
-        self.send_pull(local, queue_id, nodes.intersection(awaited), Pull { is_awaited: true, ..pull }, out);
-    }
-
-    /// Begins a periodic pull, and sends it to the nodes for which no worker waits. Returns the result of [`begin_pull`].
-    fn pull_from_unawaited_nodes(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        out: &mut Effects,
-    ) -> Option<u32> {
-        let peers = local.coordinators.peers();
-        let count = begin_pull(local, queue_id, peers)?;
-        let unawaited =
-            peers.without(self.routing.prompt_nodes(local)).intersection(local.nodes.current_members());
-        self.send_need_jobs(local, unawaited, queue_id, count, out);
-        Some(count)
-    }
-
-    /// Pulls up to `most` jobs from one node, without watching the queue. Returns how many it has requested.
-    fn pull_once(
-        &mut self,
-        local: &mut Local,
-        nodes: NodeSet,
-        queue_id: QueueId,
-        most: u32,
-        out: &mut Effects,
-    ) -> u32 {
-        let Some(count) = begin_pull(local, queue_id, nodes).map(|count| count.min(most)) else { return 0 };
-        self.send_need_jobs(local, nodes.intersection(local.nodes.current_members()), queue_id, count, out);
-        count
-    }
-
-    /// Pulls from slow nodes and renews the watches, as far as that is due, for those queues of a request that have no job
-    /// for a worker here. Call this after the worker has got a job from another of its queues, and so has not blocked.
-    #[inline(never)]
-    pub(in crate::engine::delivery) fn pull_for_dry_queues<'a>(
-        &mut self,
-        local: &mut Local,
-        names: impl Iterator<Item = &'a [u8]>,
-        out: &mut Effects,
-    ) {
-        for name in names {
-            let Some(queue_id) = dry_queue(&mut local.store, name) else { continue };
-            let now = local.store.now;
-            if local.store.queues.open(queue_id, now).traffic_mut(now).pulls.is_due(now)
-                && self.pull_from_unawaited_nodes(local, queue_id, out).is_some()
-            {
-                self.keep_watching(local, queue_id, out);
+        for queue_id in Vec::from_iter(store.queues.with_jobs(prefix).take(ahead as usize).filter(is_remote))
+        {
+            if let Some(supplier) = best_supplier(store, queue_id, peers) {
+                self.routing.pull(
+                    store,
+                    queue_id,
+                    supplier.node,
+                    Pull { extra: 1, ..Pull::default() },
+                    peers,
+                );
             }
         }
     }
+}
 
-    /// Pulls from `node` for those of the named queues that have no job for a worker here. This serves workers that fetch by a pattern
-    /// and do not wait for these queues. Busy workers have an `allowance` of jobs, which goes to the first queues. Returns how
-    /// many jobs were requested.
-    pub(in crate::engine::delivery) fn pull_from(
-        &mut self,
-        local: &mut Local,
-        node: NodeIndex,
-        names: &[Box<[u8]>],
-        allowance: Option<u32>,
-        out: &mut Effects,
-    ) -> u32 {
-        let share =
-            |jobs: u32| jobs.div_ceil(names.len().max(1) as u32).min(rules::MAX_PULL_FOR_BUSY_PATTERN);
-        let (each, mut requested) = (allowance.map_or(MAX_JOBS, share), 0);
-        for name in names {
-            if allowance.is_none_or(|jobs| requested < jobs)
-                && let Some(queue_id) = dry_queue(&mut local.store, name)
-            {
-                requested += self.pull_once(local, NodeSet::only(node), queue_id, each, out);
-            }
+/// Whether this node may import jobs that no worker waits for. They are never refused, so they could overfill the queue.
+fn may_prefetch(store: &Store, queue: &Queue) -> bool {
+    !queue.policy().has_length_limit() && !store.is_short_of_memory()
+}
+
+/// Returns the prompt node that has the next job of a queue.
+fn best_supplier(store: &Store, queue_id: QueueId, peers: Peers) -> Option<Supplier> {
+    peers
+        .suppliers(store.queues.queue(queue_id)?)
+        .min_by_key(|supplier| rules::rank(supplier, store.now))
+        .copied()
+}
+
+/// Returns the pull for a claim that local jobs could fill, if one is needed, and whether the fetch waits for it.
+fn pull_beside_local_jobs(
+    store: &Store,
+    queue: &Queue,
+    (jobs, extra): (u32, u32),
+    peers: Peers,
+) -> Option<(NodeIndex, Pull, bool)> {
+    let ranked = peers
+        .suppliers(queue)
+        .map(|supplier| (precedence_of(store, queue, supplier, queue.claimed()), supplier));
+    let (precedence, supplier) =
+        ranked.min_by_key(|(precedence, supplier)| (*precedence, rules::rank(supplier, store.now)))?;
+    let (is_quiet, priority) =
+        (queue.incoming() == 0 && !store.is_short_of_memory(), queue.next_priority(&store.jobs));
+    // Several nodes may have their turn one after another, and together should not bring more than one pull.
+    let pull =
+        Pull { needed: jobs, extra: extra.div_ceil(queue.suppliers().len() as u32), ..Pull::default() };
+    let pull = match precedence {
+        Precedence::Priority => {
+            let min_priority = Some(supplier.supply.priority.min(priority.saturating_add(1)));
+            return Some((supplier.node, Pull { min_priority, extra, ..pull }, true));
         }
-        requested
-    }
-
-    /// Pulls from the node that has last sent jobs of a queue, if a worker has taken one since.
-    pub(in crate::engine::delivery) fn pull_from_provider(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        out: &mut Effects,
-    ) {
-        let traffic = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref());
-        let Some(traffic) = traffic.filter(|traffic| traffic.pulls.was_useful()) else { return };
-        if let Some(&(node, _)) = traffic.providers.iter().max_by_key(|(_, at)| *at) {
-            self.pull_once(
-                local,
-                NodeSet::only(node).intersection(local.coordinators.peers()),
-                queue_id,
-                MAX_JOBS,
-                out,
-            );
+        Precedence::OlderThan(created) => {
+            Pull { min_priority: Some(priority), created_before: Some(created), ..pull }
         }
-    }
-
-    /// Answers NEEDJOBS with jobs, if the queue has no workers here.
-    pub(super) fn serve_pull(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        name: &[u8],
-        count: u32,
-        out: &mut Effects,
-    ) {
-        let found = local.store.queues.find_queue(name);
-        let Some((queue_id, queue)) = found.filter(|(_, queue)| queue.spare_count() > 0) else { return };
-        // Idle pattern workers join the lines of few limited queues, and pull the others. They go before the busy ones here,
-        // and so do all others if those lag behind.
-        let may_be_idle = count > rules::MAX_PULL_FOR_BUSY_PATTERN || queue.policy().has_length_limit();
-        let goes_before_patterns =
-            may_be_idle && queue.limiter().is_some() || self.patterns.lags_behind(&local.store, queue_id);
-        let keeps_jobs = match goes_before_patterns {
-            true => has_own_workers(queue, local.store.now),
-            false => has_workers(&local.store, queue_id),
-        };
-        if keeps_jobs {
-            return;
+        Precedence::Turn => pull,
+        // The prefetched jobs are running out.
+        Precedence::Later if queue.candidate_count() < extra / 2 && !supplier.supply.has_workers => {
+            Pull { extra, ..Pull::default() }
         }
-        let (count, bytes) = size_of_answer(local, queue, sender, count.clamp(1, MAX_JOBS) as usize);
-        if count > 0 {
-            local.rt.windows.count(Bulk::Shipment, bytes);
-            self.transfer_jobs(local, queue_id, sender, count, out);
-            // Have the queue's supply and demand re-evaluated at the end of the step, since it has fewer jobs now.
-            local.store.agenda.mark_ready(queue_id);
-        }
-    }
+        Precedence::Later => return None,
+    };
+    // A quick worker gets these jobs with one of its next fetches.
+    is_quiet.then_some((supplier.node, pull, extra == 0))
 }
 
-/// Schedules a queue's next periodic pull. Returns how many jobs to request from each of `nodes` now, or `None` if this node
-/// cannot use more.
-fn begin_pull(local: &mut Local, queue_id: QueueId, nodes: NodeSet) -> Option<u32> {
-    let (now, has_room) = (local.store.now, has_room(local));
-    let queue = local.store.queues.open(queue_id, now);
-    let count = rules::pull_size(PeriodicPull {
-        has_length_limit: queue.policy().has_length_limit(),
-        is_empty: queue.candidate_count() == 0,
-        taken: queue.traffic_mut(now).pulls.begin(now),
-        nodes: nodes.len(),
-    });
-    (has_room && !queue.policy().pause.output).then_some(count)
-}
-
-/// Whether this node can use the jobs of other nodes.
-pub(in crate::engine::delivery) fn has_room(local: &Local) -> bool {
-    !local.nodes.is_leaving() && !local.store.is_short_of_memory()
-}
-
-/// Whether a worker waits for a queue, or has taken one of its jobs lately.
-pub(super) fn has_own_workers(queue: &Queue, now: UnixMillis) -> bool {
-    !queue.line.is_empty() || queue.traffic.as_ref().is_some_and(|traffic| traffic.pulls.has_workers(now))
-}
-
-/// Whether the workers of this node will get to a queue's jobs. Pattern workers count for all their queues, although each
-/// may have its turn only after a long time.
-pub(super) fn has_workers(store: &Store, queue_id: QueueId) -> bool {
-    store.queues.queue(queue_id).is_some_and(|queue| has_own_workers(queue, store.now))
-        || store.queues.is_wanted_by_pattern(queue_id, store.now - pulls::PERIOD, &store.jobs)
-}
-
-/// Returns how many of the `wanted` jobs a pull of node `to` gets, and their bytes. A MOVE pulls again every few milliseconds, so
-/// large jobs wait until the links have written the earlier ones.
-pub(super) fn size_of_answer(local: &Local, queue: &Queue, to: NodeIndex, wanted: usize) -> (usize, u64) {
-    /// How many bytes an answer may have although the send window is full.
-    const SMALL_ANSWER: u64 = 64 << 10;
-    let is_open = local.rt.windows.is_open(Bulk::Shipment);
-    let limit = if is_open { local.store.memory.transfer_window() / 4 } else { 0 }.max(SMALL_ANSWER);
-    let mut bytes = 0;
-    for (count, job) in queue.iter(&local.store.jobs).take(wanted).enumerate() {
-        let size = transfer::bytes_to_send(&local.store, job, to);
-        // An open window takes one job of any size.
-        if bytes + size > limit && !(is_open && count == 0) {
-            return (count, bytes);
-        }
-        bytes += size;
-    }
-    (wanted, bytes)
-}
-
-/// Returns the ID of the named queue if it has no job for a worker here. Registers an unknown name, or returns `None` if this
-/// node has no capacity for another queue.
-///
-/// The ID may not have a queue yet, so the caller must call `queues.open`, which creates it.
-fn dry_queue(store: &mut Store, name: &[u8]) -> Option<QueueId> {
-    match store.queues.find_queue(name) {
-        Some((queue_id, queue)) => (queue.candidate_count() == 0).then_some(queue_id),
-        None => intern_if_capacity(store, name),
-    }
+/// Returns whether a supplier's next job comes before one of the next `count` local ones.
+fn precedence_of(store: &Store, queue: &Queue, supplier: &Supplier, count: u32) -> Precedence {
+    let Some(next) = queue.likely_next(&store.jobs).filter(|_| queue.candidate_count() > 0) else {
+        return Precedence::Turn;
+    };
+    let head = Head {
+        priority: queue.next_priority(&store.jobs),
+        created: store.jobs[next].ctime,
+        is_outranked: queue.candidates_from(supplier.supply.priority, count, &store.jobs) < count,
+        goes_by_age: queue.goes_by_age(),
+        has_aging: !queue.policy().aging.is_zero(),
+        jobs: queue.candidate_count(),
+        jobs_out: queue.jobs_out(),
+        suppliers: suppliers_among(queue, NodeSet::from_bits(u64::MAX)).count() as u32,
+    };
+    rules::precedence(head, supplier, store.now)
 }

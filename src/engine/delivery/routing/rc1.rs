@@ -1,4 +1,4 @@
-//! Routes jobs to and from RC1 nodes, which know no coordinators (`matching.rs`). `replication/rc1` is the other part
+//! Routes jobs to and from RC1 nodes, which neither watch nor report. `replication/rc1` is the other part
 //! of the adapter.
 //!
 //! RC1 nodes request jobs directly with NEEDJOBS, and this node asks them in the same way. It asks all of them
@@ -9,8 +9,10 @@ use super::rules;
 use crate::bus::Message;
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue::discipline::Taker;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet};
 
@@ -20,6 +22,9 @@ const JOBS_PER_BROADCAST: u32 = 1;
 const BROADCAST_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(2_000), Millis(30_000));
 /// The time between two requests to the providers.
 const PROVIDER_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(25), Millis(2_000));
+
+/// For how many of a pattern's queues RC1 nodes are asked. They cannot be asked about a prefix.
+const MAX_QUEUES_BY_PREFIX: usize = 1000;
 
 /// Why this node asks for jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +80,7 @@ impl Delivery {
         }
     }
 
-    pub(super) fn send_need_jobs(
+    fn send_need_jobs(
         &mut self,
         local: &mut Local,
         nodes: NodeSet,
@@ -116,19 +121,32 @@ impl Delivery {
         self.review_queue_by(&mut local.store, queue_id, at.max(now) + Millis(1));
     }
 
-    /// Asks the RC1 nodes among `returned` for jobs of the queue in `slot`, if it has blocked clients.
-    pub(super) fn remind_rc1_nodes(
+    /// Asks the RC1 nodes for jobs of the named queues that have none here.
+    pub(in crate::engine::delivery) fn ask_rc1_nodes_for_empty_queues<'a>(
         &mut self,
         local: &mut Local,
-        slot: usize,
-        returned: NodeSet,
+        names: impl Iterator<Item = &'a [u8]>,
         out: &mut Effects,
     ) {
-        let nodes = returned.intersection(local.nodes.rc1_members());
-        let Some((queue_id, queue)) = local.store.queues.slot(slot) else { return };
-        if !nodes.is_empty() && !local.nodes.is_leaving() && !queue.line.is_empty() {
-            self.send_need_jobs(local, nodes, queue_id, JOBS_PER_BROADCAST, out);
-            self.keep_asking_rc1_nodes(local, queue_id, out);
+        for name in names {
+            let has_job = local.store.queues.find_queue(name).is_some_and(|(_, queue)| queue.has_next());
+            if !has_job && let Some(queue_id) = intern_if_capacity(&mut local.store, name) {
+                local.store.queues.open(queue_id, local.store.now);
+                self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
+            }
+        }
+    }
+
+    /// Asks the RC1 nodes for jobs of the empty queues with a prefix that this node knows.
+    pub(super) fn ask_rc1_nodes_by_prefix(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) {
+        let queues = &local.store.queues;
+        let most = if local.nodes.rc1_members().is_empty() { 0 } else { MAX_QUEUES_BY_PREFIX };
+        let is_wanted = |id: &QueueId| {
+            queues.queue(*id).is_some_and(|queue| queue.is_empty() && !queue.policy().is_dead_queue())
+                && !is_derived_queue_hidden_from(prefix, queues.name(*id))
+        };
+        for queue_id in Vec::from_iter(queues.with_prefix(prefix).take(most).filter(is_wanted)) {
+            self.ask_rc1_nodes(local, queue_id, Need::Clients, out);
         }
     }
 

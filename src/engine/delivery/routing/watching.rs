@@ -1,249 +1,301 @@
-//! Lets a node with busy workers know which other nodes have jobs, and fetch them when a worker asks.
+//! Watches the queues and prefixes that local workers fetch from, and records the reports of the other nodes.
 //!
-//! A busy worker is in no line, so the queue's coordinator knows nothing of it (`matching.rs`). Its node therefore *watches* the
-//! queue: it sends PULL to all nodes, and each then reports every change of its supply with SUPPLY, for 30 seconds. A worker that
-//! would pass over the queue, or take a job of lower priority, first waits for a PULL to the best supplier
-//! (`getjob/gathering.rs`).
-//!
-//! Jobs thus stay where they are until a worker asks. If they moved ahead of the workers, they would wait at the node of a worker
-//! that has just begun a long job, or has left for good.
+//! A fetch renews the watches of its sources, and a timer those of the blocked clients. A watch does not end when its workers
+//! turn busy, so a job costs no message for a worker's other queues.
 
-use super::pulling::{has_own_workers, has_workers, size_of_answer};
-use super::transfer::Transferred;
-use super::{Routing, rules};
-use crate::bus::pulls::{Availability, Pull, Supply};
-use crate::bus::{MAX_JOBS, Message};
+use super::rules::{self, WatchState};
+use super::{Peers, Routing};
+use crate::bus::Message;
+use crate::bus::routing::{Availability, Report, Request, Want};
 use crate::engine::api::Effects;
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::getjob::Sources;
 use crate::engine::delivery::getjob::charges::intern_if_capacity;
 use crate::engine::local::Local;
-use crate::engine::runtime::{Bulk, QueueId};
-use crate::engine::store::Store;
-use crate::engine::store::queue::watchers::HEAD_START;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::suppliers::Watch;
+use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// For how many round trips a pull brings jobs, so that quick workers spend little of their time waiting for pulls.
-const ROUND_TRIPS_PER_PULL: u64 = 8;
-const MAX_PULL_PERIOD: Millis = Millis(100);
-/// For how long no worker waits for a node that has answered too late. A node that has stalled once often stalls again.
-const SLOW_PERIOD: Millis = Millis(2000);
+/// After this time a watch is renewed.
+const RENEW_AFTER: Millis = Millis(10_000);
+/// Replaces that for a prefix while some member reports only the queues that it is asked about.
+const RENEW_BY_POLLING_AFTER: Millis = Millis(1000);
+/// For how many sources of blocked clients one round of background work renews the watches.
+const SOURCES_PER_ROUND: usize = 4096;
+/// How many reported queues one message may create on a node without capacity, whose workers must still get jobs.
+const QUEUES_BEYOND_CAPACITY: usize = 32;
+
+#[derive(Debug, Default)]
+pub(super) struct Watching {
+    /// The watches that were renewed before this request may not have reached all peers.
+    valid_from: u64,
+    /// When all watches begin anew.
+    restart_at: Option<UnixMillis>,
+    /// When the watches of the blocked clients are next renewed, and the slot of the first client.
+    renewal: Option<(UnixMillis, u32)>,
+    /// The nodes that were told that all workers are busy.
+    told_busy: NodeSet,
+}
+
+impl Watching {
+    pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
+        self.renewal.map(|(at, _)| at).into_iter().chain(self.restart_at).min()
+    }
+}
 
 impl Routing {
-    /// Returns for how long the jobs of one pull should keep the workers busy: eight round trips, but between 10 and
-    /// 100 ms.
-    pub(in crate::engine::delivery) fn pull_period(&self) -> Millis {
-        Millis(ROUND_TRIPS_PER_PULL * self.pull_quarters / 4).clamp(HEAD_START, MAX_PULL_PERIOD)
+    #[inline]
+    fn state_of(&self, watch: Watch, renew_after: Millis, now: UnixMillis) -> WatchState {
+        rules::watch_state(watch, self.watching.valid_from, renew_after, now)
     }
 
-    /// Returns the nodes whose answers a worker may wait for.
-    pub(in crate::engine::delivery) fn prompt_nodes(&self, local: &Local) -> NodeSet {
-        let nodes = watchable_nodes(local).without(self.silent).without(self.slow_nodes(local.store.now));
-        nodes.without(local.nodes.with_late_ping(nodes, local.store.now))
+    /// Whether this node knows that no other has a job of a queue.
+    #[inline]
+    pub(in crate::engine::delivery) fn is_alone_with(&self, queue: &Queue, now: UnixMillis) -> bool {
+        queue.traffic.as_ref().map(|traffic| &traffic.suppliers).is_some_and(|suppliers| {
+            suppliers.all().is_empty()
+                && suppliers.incoming() == 0
+                && self.state_of(suppliers.watch, RENEW_AFTER, now) == WatchState::Fresh
+                && self.outbox.is_answered(suppliers.watch.begun_by)
+        })
     }
 
-    fn slow_nodes(&self, now: UnixMillis) -> NodeSet {
-        if now < self.slow.1 { self.slow.0 } else { NodeSet::EMPTY }
-    }
-
-    /// Records that a worker has waited in vain for the answers of these nodes.
-    pub(in crate::engine::delivery) fn note_silence(&mut self, nodes: NodeSet, now: UnixMillis) {
-        if !nodes.is_empty() {
-            self.silent = self.silent.union(nodes);
-            self.slow = (self.slow_nodes(now).union(nodes), now + SLOW_PERIOD);
+    /// Has all watches begin anew at `at`, so that all reports are repeated.
+    pub(super) fn watch_anew(&mut self, store: &mut Store, at: UnixMillis) {
+        if at > store.now {
+            self.watching.restart_at.get_or_insert(at);
+        } else {
+            let valid_from = self.outbox.next_request_id();
+            self.watching =
+                Watching { valid_from, restart_at: None, renewal: Some((at, 0)), ..self.watching };
         }
+        store.agenda.work_by(at);
     }
 
-    /// Lets workers try the silent nodes again, because their answers may have been lost.
-    pub(in crate::engine::delivery) fn forget_silence(&mut self) {
-        self.silent = NodeSet::EMPTY;
+    /// Begins or renews a watch if that is due. Returns its former state.
+    fn renew(
+        &mut self,
+        watch: &mut Watch,
+        (name, want): (&[u8], Want),
+        renew_after: Millis,
+        now: UnixMillis,
+    ) -> WatchState {
+        let state = self.state_of(*watch, renew_after, now);
+        if state != WatchState::Fresh {
+            let request_id = self.outbox.watch(Request { name: name.into(), want });
+            if state != WatchState::Due {
+                (watch.begun_by, watch.has_lapsed) = (request_id, state == WatchState::Lapsed);
+            }
+            (watch.renewed_at, watch.renewed_by) = (now, request_id);
+        }
+        state
+    }
+
+    /// Declines the offers of a queue that no fetch has pulled.
+    pub(super) fn decline_offers(&mut self, name: &[u8], nodes: NodeSet, is_busy: bool) {
+        nodes.iter().for_each(|node| {
+            self.outbox.request(node, Request { name: name.into(), want: Want::Nothing { is_busy } })
+        });
+        if is_busy {
+            self.watching.told_busy = self.watching.told_busy.union(nodes);
+        }
     }
 }
 
 impl Delivery {
-    /// Begins or renews the watch of a queue. Workers may wait for the answers of the nodes in `awaited`.
-    pub(in crate::engine::delivery) fn watch(
+    /// Watches the sources of a fetch, if one of the `considered` first ones needs that. Returns the request whose answers the
+    /// fetch must await, because they may change its plan.
+    pub(in crate::engine::delivery) fn watch_for_fetch<'a>(
         &mut self,
         local: &mut Local,
-        queue_id: QueueId,
-        awaited: NodeSet,
+        (sources, queues): (&impl Sources<'a>, &mut [Option<QueueId>]),
+        (considered, wanted): (usize, u64),
+        peers: Peers,
         out: &mut Effects,
-    ) {
-        let (now, nodes) = (local.store.now, watchable_nodes(local));
-        let is_first = local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.renew(nodes, now);
-        let pull = Pull { is_first, ..Pull::default() };
-        self.send_pull(local, queue_id, nodes.without(awaited), pull, out);
-        self.send_pull(local, queue_id, awaited, Pull { is_awaited: true, ..pull }, out);
+    ) -> Option<u64> {
+        let mut awaited = None;
+        for (at, (source, queue_id)) in sources().zip(queues).enumerate() {
+            // The later sources join a message that leaves anyway.
+            if at >= considered && self.routing.request_in_outbox().is_none() {
+                break;
+            }
+            let (watch, has_enough) = if let Some(prefix) = source.prefix() {
+                (self.watch_prefix(local, prefix, out), false)
+            } else {
+                *queue_id = queue_id.or_else(|| intern_if_capacity(&mut local.store, source.text()));
+                let Some(queue_id) = *queue_id else { continue };
+                let watch = self.watch_queue(local, queue_id);
+                (
+                    watch,
+                    local
+                        .store
+                        .queues
+                        .queue(queue_id)
+                        .is_some_and(|queue| u64::from(queue.candidate_count()) >= wanted),
+                )
+            };
+            // The first fetch from a queue takes the local jobs at once. A worker that is seldom here must not keep doing so.
+            if at < considered && (watch.has_lapsed || !has_enough) {
+                awaited = awaited.max(Some(watch.begun_by));
+            }
+        }
+        awaited.filter(|request_id| self.routing.awaits(local, peers.prompt, *request_id))
     }
 
-    /// Begins or renews the watch of a queue if that is due.
-    pub(in crate::engine::delivery) fn keep_watching(
+    /// Watches the sources of a blocked client, and tells the nodes that take all workers for busy.
+    pub(in crate::engine::delivery) fn watch_for_blocked(
         &mut self,
         local: &mut Local,
-        queue_id: QueueId,
+        slot: u32,
         out: &mut Effects,
     ) {
-        let (now, nodes) = (local.store.now, watchable_nodes(local));
-        if local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.is_renewal_due(nodes, now) {
-            self.watch(local, queue_id, NodeSet::EMPTY, out);
+        self.watch_sources_of(local, slot, out);
+        let at = local.store.now + prefix_renewal(local);
+        local.store.agenda.work_by(self.routing.watching.renewal.get_or_insert((at, 0)).0);
+        let told_busy = std::mem::take(&mut self.routing.watching.told_busy);
+        if !told_busy.is_empty() {
+            self.routing.send(local, told_busy, &Message::WantJobs { request_id: 0, rows: Vec::new() }, out);
         }
     }
 
-    /// Sends PULL to `nodes`, and records the answers that are awaited.
-    pub(in crate::engine::delivery) fn send_pull(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        nodes: NodeSet,
-        pull: Pull,
-        out: &mut Effects,
-    ) {
-        if nodes.is_empty() {
+    /// Renews the watches of the waiter in `slot`, if it is blocked. Returns for how many sources.
+    fn watch_sources_of(&mut self, local: &mut Local, slot: u32, out: &mut Effects) -> usize {
+        let Some(waiter) = self.waiters.in_slot(slot) else { return 0 };
+        let (lines, prefixes) =
+            (waiter.lines.len(), Vec::from_iter(waiter.prefixes().map(Box::<[u8]>::from)));
+        for at in 0..lines {
+            let queue_id = self.waiters.in_slot(slot).expect("it was found above").lines[at];
+            self.watch_queue(local, queue_id);
+            self.keep_asking_rc1_nodes(local, queue_id, out);
+        }
+        prefixes.iter().for_each(|prefix| _ = self.watch_prefix(local, prefix, out));
+        lines + prefixes.len()
+    }
+
+    fn watch_queue(&mut self, local: &mut Local, queue_id: QueueId) -> Watch {
+        let (queues, now) = (&mut local.store.queues, local.store.now);
+        let mut watch = queues.open(queue_id, now).traffic_mut(now).suppliers.watch;
+        let state = self.routing.renew(&mut watch, (queues.name(queue_id), Want::Reports), RENEW_AFTER, now);
+        let traffic = queues.open(queue_id, now).traffic_mut(now);
+        traffic.suppliers.watch = watch;
+        if state == WatchState::Lapsed {
+            // An RC1 node may have returned, and does not know that workers wait here.
+            traffic.all = Default::default();
+        }
+        watch
+    }
+
+    fn watch_prefix(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) -> Watch {
+        let (renew_after, now) = (prefix_renewal(local), local.store.now);
+        let watch = &mut self.patterns.get(prefix).watch;
+        let state = self.routing.renew(watch, (prefix, Want::ReportsByPrefix), renew_after, now);
+        let watch = *watch;
+        if state != WatchState::Fresh {
+            self.ask_rc1_nodes_by_prefix(local, prefix, out);
+        }
+        watch
+    }
+
+    /// Renews the watches of a batch of blocked clients, if that is due.
+    pub(super) fn renew_due_watches(&mut self, local: &mut Local, out: &mut Effects) {
+        let now = local.store.now;
+        if self.routing.watching.restart_at.is_some_and(|at| at <= now) {
+            self.routing.watch_anew(&mut local.store, now);
+        }
+        let Some((_, mut slot)) = self.routing.watching.renewal.take_if(|(at, _)| *at <= now) else { return };
+        if local.nodes.is_alone() || self.waiters.is_empty() {
             return;
         }
-        let (now, period) = (local.store.now, self.routing.pull_period());
-        let traffic = local.store.queues.open(queue_id, now).traffic_mut(now);
-        if pull.is_awaited {
-            nodes.iter().for_each(|node| traffic.suppliers.expect_answer(node, pull.needed, now));
+        let mut sources = 0;
+        while slot < self.waiters.slots() && sources < SOURCES_PER_ROUND {
+            (sources, slot) = (sources + self.watch_sources_of(local, slot, out).max(1), slot + 1);
         }
-        if pull.needed > 0 && pull.extra > 0 {
-            traffic.watchers.stock_until = now + period;
-        }
-        self.routing.totals.messages += u64::from(nodes.len());
-        let queue = local.store.queues.name(queue_id).to_vec().into();
-        local.nodes.send_if_supported(nodes, &Message::Pull { queue, pull }, out);
+        let is_done = slot == self.waiters.slots();
+        self.routing.watching.renewal =
+            Some(if is_done { (now + prefix_renewal(local), 0) } else { (now, slot) });
     }
 
-    /// Handles PULL: sends the jobs that the queue can spare, and subscribes the sender.
-    pub(crate) fn pull_message(
+    /// Handles HAVEJOBS.
+    pub(crate) fn have_jobs(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        name: &[u8],
-        pull: Pull,
-        out: &mut Effects,
+        (request_id, follows_loss): (u64, bool),
+        rows: Vec<Report>,
     ) {
-        let (now, mut answer) = (local.store.now, (Supply::default(), 0));
-        if let Some(queue_id) = intern_if_capacity(&mut local.store, name) {
-            local.store.queues.open(queue_id, now);
-            answer = self.send_pulled_jobs(local, queue_id, sender, pull, out);
-            // What the sender will believe this node's supply to be: what the answer says, or no jobs after its first
-            // PULL. Otherwise its belief does not change.
-            let known = if pull.is_awaited { Some(answer.0) } else { pull.is_first.then(Supply::default) };
-            local.store.queues.open(queue_id, now).traffic_mut(now).watchers.subscribe(sender, known, now);
-            local.store.agenda.mark_ready(queue_id);
+        let mut spare_queues = QUEUES_BEYOND_CAPACITY;
+        for report in rows {
+            match self.queue_of_report(&mut local.store, &report, &mut spare_queues) {
+                Some(queue_id) => self.record_report(local, sender, queue_id, &report),
+                None if report.is_offer => {
+                    self.routing.decline_offers(&report.queue, NodeSet::only(sender), false)
+                }
+                None => {}
+            }
         }
-        if pull.is_awaited {
-            let (supply, following) = answer;
-            self.routing.totals.messages += 1;
-            let message = Message::Supply { queue: name.to_vec().into(), supply, is_answer: true, following };
-            local.nodes.send_if_supported(NodeSet::only(sender), &message, out);
+        if follows_loss {
+            let now = local.store.now;
+            self.routing.watch_anew(&mut local.store, now);
+        }
+        if follows_loss || request_id != 0 {
+            self.routing.outbox.note_answer(sender, if follows_loss { u64::MAX } else { request_id });
+            self.asking.has_reports = true;
         }
     }
 
-    /// Transfers jobs for a pull. Returns the supply that is left, and how many of the jobs will arrive after the answer.
-    fn send_pulled_jobs(
-        &mut self,
-        local: &mut Local,
-        queue_id: QueueId,
-        to: NodeIndex,
-        pull: Pull,
-        out: &mut Effects,
-    ) -> (Supply, u32) {
-        let Store { queues, jobs, now, .. } = &local.store;
-        let queue = queues.queue(queue_id).expect("the caller has opened it");
-        let useful = queue.candidates_from(pull.min_priority, 2 * MAX_JOBS, jobs);
-        // Pattern workers skip a queue that was refused a permit, and may never get one.
-        let keeps_jobs = if queue.is_parked() {
-            has_own_workers(queue, *now)
-        } else {
-            has_workers(&local.store, queue_id)
+    /// Returns the queue of a report. Creates it if it has jobs and a watched prefix matches it.
+    fn queue_of_report(
+        &self,
+        store: &mut Store,
+        report: &Report,
+        spare_queues: &mut usize,
+    ) -> Option<QueueId> {
+        if let Some((queue_id, _)) = store.queues.find_queue(&report.queue) {
+            return Some(queue_id);
+        }
+        let is_watched = |prefix: &[u8]| {
+            let watch = self.patterns.by_prefix.get(prefix).map(|pattern| pattern.watch);
+            watch.is_some_and(|watch| rules::is_in_force(watch, store.now))
         };
-        let wanted = rules::answer_size(pull, useful.min(queue.spare_count()), keeps_jobs);
-        let (count, bytes) = size_of_answer(local, queue, to, wanted as usize);
-        let mut moved = Transferred::default();
-        if count > 0 && local.coordinators.is_available(&local.nodes, &local.nodes.id(to), *now) {
-            local.rt.windows.count(Bulk::Shipment, bytes);
-            moved = self.transfer_jobs(local, queue_id, to, count, out);
+        if report.supply.availability == Availability::NoJobs
+            || !store.queues.prefixes_of(&report.queue).any(is_watched)
+        {
+            return None;
         }
-        let queue = local.store.queues.queue(queue_id).expect("the caller has opened it");
-        let mut supply = queue.supply(&local.store.jobs);
-        if moved.jobs == 0 && pull.needed > 0 {
-            // Otherwise the other node would pull again at once.
-            supply.availability = supply.availability.min(Availability::Held);
-        }
-        (supply, moved.at_most_once)
+        let queue_id = intern_if_capacity(store, &report.queue).or_else(|| {
+            *spare_queues = spare_queues.checked_sub(1)?;
+            Some(store.queues.intern(&report.queue))
+        })?;
+        store.queues.open(queue_id, store.now);
+        Some(queue_id)
     }
 
-    /// Handles SUPPLY. If the message answers a pull, `following` is the number of pulled jobs that will arrive after
-    /// it.
-    pub(crate) fn supply_message(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        name: &[u8],
-        supply: Supply,
-        following: Option<u32>,
-    ) {
-        self.routing.silent.remove(sender);
-        let Store { queues, jobs, now, .. } = &mut local.store;
-        let (Some(queue_id), now) = (queues.find(name), *now) else { return };
-        let Some(queue) = queues.queue_mut(queue_id) else { return };
-        let yields = following.is_some() && supply.priority < queue.next_priority(jobs);
-        let yields_until = if yields { now + self.routing.pull_period() } else { UnixMillis(0) };
-        let (acknowledged, traffic) = (queue.acknowledged(), queue.traffic_mut(now));
-        if traffic.suppliers.record(sender, supply, acknowledged, yields_until) && following.is_none() {
-            // That node may have no workers, and the job may belong to a group that has had no turn yet.
-            traffic.pulls.expedite(now);
+    fn record_report(&mut self, local: &mut Local, sender: NodeIndex, queue_id: QueueId, report: &Report) {
+        let (&Report { supply, missing, is_offer, .. }, now) = (report, local.store.now);
+        let queue = local.store.queues.queue(queue_id).expect("the caller has found it");
+        let follows_pull = queue.traffic.as_ref().is_some_and(|traffic| {
+            traffic.suppliers.pulled_from.contains(sender) || now < traffic.watchers.keeps_until
+        });
+        let yields = follows_pull && supply.priority < queue.next_priority(&local.store.jobs);
+        let yields_until = if yields { now + self.routing.peers(local).pull_period } else { UnixMillis(0) };
+        let queue = local.store.queues.open(queue_id, now);
+        queue.touch(now);
+        let (acknowledged, suppliers) = (queue.acknowledged(), &mut queue.traffic_mut(now).suppliers);
+        if let Some(supplier) = suppliers.record(sender, supply, acknowledged, now) {
+            supplier.yields_until = yields_until;
         }
-        if let Some(took) =
-            following.and_then(|following| traffic.suppliers.note_answer(sender, following, now))
-        {
-            // The new sample has a weight of a quarter.
-            self.routing.pull_quarters = self.routing.pull_quarters * 3 / 4 + took.0;
+        suppliers.settle(sender, missing);
+        if is_offer {
+            suppliers.offers.insert(sender);
         }
-        if supply.availability != Availability::NoJobs {
-            self.patterns.note_supply(&local.store, queue_id);
-        }
+        // A fetch that is resumed for one queue of the message must see the others too.
+        local.store.queues.update_prefixes(queue_id, &local.store.jobs);
         local.store.agenda.mark_ready(queue_id);
     }
-
-    /// Reports a queue's supply to the nodes that watch it, if it has changed.
-    #[inline(never)]
-    pub(super) fn report_supply(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let Store { queues, jobs, now, .. } = &mut local.store;
-        let Some(queue) = queues.queue_mut(queue_id) else { return };
-        let (supply, has_workers) = (queue.supply(jobs), has_own_workers(queue, *now));
-        let (nodes, review_at) = queue.traffic_mut(*now).watchers.review(supply, has_workers, *now);
-        if !nodes.is_empty() {
-            let queue = local.store.queues.name(queue_id).to_vec().into();
-            self.routing.totals.messages += u64::from(nodes.len());
-            local.nodes.send_if_supported(
-                nodes,
-                &Message::Supply { queue, supply, is_answer: false, following: 0 },
-                out,
-            );
-        }
-        // The timer also keeps the queue, and with it the subscriptions, from being removed.
-        if let Some(at) = review_at {
-            self.review_queue_by(&mut local.store, queue_id, at);
-        }
-    }
 }
 
-/// Returns the reachable nodes that handle PULL.
-pub(in crate::engine::delivery) fn watchable_nodes(local: &Local) -> NodeSet {
-    local.coordinators.peers()
-}
-
-/// Has a queue renew its watch and repeat its reports, because messages may have been lost.
-pub(in crate::engine::delivery) fn repeat_supply_reports(store: &mut Store, queue_id: QueueId) {
-    let Some(traffic) = store.queues.queue_mut(queue_id).and_then(|queue| queue.traffic.as_mut()) else {
-        return;
-    };
-    traffic.suppliers.expect_lost_messages();
-    traffic.pulls.expedite(store.now);
-    traffic.watchers.expect_lost_messages();
-    if traffic.has_followers() {
-        store.agenda.mark_ready(queue_id);
-    }
+fn prefix_renewal(local: &Local) -> Millis {
+    let must_poll = !local.coordinators.earlier_peers().union(local.nodes.rc1_members()).is_empty();
+    if must_poll { RENEW_BY_POLLING_AFTER } else { RENEW_AFTER }
 }

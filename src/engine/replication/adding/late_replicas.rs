@@ -49,7 +49,7 @@ pub(crate) fn without_late_replicas<'a>(
                 jobs.into_iter().partition(|job| !job.id.is_at_least_once() || is_known(store, job.id));
             for job in late {
                 ownership::report_no_replica(local, sender, job.id, out);
-                local.store.emit(Event::TransferredJobEnded(job.id));
+                local.store.emit(Event::TransferredJobEnded { job: job.id, from: sender });
             }
             Some(Message::YourJobs { jobs })
         }

@@ -10,12 +10,12 @@ use super::images::report_of;
 use crate::bus::{JobReport, Message, Notice, Sibling};
 use crate::engine::api::{Effects, Hold, JobState};
 use crate::engine::local::Local;
-use crate::engine::replication::add_variants::{batch_parts, body_reference, offers, tentative};
+use crate::engine::replication::add_variants::{batch_parts, body_reference, tentative};
 use crate::engine::replication::ends::{cancel, collect};
 use crate::engine::replication::{Replicator, rc1, send};
-use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::runtime::{Event, JobIndex, QueueId};
 use crate::engine::store::derived::predecessor_of;
-use crate::engine::store::{MemoryLevel, Phase, Store, is_derived};
+use crate::engine::store::{JobFlags, MemoryLevel, Phase, Store, is_derived};
 use crate::types::extras::{DEAD_LETTER, OWNERSHIP, REPEATABLE};
 use crate::types::ownership::{Stage, Version};
 use crate::types::{JobImage, NodeIndex, NodeSet};
@@ -93,7 +93,8 @@ impl Replicator {
                 if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
                     announce_new_replica(local, sender, index, out);
                 } else if is_offer {
-                    offers::treat_replica_as_offer(local, sender, index);
+                    local.store.jobs.marks(index).flags_mut().remove(JobFlags::OFFERED);
+                    local.store.emit(Event::Offered { queue: local.store.jobs[index].queue, by: sender });
                 }
             }
         }

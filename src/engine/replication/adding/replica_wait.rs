@@ -129,11 +129,10 @@ impl Replicator {
         let wanted = replicas.saturating_sub(job.holders().len());
         // A job that derives from another job inherits that job's holders, which are asked first.
         let resend = if job.is_shared() { Resend::Unconfirmed } else { Resend::No };
-        let offered_to = if resend == Resend::No { self.flag_as_offer(local, index) } else { None };
         let needed = needed_replicas(local, index, wait, local.store.jobs[index].holders());
         send_replicas(local, index, Demand { wanted, needed }, resend, NodeSet::EMPTY, out);
-        if let Some(coordinator) = offered_to {
-            offers::offer_without_replica(local, index, coordinator, out);
+        if resend == Resend::No && local.coordinators.can_ask(&local.nodes) {
+            offers::promise(local, index);
         }
         if self.has_enough_replicas(local, index) {
             self.activate_in_order(local, index, out);
@@ -148,7 +147,7 @@ impl Replicator {
         local: &mut Local,
         index: JobIndex,
     ) -> Requester {
-        offers::settle_offer(&mut local.store, index);
+        offers::settle_promise(&mut local.store, index);
         self.pipelines.remove(&mut local.store, index);
         let requester = self.pending.remove(&mut local.store, index);
         if let Requester::Client(client) = requester {

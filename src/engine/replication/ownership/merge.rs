@@ -40,7 +40,7 @@ impl Replicator {
                     && stage == Stage::Waiting
                     && local.store.has_ended(&received.job)
                 {
-                    local.store.emit(Event::TransferredJobEnded(received.job));
+                    local.store.emit(Event::TransferredJobEnded { job: received.job, from: sender });
                 }
                 continue;
             };
@@ -244,7 +244,7 @@ fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
 /// Reports to routing that a job has arrived from another node's queue.
 fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
     let job = &store.jobs[index];
-    store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from });
+    store.emit(Event::JobArrived { queue: job.queue, from });
 }
 
 /// Whether this node follows an owner that has the job in a different queue. That happens if both sides of a partition

@@ -200,7 +200,7 @@ impl Replicator {
         let store = &mut local.store;
         let job = &store.jobs[index];
         if job.phase == Phase::Queued {
-            store.emit(Event::JobArrived { queue: job.queue, created: job.ctime.millis(), from: sender });
+            store.emit(Event::JobArrived { queue: job.queue, from: sender });
         }
         true
     }

@@ -15,7 +15,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::{Replicator, ownership, rc1, send};
-use crate::engine::runtime::{Bulk, Event, JobIndex, Lifecycle};
+use crate::engine::runtime::{Bulk, JobIndex};
 use crate::engine::store::{Job, JobFlags, JobScan, Phase, Store};
 use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -191,9 +191,6 @@ impl Replicator {
         self.resync.running = Some(events);
         self.resync.scan = JobScan::START;
         local.nodes.references.begin_pass(events.forgotten);
-        if !events.back.is_empty() {
-            local.store.emit(Event::Lifecycle(Lifecycle::CatchingUp(events.back)));
-        }
         events
     }
 

@@ -157,7 +157,7 @@ impl Store {
         let job = queue.take_next(&mut self.jobs, self.now, taker)?;
         if queue.is_empty() {
             self.queues.watch_idle(name, self.now);
-        } else if queue.line.is_watched() && is_derived(self.jobs.extras_at(job)) {
+        } else if queue.line.matches_pattern && is_derived(self.jobs.extras_at(job)) {
             // The job may have hidden those behind it from a pattern.
             self.agenda.mark_ready(name);
         }

@@ -133,8 +133,6 @@ impl Store {
         }
         if cause == Cause::Moved {
             queue.count_moved_in();
-        } else if let Some(traffic) = &mut queue.traffic {
-            traffic.demand.job_added(self.now);
         }
         has_excess || queue.line.has_listeners() || !self.membership.is_alone
     }

@@ -207,10 +207,10 @@ impl Discipline {
     }
 
     /// Returns the job on which the nodes should vote next, if `workers` workers want any job, and others have
-    /// `earmarks` on jobs.
-    pub(super) fn next_to_vote_on(&self, workers: usize, earmarks: usize) -> Option<JobIndex> {
+    /// `claimed` jobs.
+    pub(super) fn next_to_vote_on(&self, workers: usize, claimed: usize) -> Option<JobIndex> {
         let (asked, granted) = (self.groups.asked(), self.groups.granted());
-        let is_wanted = asked + granted < earmarks || granted == 0 && asked < workers + earmarks;
+        let is_wanted = asked + granted < claimed || granted == 0 && asked < workers + claimed;
         let (_, job) = self.groups.first_ready()?;
         (is_wanted && self.is_group_next && !self.rules.pause.output).then_some(job)
     }

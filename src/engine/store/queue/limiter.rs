@@ -77,8 +77,9 @@ pub(crate) struct Limiter {
     used: u32,
     /// How many permits this node has received in the current round.
     received: u64,
-    /// Until this time workers do not wait for the coordinator, because it has left a request unanswered.
-    silent_until: UnixMillis,
+    /// Whether the coordinator has refused a permit since it last granted one at once.
+    is_contested: bool,
+    granted_at: UnixMillis,
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
     parking: Parking,
@@ -89,6 +90,15 @@ pub(crate) struct Limiter {
     pub(crate) allocator: Allocator,
     /// The limits that the allocator's state is based on.
     limits: Limits,
+}
+
+/// How likely the coordinator is to grant a permit at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Prospect {
+    Likely,
+    Unknown,
+    /// Other nodes compete for the permits.
+    Contested,
 }
 
 /// What a node must do for a limited queue after a review.
@@ -166,14 +176,9 @@ impl Limiter {
         Some(self.rests_until).filter(|until| *until > now && self.permits == 0)
     }
 
-    /// Whether a permit is currently unlikely to be granted.
-    pub(crate) fn is_exhausted(&self, now: UnixMillis) -> bool {
-        self.is_parked() || self.rests_until(now).is_some()
-    }
-
     /// Returns how many jobs the limits may allow now, counting the permits that this node has.
     pub(crate) fn likely_permits(&self, now: UnixMillis) -> u32 {
-        if self.is_exhausted(now) || self.parking == Parking::Short || self.silent_until > now {
+        if self.is_parked() || self.rests_until(now).is_some() || self.parking == Parking::Short {
             self.permits
         } else if self.interval().0 > AHEAD_MILLIS {
             1
@@ -187,9 +192,13 @@ impl Limiter {
         self.parking.is_parked()
     }
 
-    /// Whether a permit has just come for a standing request.
-    pub(crate) fn is_woken(&self) -> bool {
-        self.parking == Parking::Woken
+    /// Returns what the last answers of the coordinator suggest about the next.
+    pub(crate) fn prospect(&self, now: UnixMillis) -> Prospect {
+        match self.is_contested {
+            true => Prospect::Contested,
+            false if now.since(self.granted_at) < ASK_AGAIN => Prospect::Likely,
+            false => Prospect::Unknown,
+        }
     }
 
     /// Whether the queue's jobs are not offered, because no other node could deliver them now.
@@ -199,7 +208,7 @@ impl Limiter {
 
     /// Records that the coordinator has no permit, and parks the queue. `finished` is that of the refused request, if known.
     pub(crate) fn note_refusal(&mut self, finished: Option<u64>, now: UnixMillis) {
-        self.finished_at_refusal = finished.unwrap_or(self.finished());
+        (self.finished_at_refusal, self.is_contested) = (finished.unwrap_or(self.finished()), true);
         if let Some(requested) = self.unmet_request(now) {
             self.handle(Event::Refused { requested });
         } else if self.permits > 0 {
@@ -363,7 +372,7 @@ impl Limiter {
 
     /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
     /// coordinator has an outdated request, so the current one is repeated. One without new permits is a notice.
-    pub(crate) fn take(&mut self, given: Given) {
+    pub(crate) fn take(&mut self, given: Given, now: UnixMillis) {
         if given.round != self.last_request.round {
             self.reports_left = self.reports_left.max(1);
         } else if given.total > self.received {
@@ -371,6 +380,7 @@ impl Limiter {
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
             self.handle(Event::Granted);
+            (self.is_contested, self.granted_at) = (self.parking == Parking::Woken, now);
         } else {
             self.handle(Event::Notified);
         }
@@ -389,12 +399,6 @@ impl Limiter {
     /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
     pub(crate) fn reset_coordinator(&mut self) {
         self.coordinator = None;
-    }
-
-    /// Records that the coordinator has left a request unanswered, and parks the queue.
-    pub(crate) fn note_silence(&mut self, now: UnixMillis) {
-        self.await_answer(now);
-        self.silent_until = now + ASK_AGAIN;
     }
 
     /// The rate by which permits are given, if there is one.

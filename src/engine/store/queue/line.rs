@@ -9,17 +9,13 @@ pub(crate) struct WaiterKey {
     pub(crate) serial: u32,
 }
 
-/// A flag in `Line::polling`: a pattern in use matches the queue. It shares that field because the queue's record has
-/// no byte to spare.
-const WATCHED: u32 = 1 << 31;
-
 /// The clients waiting for one queue, first come, first served.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     /// How many clients wait. `places` may have more entries, because stale ones are removed lazily.
     waiting: u32,
-    /// How many of the clients are non-blocking and wait only while other nodes are polled, plus the flag [`WATCHED`].
-    polling: u32,
+    /// Whether workers of any node fetch by a pattern that matches the queue (`queue_table/prefixes.rs`).
+    pub(crate) matches_pattern: bool,
     /// `None` while no client waits, so that most queues need no allocation.
     #[allow(clippy::box_collection, reason = "8 bytes instead of 32 in the record of every queue")]
     places: Option<Box<VecDeque<WaiterKey>>>,
@@ -34,32 +30,16 @@ impl Line {
         self.waiting
     }
 
-    /// The number of blocking clients.
-    pub(crate) fn blocking_count(&self) -> u32 {
-        self.waiting - (self.polling & !WATCHED)
-    }
-
-    /// Whether workers fetch by a pattern that matches the queue (`queue_table/prefixes.rs`).
-    pub(crate) fn is_watched(&self) -> bool {
-        self.polling & WATCHED != 0
-    }
-
-    pub(crate) fn set_watched(&mut self, is_watched: bool) {
-        let flag = if is_watched { WATCHED } else { 0 };
-        self.polling = (self.polling & !WATCHED) | flag;
-    }
-
-    /// Whether a client waits or the queue is watched, so that a new job must be signalled.
+    /// Whether a client waits or a pattern matches, so that a new job must be signalled.
     #[inline]
     pub(crate) fn has_listeners(&self) -> bool {
-        self.waiting | self.polling != 0
+        self.waiting != 0 || self.matches_pattern
     }
 
     /// Counts a client that leaves. Its entry is removed lazily: when it is popped, or when most entries are stale.
-    pub(crate) fn leave(&mut self, is_poll: bool, is_live: impl Fn(WaiterKey) -> bool) {
+    pub(crate) fn leave(&mut self, is_live: impl Fn(WaiterKey) -> bool) {
         const SLACK: usize = 16;
         self.waiting -= 1;
-        self.polling -= u32::from(is_poll);
         if self.waiting == 0 {
             self.places = None;
         } else if let Some(places) = &mut self.places
@@ -69,20 +49,21 @@ impl Line {
         }
     }
 
-    /// Appends a client. `is_poll` says that it waits only while other nodes are polled.
-    pub(crate) fn join(&mut self, key: WaiterKey, is_poll: bool) {
-        self.places.get_or_insert_default().push_back(key);
-        self.polling += u32::from(is_poll);
-        self.waiting += 1;
+    /// Appends a client. Returns false if it has just joined, as when its request names the queue twice.
+    pub(crate) fn join(&mut self, key: WaiterKey) -> bool {
+        let places = self.places.get_or_insert_default();
+        let is_new = places.back() != Some(&key);
+        if is_new {
+            places.push_back(key);
+            self.waiting += 1;
+        }
+        is_new
     }
 
-    /// Returns the entries in order. Some may be stale.
-    pub(crate) fn entries(&self) -> impl Iterator<Item = WaiterKey> {
-        self.places.iter().flat_map(|places| places.iter().copied())
-    }
-
-    /// Takes the first entry, which may be stale.
-    pub(crate) fn pop_entry(&mut self) -> Option<WaiterKey> {
-        self.places.as_mut()?.pop_front()
+    /// Returns the client that has waited longest, and drops the stale entries before it.
+    pub(crate) fn first(&mut self, is_live: impl Fn(WaiterKey) -> bool) -> Option<WaiterKey> {
+        let places = self.places.as_mut()?;
+        while places.pop_front_if(|key| !is_live(*key)).is_some() {}
+        places.front().copied()
     }
 }

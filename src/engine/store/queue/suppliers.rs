@@ -1,79 +1,65 @@
-//! What a node with busy workers knows of the jobs that other nodes have in one queue, and which of its pulls are unanswered
-//! (`delivery/routing/watching.rs`).
+//! What this node knows of the jobs that other nodes have in one queue, and which of those it has pulled
+//! (`delivery/routing`).
 
-use std::collections::VecDeque;
+use crate::bus::routing::{Availability, Supply};
+use crate::types::{Ctime, Millis, NodeIndex, NodeSet, UnixMillis};
 
-use crate::bus::pulls::{Availability, Supply};
-use crate::engine::timeouts::longer;
-use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+/// How long a watch lasts, and with it a report.
+pub(crate) const WATCH_LIFETIME: Millis = Millis(30_000);
 
-/// How long a node reports its supply to the sender of a PULL.
-pub(super) const WATCH_LIFETIME: Millis = Millis(30_000);
-/// How long the sender relies on that, and after what time it renews the subscription.
-const TRUSTED_FOR: Millis = Millis(29_000);
-const RENEW_AFTER: Millis = Millis(10_000);
-longer!(WATCH_LIFETIME.0, TRUSTED_FOR.0, "a node does not rely on a subscription that has ended");
+/// This node's subscription to the supply of a queue or a prefix, at all other nodes.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Watch {
+    /// When it was last renewed, and the ID of that request. The ID is 0 before the first.
+    pub(crate) renewed_at: UnixMillis,
+    pub(crate) renewed_by: u64,
+    /// The request with which it began. This node knows the supply once that is answered.
+    pub(crate) begun_by: u64,
+    /// Whether an earlier watch had lapsed by then.
+    pub(crate) has_lapsed: bool,
+}
 
 /// Another node that has jobs.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Supplier {
     pub(crate) node: NodeIndex,
+    /// Its last report, less the jobs that were pulled since.
     pub(crate) supply: Supply,
-    /// Until this time, its jobs do not go before local ones even if they have a higher priority. Set when it has
-    /// answered a pull and has only lower priorities left. With many priorities, every few jobs would otherwise need a
-    /// pull.
+    pub(crate) reported_at: UnixMillis,
+    /// Until this time its jobs do not overtake local ones, so that quick workers do not wait for a pull in each fetch.
     pub(crate) yields_until: UnixMillis,
-    /// How many jobs of the queue had been acknowledged here when it last reported.
+    /// How many jobs had left the queue here when this node last pulled from it, if it has.
+    pub(crate) pulled_at_job: Option<u64>,
+    /// How many jobs of the queue had been acknowledged here when it last reported or was pulled from.
     acknowledged: u64,
 }
 
 impl Supplier {
-    /// Whether a pull may bring a job. `acknowledged` is the queue's current count of acknowledgements on this node.
+    /// Returns how many jobs a pull may bring. `acknowledged` is the queue's current count on this node.
     ///
-    /// A supplier whose jobs are all held is worth a pull if a job was acknowledged here since its report. That may
-    /// have released the next job of a group there, and the new report may still be on its way.
-    pub(crate) fn is_worth_a_pull(&self, acknowledged: u64) -> bool {
-        self.supply.availability == Availability::Ready || self.acknowledged != acknowledged
-    }
-}
-
-/// A PULL that has not been answered.
-#[derive(Clone, Copy, Debug)]
-struct OpenPull {
-    needed: u32,
-    sent_at: UnixMillis,
-}
-
-/// The unanswered pulls that went to one node. There may be one for each waiting worker.
-#[derive(Clone, Debug)]
-struct OpenPulls {
-    node: NodeIndex,
-    /// Oldest first, and never empty.
-    pulls: VecDeque<OpenPull>,
-    /// The sum of what they need.
-    needed: u64,
-}
-
-impl OpenPulls {
-    fn pop_if_sent_by(&mut self, sent_by: UnixMillis) -> Option<OpenPull> {
-        let pull = self.pulls.pop_front_if(|pull| pull.sent_at <= sent_by)?;
-        self.needed -= u64::from(pull.needed);
-        Some(pull)
+    /// Held jobs are worth a pull after an acknowledgement. It may have released one, and that report would come too late
+    /// for the worker's next fetch.
+    pub(crate) fn jobs(&self, acknowledged: u64) -> u32 {
+        match self.supply.availability {
+            Availability::Held => (self.acknowledged != acknowledged).into(),
+            _ => self.supply.jobs,
+        }
     }
 }
 
 /// The other nodes' jobs in one queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Suppliers {
+    pub(crate) watch: Watch,
     known: Vec<Supplier>,
-    /// When this node last subscribed.
-    watched_at: UnixMillis,
-    /// The nodes at which it did. Emptied if messages may have been lost, so that it subscribes again.
-    watched: NodeSet,
-    open_pulls: Vec<OpenPulls>,
-    /// How many pulled jobs are still on their way, although their pulls were answered. An at-most-once job arrives
-    /// after the answer, because its transfer has two phases.
-    following: u32,
+    /// The nodes whose offers are neither pulled nor declined yet.
+    pub(crate) offers: NodeSet,
+    /// How many jobs were pulled in total, and how many of those have arrived or were reported as missing.
+    pub(crate) pulled: u64,
+    pub(crate) settled: u64,
+    /// The nodes from which the others were pulled, and when the last one was.
+    pub(crate) pulled_from: NodeSet,
+    pub(crate) pulled_at: UnixMillis,
 }
 
 impl Suppliers {
@@ -82,95 +68,71 @@ impl Suppliers {
         &self.known
     }
 
-    pub(crate) fn nodes(&self) -> NodeSet {
-        self.known.iter().fold(NodeSet::EMPTY, |nodes, supplier| nodes.union(NodeSet::only(supplier.node)))
+    /// How many pulled jobs may be on their way.
+    pub(crate) fn incoming(&self) -> u32 {
+        u32::try_from(self.pulled - self.settled).unwrap_or(u32::MAX)
     }
 
-    /// Whether the other nodes report their supply to this one.
-    pub(crate) fn is_watching(&self, now: UnixMillis) -> bool {
-        now.since(self.watched_at) < TRUSTED_FOR
+    /// Returns when the oldest job that is worth a pull was created.
+    pub(crate) fn oldest(&self, acknowledged: u64) -> Option<Ctime> {
+        let useful = self.known.iter().filter(|supplier| supplier.jobs(acknowledged) > 0);
+        useful.map(|supplier| supplier.supply.oldest).min()
     }
 
-    /// Whether this node must subscribe again, if it can do that at `nodes`.
-    pub(crate) fn is_renewal_due(&self, nodes: NodeSet, now: UnixMillis) -> bool {
-        !self.watched.contains_all(nodes) || now.since(self.watched_at) >= RENEW_AFTER
-    }
-
-    /// Records that `nodes` are sent a PULL. Returns true if this node may know nothing of the supply of some.
-    pub(crate) fn renew(&mut self, nodes: NodeSet, now: UnixMillis) -> bool {
-        if !self.is_watching(now) {
-            self.known.clear();
-        }
-        let is_first = !self.watched.contains_all(nodes) || !self.is_watching(now);
-        (self.watched, self.watched_at) = (nodes, now);
-        is_first
-    }
-
-    /// Records a node's report. Returns true if that node had no ready job before, and has one now.
+    /// Records a node's report. Returns the supplier, unless it has no jobs.
     pub(crate) fn record(
         &mut self,
         node: NodeIndex,
         supply: Supply,
         acknowledged: u64,
-        yields_until: UnixMillis,
-    ) -> bool {
+        now: UnixMillis,
+    ) -> Option<&mut Supplier> {
         let before = self.known.extract_if(.., |supplier| supplier.node == node).next();
-        if supply.availability != Availability::NoJobs {
-            self.known.push(Supplier { node, supply, yields_until, acknowledged });
+        let pulled_at_job =
+            before.filter(|before| before.supply.jobs > 0).and_then(|before| before.pulled_at_job);
+        let supplier = Supplier {
+            node,
+            supply,
+            reported_at: now,
+            yields_until: UnixMillis(0),
+            pulled_at_job,
+            acknowledged,
+        };
+        (supply.availability != Availability::NoJobs).then(|| self.known.push_mut(supplier))
+    }
+
+    /// Records a pull of `jobs` jobs. `counts` are the queue's acknowledged jobs, and those that have left it.
+    pub(crate) fn note_pull(&mut self, node: NodeIndex, jobs: u32, counts: (u64, u64), now: UnixMillis) {
+        for supplier in self.known.iter_mut().filter(|supplier| supplier.node == node) {
+            supplier.supply.jobs = supplier.supply.jobs.saturating_sub(jobs);
+            (supplier.acknowledged, supplier.pulled_at_job) = (counts.0, Some(counts.1));
         }
-        supply.availability == Availability::Ready
-            && before.is_none_or(|before| before.supply.availability != Availability::Ready)
-    }
-
-    pub(crate) fn expect_answer(&mut self, node: NodeIndex, needed: u32, now: UnixMillis) {
-        let at = self.open_pulls.iter().position(|open| open.node == node).unwrap_or_else(|| {
-            self.open_pulls.push(OpenPulls { node, pulls: VecDeque::new(), needed: 0 });
-            self.open_pulls.len() - 1
+        self.known.retain(|supplier| {
+            supplier.supply.jobs > 0 || supplier.supply.availability == Availability::Held
         });
-        self.open_pulls[at].pulls.push_back(OpenPull { needed, sent_at: now });
-        self.open_pulls[at].needed += u64::from(needed);
+        self.offers.remove(node);
+        self.pulled_from.insert(node);
+        (self.pulled, self.pulled_at) = (self.pulled + u64::from(jobs), now);
     }
 
-    /// Records the answer to a node's oldest open pull, and returns how long it took.
-    pub(crate) fn note_answer(&mut self, node: NodeIndex, following: u32, now: UnixMillis) -> Option<Millis> {
-        let pull =
-            self.open_pulls.iter_mut().find(|open| open.node == node)?.pop_if_sent_by(UnixMillis::NEVER)?;
-        self.open_pulls.retain(|open| !open.pulls.is_empty());
-        self.following = self.following.saturating_add(following.min(pull.needed));
-        Some(now.since(pull.sent_at))
+    /// Records that so many jobs of `node` have arrived, or will not.
+    pub(crate) fn settle(&mut self, node: NodeIndex, jobs: u32) {
+        if self.pulled_from.contains(node) {
+            self.settled = self.pulled.min(self.settled + u64::from(jobs));
+        }
+        if self.settled == self.pulled {
+            self.pulled_from = NodeSet::EMPTY;
+        }
     }
 
-    pub(crate) fn note_import(&mut self) {
-        self.following = self.following.saturating_sub(1);
+    /// Stops waiting for the pulled jobs. Returns the nodes from which they were pulled.
+    pub(crate) fn give_up(&mut self) -> NodeSet {
+        self.settled = self.pulled;
+        std::mem::take(&mut self.pulled_from)
     }
 
-    /// Whether an answer or a job is on its way.
-    pub(crate) fn is_awaiting(&self) -> bool {
-        !self.open_pulls.is_empty() || self.following > 0
-    }
-
-    /// Returns how many jobs may be on their way.
-    pub(crate) fn requested(&self) -> u32 {
-        let needed: u64 = self.open_pulls.iter().map(|open| open.needed).sum();
-        u32::try_from(needed).unwrap_or(u32::MAX).saturating_add(self.following)
-    }
-
-    /// Gives up the pulls that were sent until `sent_by`, and returns their receivers.
-    pub(crate) fn give_up(&mut self, sent_by: UnixMillis) -> NodeSet {
-        self.following = 0;
-        let mut overdue = NodeSet::EMPTY;
-        self.open_pulls.retain_mut(|open| {
-            while open.pop_if_sent_by(sent_by).is_some() {
-                overdue.insert(open.node);
-            }
-            !open.pulls.is_empty()
-        });
-        overdue
-    }
-
-    /// Gives up all pulls, and has the next periodic one go to all nodes.
-    pub(crate) fn expect_lost_messages(&mut self) {
-        self.give_up(UnixMillis::NEVER);
-        self.watched = NodeSet::EMPTY;
+    /// Forgets the suppliers for which `keep` returns false.
+    pub(crate) fn retain(&mut self, keep: impl FnMut(&Supplier) -> bool) {
+        self.known.retain(keep);
     }
 }

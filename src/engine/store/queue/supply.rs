@@ -1,5 +1,5 @@
-//! Counts the jobs that a queue could deliver. Busy workers compare these counts with what they need
-//! (`delivery/getjob/gathering.rs`), and other nodes are sent a summary, the queue's *supply*.
+//! Counts the jobs that a queue could deliver. A fetch compares these counts with what it needs
+//! (`delivery/getjob/plan.rs`), and other nodes are sent a summary, the queue's *supply*.
 //!
 //! A job of an ordered group needs a vote, and a job of a limited queue needs a permit. Each of these counts includes
 //! the next one:
@@ -13,9 +13,12 @@
 //! A job that waits behind an earlier job of its group is in none of them.
 
 use super::Queue;
+use super::limiter::Limiter;
 use super::rules::priority_of;
 use super::suppliers::Supplier;
-use crate::bus::pulls::{Availability, Supply};
+use crate::bus::routing::{Availability, Supply};
+use crate::engine::api::policy::values::QueueOrder;
+use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
 use crate::types::Ctime;
 
@@ -46,38 +49,76 @@ impl Queue {
         self.voted_count().min(self.limiter().map_or(u32::MAX, |limiter| limiter.permits()))
     }
 
-    /// How many jobs the gathering clients will take. Those clients are not in the line.
-    pub(crate) fn earmarks(&self) -> u32 {
-        self.traffic.as_ref().map_or(0, |traffic| traffic.earmarks)
+    /// How many jobs the fetches that wait for other nodes will take. Those clients are not in the line.
+    pub(crate) fn claimed(&self) -> u32 {
+        self.traffic.as_ref().map_or(0, |traffic| traffic.claimed)
     }
 
-    /// How many jobs no waiting client of this node will take.
+    /// Whether a blocked client could get a job now.
+    #[inline]
+    pub(crate) fn has_unclaimed_job(&self) -> bool {
+        self.has_next() && (self.claimed() == 0 || self.deliverable_count() > self.claimed())
+    }
+
+    /// How many pulled jobs may be on their way.
+    pub(crate) fn incoming(&self) -> u32 {
+        self.traffic.as_ref().map_or(0, |traffic| traffic.suppliers.incoming())
+    }
+
+    /// How many jobs a permit could be used for, on any node.
+    pub(crate) fn obtainable_count(&self) -> u32 {
+        let remote = self.suppliers().iter().map(|supplier| supplier.jobs(self.acknowledged));
+        remote.chain([self.incoming()]).fold(self.transferable_count() as u32, u32::saturating_add)
+    }
+
+    /// How many jobs no waiting client of this node is about to take.
     pub(crate) fn spare_count(&self) -> u32 {
-        let takers = (self.earmarks() + self.line.len()).saturating_sub(self.open_votes());
+        let blocked = if self.is_parked() { 0 } else { self.line.len() };
+        let takers = (self.claimed() + blocked).saturating_sub(self.open_votes());
         (self.transferable_count() as u32).saturating_sub(takers)
     }
 
-    /// Returns what this node has for the busy workers of other nodes.
-    pub(crate) fn supply(&self, jobs: &JobTable) -> Supply {
-        let availability = match self.spare_count() {
-            _ if self.policy.pause.output => return Supply::default(),
-            1.. if !self.is_parked() => Availability::Ready,
-            0 if self.len() as u32 <= self.candidate_count() && !self.is_parked() => {
-                return Supply::default();
-            }
-            _ => Availability::Held,
+    /// Returns what this node has for the workers of other nodes. Unless `ignores_limits`, the jobs are held if no
+    /// node could get a permit for them.
+    pub(crate) fn supply(&self, jobs: &JobTable, ignores_limits: bool) -> Supply {
+        let is_kept = !ignores_limits && self.limiter().is_some_and(Limiter::keeps_jobs);
+        let (availability, spare) = match self.spare_count() {
+            _ if self.policy.pause.output || self.is_empty() => return Supply::default(),
+            spare @ 1.. if !is_kept => (Availability::Ready, spare),
+            0 if self.len() as u32 <= self.candidate_count() && !is_kept => return Supply::default(),
+            _ => (Availability::Held, 0),
         };
+        let (next, created) = (self.likely_next(jobs), |job: JobIndex| jobs[job].ctime);
         Supply {
             availability,
             priority: self.next_priority(jobs),
-            oldest: self.oldest(jobs).map(|job| jobs[job].ctime).unwrap_or_default(),
+            oldest: self.oldest(jobs).map(created).unwrap_or_default(),
+            next_created: next.map(created).unwrap_or_default(),
+            jobs: spare,
+            has_workers: false,
         }
     }
 
-    /// Returns the priority of the job that is likely to be next, or 0 without a job.
+    /// Returns the job that is likely to be next.
+    pub(crate) fn likely_next(&self, jobs: &JobTable) -> Option<JobIndex> {
+        self.discipline.as_ref().map_or(self.lanes.first(jobs), |discipline| discipline.likely_next(jobs))
+    }
+
+    /// Returns the priority of that job, or 0 without a job.
     pub(crate) fn next_priority(&self, jobs: &JobTable) -> i64 {
         let next = self.discipline.as_ref().and_then(|discipline| discipline.likely_next(jobs));
         next.map_or(0, |job| priority_of(jobs, job))
+    }
+
+    /// Whether the jobs of one priority are delivered oldest first.
+    pub(crate) fn goes_by_age(&self) -> bool {
+        let takes_turns = self.policy.fair && (self.has_groups() || self.is_empty());
+        self.policy.order == QueueOrder::Fifo && !takes_turns
+    }
+
+    /// Returns when the oldest job of another node was created that a worker could get.
+    pub(crate) fn oldest_elsewhere(&self) -> Option<Ctime> {
+        self.traffic.as_ref().filter(|_| !self.policy.pause.output)?.suppliers.oldest(self.acknowledged)
     }
 
     /// Records when a pattern worker has last served this fair queue.
@@ -90,10 +131,13 @@ impl Queue {
         self.discipline.as_ref().map_or(oldest, |discipline| discipline.last_turn.max(oldest))
     }
 
-    /// The other nodes that are known to have jobs.
+    /// The other nodes that are known to have jobs. None count while the queue is paused.
     #[inline]
     pub(crate) fn suppliers(&self) -> &[Supplier] {
-        self.traffic.as_ref().map_or(&[], |traffic| traffic.suppliers.all())
+        self.traffic
+            .as_ref()
+            .filter(|_| !self.policy.pause.output)
+            .map_or(&[], |traffic| traffic.suppliers.all())
     }
 
     pub(crate) fn acknowledged(&self) -> u64 {

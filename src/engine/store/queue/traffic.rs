@@ -1,12 +1,9 @@
-//! The per-queue state for routing jobs between nodes: requests for jobs, the nodes that supply them, and the import
-//! rate.
+//! One queue's state for routing jobs between nodes (`delivery/routing`), and the rates at which its jobs come and go.
 
-use super::demand::Demand;
-use super::line::WaiterKey;
-use super::pulls::Pulls;
 use super::suppliers::Suppliers;
 use super::watchers::Watchers;
 use crate::bus::MAX_JOBS;
+use crate::engine::api::reply::Moved;
 use crate::types::{ExpBackoff, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// The minimum number of jobs to request, which is also used while the consumption rate is unknown.
@@ -50,46 +47,79 @@ struct Bucket {
     count: u64,
 }
 
+/// Measures how often workers take a job.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct RateMeter {
+    /// When the last job was taken.
+    pub(crate) last_at: UnixMillis,
+    since: UnixMillis,
+    count: u32,
+    per_sec: u32,
+}
+
+impl RateMeter {
+    /// The minimum length of a measurement.
+    const SPAN: Millis = Millis(20);
+
+    #[inline]
+    pub(crate) fn note(&mut self, now: UnixMillis) {
+        if now.since(self.since) >= RateMeter::SPAN {
+            (self.per_sec, self.since, self.count) = (self.per_sec(now), now, 0);
+        }
+        (self.count, self.last_at) = (self.count + 1, now);
+    }
+
+    fn per_sec(&self, now: UnixMillis) -> u32 {
+        match now.since(self.since) {
+            age if age < RateMeter::SPAN => self.per_sec,
+            age => (u64::from(self.count) * 1000 / age.0) as u32,
+        }
+    }
+
+    /// Returns how many jobs are likely to be taken within `span`.
+    pub(crate) fn within(&self, span: Millis, now: UnixMillis) -> u32 {
+        (u64::from(self.per_sec(now)) * span.0 / 1000) as u32
+    }
+}
+
 /// One queue's state for routing jobs between nodes.
 #[derive(Clone, Debug)]
 pub(crate) struct Traffic {
-    /// The requests that were broadcast.
-    pub(crate) all: Asked,
-    pub(crate) pulls: Pulls,
     pub(crate) suppliers: Suppliers,
     pub(crate) watchers: Watchers,
-    /// How many jobs the clients that wait outside the line will take (`delivery/getjob/gathering.rs`).
-    pub(crate) earmarks: u32,
-    /// The `NOHANG` clients that wait for the vote or the permit of a job (`delivery/routing/polls.rs`).
-    pub(crate) held_polls: Vec<WaiterKey>,
-    /// The requests that were sent to the providers only.
+    /// How many jobs the fetches that wait for other nodes will take (`delivery/getjob/asking.rs`).
+    pub(crate) claimed: u32,
+    pub(crate) taken: RateMeter,
+    pub(crate) moved: Moved,
+    /// When the queue is next reviewed, if that is scheduled.
+    pub(crate) review_at: Option<UnixMillis>,
+    /// Until when no blocked client is woken for the queue, because the last one has found no job.
+    pub(crate) wakes_none_until: UnixMillis,
+    /// The requests to all RC1 nodes, and those to the providers among them.
+    pub(crate) all: Asked,
     pub(crate) providers_asked: Asked,
-    /// Nodes that sent or offered jobs, and when they last did.
+    /// Nodes that sent jobs, and when they last did.
     pub(crate) providers: Vec<(NodeIndex, UnixMillis)>,
     current: Bucket,
     previous: Bucket,
-    /// The supply and demand that is reported to nodes that support queue coordinators.
-    pub(crate) demand: Demand,
-    /// When the queue's supply and demand are next evaluated, if that is scheduled.
-    pub(crate) ask_at: Option<UnixMillis>,
 }
 
 impl Traffic {
     pub(crate) fn new(now: UnixMillis) -> Traffic {
         let bucket = Bucket { since: now, count: 0 };
         Traffic {
-            all: Asked::default(),
-            pulls: Pulls::default(),
             suppliers: Suppliers::default(),
             watchers: Watchers::default(),
-            earmarks: 0,
-            held_polls: Vec::new(),
+            claimed: 0,
+            taken: RateMeter::default(),
+            moved: Moved::default(),
+            review_at: None,
+            wakes_none_until: UnixMillis(0),
+            all: Asked::default(),
             providers_asked: Asked::default(),
             providers: Vec::new(),
             current: bucket,
             previous: bucket,
-            demand: Demand::new(now),
-            ask_at: None,
         }
     }
 
@@ -109,6 +139,7 @@ impl Traffic {
             self.current = Bucket { since: now, count: 0 };
         }
         self.current.count += 1;
+        self.moved.came += 1;
         self.providers_asked.attempt = 0;
     }
 
@@ -123,10 +154,9 @@ impl Traffic {
         }
     }
 
-    /// Whether a client or a node follows the queue from outside its line.
-    #[inline]
-    pub(crate) fn has_followers(&self) -> bool {
-        self.earmarks > 0 || !self.held_polls.is_empty() || !self.watchers.is_empty()
+    /// Whether a job has come from another node in this millisecond.
+    pub(crate) fn is_importing(&self, now: UnixMillis) -> bool {
+        self.providers.iter().any(|(_, last)| *last == now)
     }
 
     pub(crate) fn purge_providers(&mut self, now: UnixMillis) {

@@ -1,79 +1,49 @@
-//! The nodes that have subscribed to this node's supply of one queue, and what each was last told
-//! (`delivery/routing/watching.rs`).
+//! What the other nodes know of this node's supply of one queue (`delivery/routing/reporting.rs`).
 
-use super::suppliers::WATCH_LIFETIME;
-use crate::bus::pulls::{Availability, Supply};
-use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::bus::routing::{Availability, Pull, Supply};
+use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
-/// How long a new job is not reported. A job that a local or a blocked worker gets within this time costs no message.
-pub(crate) const HEAD_START: Millis = Millis(10);
-
-#[derive(Clone, Copy, Debug)]
-struct Watcher {
-    node: NodeIndex,
-    until: UnixMillis,
-    /// `None` if the last report may have been lost.
-    told: Option<Supply>,
-}
-
-/// The subscribers of one queue.
+/// The reports about one queue.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Watchers {
-    all: Vec<Watcher>,
-    /// When the current change of the supply is reported, if it lasts.
-    report_at: Option<UnixMillis>,
-    /// Until this time, new supply is not reported. This node has pulled those jobs in advance for its own workers, and
-    /// other nodes should not pull them away.
-    pub(crate) stock_until: UnixMillis,
+    /// The nodes that watch the queue, as of this version of `delivery/routing/interests.rs`.
+    pub(crate) cached: (NodeSet, u64),
+    /// The last report to each node that believes this one to have jobs.
+    told: Vec<(NodeIndex, Supply)>,
+    /// The nodes that were offered a job, and have not answered.
+    pub(crate) offered_to: NodeSet,
+    /// Since when the supply is better than some watcher knows.
+    pub(crate) unreported_since: Option<UnixMillis>,
+    /// When changes of the jobs' age are next reported.
+    pub(crate) ages_due: Option<UnixMillis>,
+    /// Until this time new supply is not reported, because this node has pulled those jobs for its own workers.
+    pub(crate) keeps_until: UnixMillis,
+    /// A new job that is offered while it waits for its replicas, and the pull that waits for it.
+    pub(crate) promised: Option<Supply>,
+    pub(crate) deferred_pull: Option<(NodeIndex, Pull)>,
+    /// When the jobs are next offered to the queue's coordinator, while a node of 0.12.0 is a member.
+    pub(crate) coordinator_offer_due: UnixMillis,
 }
 
 impl Watchers {
+    /// Returns the nodes that believe this one to have jobs.
     #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.all.is_empty()
+    pub(crate) fn informed(&self) -> NodeSet {
+        self.told.iter().fold(NodeSet::EMPTY, |nodes, (node, _)| nodes.union(NodeSet::only(*node)))
     }
 
-    /// Begins or renews a node's subscription. `known` is what that node now believes the supply to be, or `None` if
-    /// its belief is unchanged.
-    pub(crate) fn subscribe(&mut self, node: NodeIndex, known: Option<Supply>, now: UnixMillis) {
-        let before = self.all.extract_if(.., |watcher| watcher.node == node).next();
-        let told = known.or(before.map_or(Some(Supply::default()), |before| before.told));
-        self.all.push(Watcher { node, until: now + WATCH_LIFETIME, told });
+    /// Returns what a node believes the supply to be.
+    pub(crate) fn told(&self, node: NodeIndex) -> Supply {
+        self.told.iter().find(|(other, _)| *other == node).map_or(Supply::default(), |(_, supply)| *supply)
     }
 
-    /// Returns the nodes that must be sent `supply` now, and when to check again.
-    ///
-    /// A change is normally reported only if it lasts for [`HEAD_START`]. Two changes are reported at once:
-    ///
-    /// - The availability has fallen. Otherwise a worker of another node would wait for a pull in vain.
-    /// - The jobs were held, and this node has no workers. Otherwise each job of a group would wait for the head start.
-    pub(crate) fn review(
-        &mut self,
-        supply: Supply,
-        has_workers: bool,
-        now: UnixMillis,
-    ) -> (NodeSet, Option<UnixMillis>) {
-        self.all.retain(|watcher| watcher.until > now);
-        let report_at = self.report_at.take().unwrap_or(now + HEAD_START).max(self.stock_until);
-        let is_urgent = |told: Supply| {
-            supply.availability < told.availability || told.availability == Availability::Held && !has_workers
-        };
-        let mut to_tell = NodeSet::EMPTY;
-        for watcher in
-            self.all.iter_mut().filter(|watcher| watcher.told.is_none_or(|told| supply.differs_from(told)))
-        {
-            if report_at <= now || watcher.told.is_none_or(is_urgent) {
-                watcher.told = Some(supply);
-                to_tell.insert(watcher.node);
-            } else {
-                self.report_at = Some(report_at);
-            }
+    pub(crate) fn note_told(&mut self, node: NodeIndex, supply: Supply) {
+        self.told.retain(|(other, _)| *other != node);
+        if supply.availability != Availability::NoJobs {
+            self.told.push((node, supply));
         }
-        (to_tell, self.all.iter().map(|watcher| watcher.until).chain(self.report_at).min())
-    }
-
-    /// Has the next review repeat the reports.
-    pub(crate) fn expect_lost_messages(&mut self) {
-        self.all.iter_mut().for_each(|watcher| watcher.told = None);
+        if supply.availability != Availability::Ready {
+            self.offered_to.remove(node);
+        }
     }
 }

@@ -1,12 +1,12 @@
 //! For each name prefix that workers fetch from, an index of the matching queues, ordered by the age of their oldest
 //! job.
 //!
-//! The *members* of an index are its queues. A queue's *age* is the creation time of its oldest job, so a lower value
-//! is older. If the queues take turns, a later turn replaces that time. A parked queue (`queue/parking.rs`) counts as having no job.
+//! A queue's *age* is the creation time of its oldest job on any node, as far as this node knows, so a lower value is older. If
+//! the queues take turns, a later turn replaces that time. A parked queue (`queue/parking.rs`) counts as having no job.
 //!
-//! An index exists only while its prefix is in use, and is built in bounded batches. Its queues are *watched*: each job
-//! that they get schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It
-//! is corrected when a fetch reaches it.
+//! An index exists only while its prefix is in use, and is built in bounded batches. Each job that one of its queues gets
+//! schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It is corrected when a
+//! fetch reaches it.
 //!
 //! `audit_prefixes` checks that every queue with a deliverable job has an entry that is no younger than its oldest job.
 
@@ -19,48 +19,55 @@ use crate::engine::store::derived::{
 };
 use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::Queue;
-use crate::engine::store::queue::limiter::Limits;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::types::{Ctime, UnixMillis};
 
-/// The age of a queue without a deliverable job.
-const NO_JOB: Ctime = Ctime(u64::MAX);
-/// Replaces that while the queue is parked.
-const PARKED: Ctime = Ctime(u64::MAX - 1);
 /// The cost of indexing one queue, measured in visits of slots that do not match.
 const SLOTS_PER_MEMBER: usize = 16;
 /// What a prefix and each of its queues count against the memory limit.
 const PREFIX_BYTES: usize = 512;
 const MEMBER_BYTES: usize = 4 * size_of::<Position>();
 
+/// What a queue has for the workers of a prefix, in the order in which they get to it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Head {
+    /// A job, with the queue's age.
+    Job(Ctime),
+    Nothing,
+}
+
 /// A queue's sort key in an index.
 pub(crate) type Position = (Ctime, QueueId);
 
 #[derive(Debug, Default)]
 struct Index {
-    members: BTreeMap<QueueId, Ctime>,
+    members: BTreeMap<QueueId, Head>,
     /// The members that have jobs.
     by_age: BTreeSet<Position>,
     /// The first slot that has not been indexed, or `None` once the index is complete.
     unseen: Option<usize>,
     /// Until when workers of this node are known to have wanted jobs.
     wanted_until: UnixMillis,
-    /// The workers that are blocked under the prefix. They wait for all members, but are in the lines of only some.
-    waiters: BTreeSet<WaiterKey>,
+    /// The clients that are blocked under the prefix, by their tickets, which is their order of arrival.
+    waiters: BTreeMap<u64, WaiterKey>,
 }
 
 impl Index {
-    /// Sets the age of a member, or removes it. Returns by how many members the index grows.
-    fn set(&mut self, id: QueueId, age: Option<Ctime>) -> isize {
-        let before = match age {
-            Some(age) => self.members.insert(id, age),
+    /// Sets the head of a member, or removes it. Returns by how many members the index grows.
+    fn set(&mut self, id: QueueId, head: Option<Head>) -> isize {
+        let before = match head {
+            Some(head) => self.members.insert(id, head),
             None => self.members.remove(&id),
         };
-        if before != age {
-            before.into_iter().for_each(|before| _ = self.by_age.remove(&(before, id)));
-            self.by_age.extend(age.filter(|age| *age < PARKED).map(|age| (age, id)));
+        if before != head {
+            if let Some(Head::Job(age)) = before {
+                self.by_age.remove(&(age, id));
+            }
+            if let Some(Head::Job(age)) = head {
+                self.by_age.insert((age, id));
+            }
         }
-        isize::from(age.is_some()) - isize::from(before.is_some())
+        isize::from(head.is_some()) - isize::from(before.is_some())
     }
 }
 
@@ -79,18 +86,22 @@ impl Prefixes {
         self.bytes
     }
 
-    /// Sets a queue's age in each index whose prefix matches its name, or removes the queue. Returns false if there is
+    /// Sets a queue's head in each index whose prefix matches its name, or removes the queue. Returns false if there is
     /// no such index.
-    pub(super) fn set(&mut self, id: QueueId, name: &[u8], age: impl Fn(&[u8]) -> Option<Ctime>) -> bool {
+    fn set(&mut self, id: QueueId, name: &[u8], head: impl Fn(&[u8]) -> Option<Head>) -> bool {
         let mut is_member = false;
         for prefix in self.lengths.keys().map_while(|len| name.get(..*len)) {
             if let Some(index) = self.indexes.get_mut(prefix) {
-                let growth = index.set(id, age(prefix));
+                let growth = index.set(id, head(prefix));
                 self.bytes = self.bytes.wrapping_add_signed(growth * MEMBER_BYTES as isize);
                 is_member = true;
             }
         }
         is_member
+    }
+
+    pub(super) fn remove(&mut self, id: QueueId, name: &[u8]) {
+        self.set(id, name, |_| None);
     }
 
     /// Returns the indexes whose prefixes match `name`.
@@ -122,7 +133,7 @@ impl QueueTable {
         unseen.is_none()
     }
 
-    /// Drops the index of a prefix. Its queues stay watched until `update_prefixes` next runs for them.
+    /// Drops the index of a prefix. Its queues signal their jobs until `update_prefixes` next runs for them.
     pub(crate) fn forget_prefix(&mut self, prefix: &[u8]) {
         let Some(index) = self.prefixes.indexes.remove(prefix) else { return };
         self.prefixes.bytes -= PREFIX_BYTES + 2 * prefix.len() + index.members.len() * MEMBER_BYTES;
@@ -137,20 +148,20 @@ impl QueueTable {
     pub(crate) fn update_prefixes(&mut self, id: QueueId, jobs: &JobTable) {
         let Some(entry) = &mut self.entries[id.0 as usize] else { return };
         let (name, Some(queue)) = (entry.name.bytes(), &mut entry.queue) else { return };
-        let is_member = self.prefixes.set(id, name, |prefix| Some(age_for(prefix, name, queue, jobs)));
-        queue.line.set_watched(is_member);
+        queue.line.matches_pattern =
+            self.prefixes.set(id, name, |prefix| Some(head_for(prefix, name, queue, jobs)));
     }
 
     /// Adds a newly created queue to the indexes that match it.
     pub(super) fn add_to_prefixes(&mut self, id: QueueId) {
         if let Some(entry) = &mut self.entries[id.0 as usize]
-            && self.prefixes.set(id, entry.name.bytes(), |_| Some(NO_JOB))
+            && self.prefixes.set(id, entry.name.bytes(), |_| Some(Head::Nothing))
         {
-            entry.queue.iter_mut().for_each(|queue| queue.line.set_watched(true));
+            entry.queue.iter_mut().for_each(|queue| queue.line.matches_pattern = true);
         }
     }
 
-    /// Returns the next queue after `after` that has a deliverable job, in the order of the queues' oldest jobs.
+    /// Returns the next queue after `after` that has a job on any node, in the order of the queues' oldest jobs.
     pub(crate) fn next_by_age(
         &mut self,
         prefix: &[u8],
@@ -162,7 +173,7 @@ impl QueueTable {
             let by_age = &self.prefixes.indexes.get(prefix)?.by_age;
             let (age, id) = *by_age.range((after.map_or(Unbounded, Excluded), Unbounded)).next()?;
             let queue = self.queue(id).expect("a queue leaves the indexes when it is removed");
-            if age == age_for(prefix, self.name(id), queue, jobs) {
+            if Head::Job(age) == head_for(prefix, self.name(id), queue, jobs) {
                 return Some((age, id));
             }
             // The entry is out of date. Correct it and look again.
@@ -170,60 +181,57 @@ impl QueueTable {
         }
     }
 
-    /// Returns all queues that a prefix matches, or none if there are more than `most`. Leaves out the limited ones if more
-    /// than `most_limited` have a limit.
-    pub(crate) fn few_with_prefix(
-        &self,
-        prefix: &[u8],
-        most: usize,
-        most_limited: usize,
-        jobs: &JobTable,
-    ) -> Vec<QueueId> {
-        let index = self.prefixes.indexes.get(prefix).filter(|index| index.members.len() <= most);
-        let (mut plain, mut limited) = (Vec::new(), Vec::new());
-        for &id in index.into_iter().flat_map(|index| index.members.keys()) {
-            match self.queue(id).filter(|queue| !is_hidden_from(prefix, self.name(id), queue, jobs)) {
-                // Its next job may be a dead letter that is hidden from the pattern.
-                Some(queue) if queue.policy().is_dead_queue() => {}
-                Some(queue) if queue.limiter().is_some() => limited.push(id),
-                Some(_) => plain.push(id),
-                None => {}
-            }
-        }
-        if limited.len() <= most_limited {
-            plain.append(&mut limited);
-        }
-        plain
+    /// Returns the queues that a prefix matches.
+    pub(crate) fn with_prefix(&self, prefix: &[u8]) -> impl Iterator<Item = QueueId> {
+        self.prefixes.indexes.get(prefix).into_iter().flat_map(|index| index.members.keys().copied())
     }
 
-    /// Whether the queue of this name has a `rate` or an `in-flight` limit. It need not exist.
-    pub(crate) fn is_limited(&self, name: &[u8]) -> bool {
-        match self.find_queue(name) {
-            Some((_, queue)) => queue.limiter().is_some(),
-            None => Limits::of(&self.policies.policy_of(name)) != Limits::default(),
-        }
+    /// Returns those of them that may have a job, oldest first.
+    pub(crate) fn with_jobs(&self, prefix: &[u8]) -> impl Iterator<Item = QueueId> {
+        self.prefixes.indexes.get(prefix).into_iter().flat_map(|index| index.by_age.iter().map(|(_, id)| *id))
     }
 
-    /// Records that a worker has blocked under `prefix`.
-    pub(crate) fn add_prefix_waiter(&mut self, prefix: &[u8], key: WaiterKey) {
+    /// Records that a client has blocked under `prefix`.
+    pub(crate) fn add_prefix_waiter(&mut self, prefix: &[u8], ticket: u64, key: WaiterKey) {
+        self.prefixes
+            .indexes
+            .get_mut(prefix)
+            .into_iter()
+            .for_each(|index| _ = index.waiters.insert(ticket, key));
+    }
+
+    pub(crate) fn remove_prefix_waiter(&mut self, prefix: &[u8], ticket: u64, now: UnixMillis) {
         if let Some(index) = self.prefixes.indexes.get_mut(prefix) {
-            index.waiters.insert(key);
-            index.wanted_until = UnixMillis::NEVER;
+            index.waiters.remove(&ticket);
+            index.wanted_until = now;
         }
     }
 
-    pub(crate) fn remove_prefix_waiter(&mut self, prefix: &[u8], key: WaiterKey) {
-        self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| _ = index.waiters.remove(&key));
+    pub(crate) fn has_prefix_waiters(&self, prefix: &[u8]) -> bool {
+        self.prefixes.indexes.get(prefix).is_some_and(|index| !index.waiters.is_empty())
     }
 
-    /// Returns how many clients wait for a queue: those in its line, and the others whose pattern matches it.
+    /// Returns the client that has waited longest under a prefix for which the queue had a job at its last update, and its
+    /// ticket.
+    pub(crate) fn first_prefix_waiter(&self, id: QueueId) -> Option<(u64, WaiterKey)> {
+        let has_job = |index: &Index| matches!(index.members.get(&id), Some(Head::Job(_)));
+        let indexes =
+            self.prefixes.of(self.name(id)).filter(|(_, index)| !index.waiters.is_empty() && has_job(index));
+        indexes
+            .filter_map(|(_, index)| index.waiters.first_key_value())
+            .map(|(ticket, key)| (*ticket, *key))
+            .min()
+    }
+
+    /// Returns how many clients wait for a queue: those in its line, and those whose pattern matches it.
+    #[inline]
     pub(crate) fn blocked(&self, id: QueueId, queue: &Queue, jobs: &JobTable) -> u32 {
+        if !queue.line.matches_pattern {
+            return queue.line.len();
+        }
         let name = self.name(id);
-        let outside_line = |(_, index): (_, &Index)| {
-            index.waiters.len() - queue.line.entries().filter(|key| index.waiters.contains(key)).count()
-        };
         let shown = self.prefixes.of(name).filter(|(prefix, _)| !is_hidden_from(prefix, name, queue, jobs));
-        queue.line.len() + shown.map(outside_line).sum::<usize>() as u32
+        queue.line.len() + shown.map(|(_, index)| index.waiters.len() as u32).sum::<u32>()
     }
 
     /// Whether a queue has a next job that a pattern must not get.
@@ -232,27 +240,9 @@ impl QueueTable {
             .is_some_and(|queue| !queue.is_empty() && is_hidden_from(prefix, self.name(id), queue, jobs))
     }
 
-    /// The prefixes in use that match a queue.
-    pub(crate) fn prefixes_of(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
-        self.prefixes.of(self.name(id)).map(|(prefix, _)| prefix)
-    }
-
-    /// The prefixes under which a queue had a job at its last update.
-    pub(crate) fn prefixes_with_job(&self, id: QueueId) -> impl Iterator<Item = &[u8]> {
-        let has_job = move |index: &Index| index.members.get(&id).is_some_and(|age| *age < PARKED);
-        self.prefixes.of(self.name(id)).filter(move |(_, index)| has_job(index)).map(|(prefix, _)| prefix)
-    }
-
-    /// Whether a queue was parked at its last update.
-    pub(crate) fn was_parked(&self, id: QueueId) -> bool {
-        self.prefixes.of(self.name(id)).any(|(_, index)| index.members.get(&id) == Some(&PARKED))
-    }
-
-    /// Whether a prefix that local workers have wanted since `since` matches this queue and more than `count` in all.
-    pub(crate) fn is_wanted_among(&self, id: QueueId, count: usize, since: UnixMillis) -> bool {
-        self.prefixes
-            .of(self.name(id))
-            .any(|(_, index)| index.wanted_until >= since && index.members.len() > count)
+    /// The prefixes in use that match a queue's name.
+    pub(crate) fn prefixes_of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        self.prefixes.of(name).map(|(prefix, _)| prefix)
     }
 
     /// Records that local workers want jobs under `prefix` until `until`.
@@ -260,17 +250,13 @@ impl QueueTable {
         self.prefixes.indexes.get_mut(prefix).into_iter().for_each(|index| index.wanted_until = until);
     }
 
-    /// Whether a local worker has wanted jobs under `prefix` since `since`.
-    pub(crate) fn is_prefix_wanted(&self, prefix: &[u8], since: UnixMillis) -> bool {
-        self.prefixes.indexes.get(prefix).is_some_and(|index| index.wanted_until >= since)
-    }
-
     /// Whether a worker has wanted jobs of this queue through a pattern since `since`.
     pub(crate) fn is_wanted_by_pattern(&self, id: QueueId, since: UnixMillis, jobs: &JobTable) -> bool {
         let (name, Some(queue)) = (self.name(id), self.queue(id)) else { return false };
-        let mut indexes = self.prefixes.of(name);
-        indexes
-            .any(|(prefix, index)| index.wanted_until >= since && !is_hidden_from(prefix, name, queue, jobs))
+        let is_wanted = |index: &Index| index.wanted_until >= since || !index.waiters.is_empty();
+        self.prefixes
+            .of(name)
+            .any(|(prefix, index)| is_wanted(index) && !is_hidden_from(prefix, name, queue, jobs))
     }
 
     /// Checks the invariant in the module comment for every complete index.
@@ -278,13 +264,13 @@ impl QueueTable {
         for (id, queue) in (0..self.slots()).filter_map(|slot| self.slot(slot)) {
             let name = self.name(id);
             for (prefix, index) in self.prefixes.of(name).filter(|(_, index)| index.unseen.is_none()) {
-                let is_found = index.members.get(&id).is_some_and(|age| {
-                    (*age).min(PARKED) <= age_for(prefix, name, queue, jobs)
+                let is_found = index.members.get(&id).is_some_and(|head| {
+                    *head <= local_head_for(prefix, name, queue, jobs)
                         || queue.is_purging()
                         || derived_suffix(name).is_some()
                         || queue.policy().is_dead_queue()
                 });
-                if !is_found || !queue.line.is_watched() {
+                if !is_found || !queue.line.matches_pattern {
                     return Err(format!("queue {id:?} is missing from the index of a prefix"));
                 }
             }
@@ -293,13 +279,20 @@ impl QueueTable {
     }
 }
 
-/// Returns a queue's age, or `NO_JOB` or `PARKED` if workers of this prefix can get no job from it.
-fn age_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Ctime {
-    if queue.is_parked() {
-        return PARKED;
-    }
-    let is_open = queue.transferable_count() > 0 && !is_hidden_from(prefix, name, queue, jobs);
-    is_open.then(|| queue.oldest(jobs)).flatten().map_or(NO_JOB, |job| queue.turn_for(jobs[job].ctime))
+/// Returns what the workers of a prefix can get of a queue, on any node. Another node reports no hidden job to them.
+fn head_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Head {
+    let is_open = || !queue.is_parked() && (queue.is_empty() || !is_hidden_from(prefix, name, queue, jobs));
+    let remote = queue.oldest_elsewhere().filter(|_| is_open());
+    remote
+        .map_or(Head::Nothing, |oldest| Head::Job(queue.turn_for(oldest)))
+        .min(local_head_for(prefix, name, queue, jobs))
+}
+
+fn local_head_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Head {
+    let is_open =
+        !queue.is_parked() && queue.transferable_count() > 0 && !is_hidden_from(prefix, name, queue, jobs);
+    let oldest = is_open.then(|| queue.oldest(jobs)).flatten();
+    oldest.map_or(Head::Nothing, |job| Head::Job(queue.turn_for(jobs[job].ctime)))
 }
 
 /// Whether a queue is hidden from a pattern, because its next job is a dead letter or a status check.

@@ -329,10 +329,16 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("COUNT", Some(*count));
             words
         }
-        Request::GetByPattern(get) => {
+        Request::GetFromSources(get) => {
             let mut words = getjob_options(get.wait, get.count, get.with, get.lease);
-            words.add("PATTERN");
-            words.bytes(get.pattern);
+            for source in &get.sources {
+                words.add(if matches!(source, disque::engine::Source::Queue(_)) {
+                    "QUEUE"
+                } else {
+                    "PATTERN"
+                });
+                words.bytes(source.text());
+            }
             words
         }
         Request::Queue(QueueRequest::ReadKept(request)) => {
@@ -575,6 +581,7 @@ fn cron(request: &CronRequest<'_>) -> Words {
 
 fn getjob(get: &GetJob<'_>) -> Words {
     let mut words = getjob_options(get.wait, get.count, get.with, get.lease);
+    words.add("FROM");
     get.queues.iter().for_each(|queue| words.bytes(queue));
     words
 }
@@ -592,7 +599,6 @@ fn getjob_options(wait: Wait, count: u64, with: With, lease: Option<Millis>) -> 
     words.option("WITHTOKEN", with.token.then_some(""));
     words.option("WITHATTRS", with.extras.then_some(""));
     words.option("LEASE", lease.map(|lease| format!("{}ms", lease.0)));
-    words.add("FROM");
     words
 }
 

@@ -1,0 +1,127 @@
+//! Encodes and decodes the messages that route jobs to workers. `mod.rs` defines numbers and names.
+//!
+//! WANTJOBS has a request ID, and then rows. Each is a name and a byte that says what is wanted:
+//!
+//! | Byte | Want | What follows |
+//! | --- | --- | --- |
+//! | 0 | reports | |
+//! | 1 | reports by prefix | |
+//! | 2 | jobs | needed, extra: numbers; 3 bytes: 1 if last, 1 if a lowest priority follows, 1 if a creation time follows; those numbers |
+//! | 3, 4 | nothing; 4 if the sender is busy | |
+//!
+//! HAVEJOBS has a request ID, a byte that is 1 after a loss, and then rows. Each is a name; the numbers priority, oldest,
+//! next created, jobs and missing; and 3 bytes: availability, 1 if the sender has workers, 1 if it is an offer.
+
+use super::super::message::Message;
+use super::super::routing::{Availability, EarlierPull, Pull, Report, Request, Supply, Want};
+use super::decode::{Decoded, Input};
+use super::encode::{put_name, put_number};
+use crate::types::Ctime;
+
+pub(super) fn put_request(Request { name, want }: &Request, out: &mut Vec<u8>) {
+    put_name(name, out);
+    match *want {
+        Want::Reports => out.push(0),
+        Want::ReportsByPrefix => out.push(1),
+        Want::Jobs(Pull { needed, extra, min_priority, created_before, is_last }) => {
+            out.push(2);
+            [needed, extra].into_iter().for_each(|jobs| put_number(jobs.into(), out));
+            out.extend([is_last, min_priority.is_some(), created_before.is_some()].map(u8::from));
+            let bounds = [min_priority.map(i64::cast_unsigned), created_before.map(|time| time.0)];
+            bounds.into_iter().flatten().for_each(|number| put_number(number, out));
+        }
+        Want::Nothing { is_busy } => out.push(3 + u8::from(is_busy)),
+    }
+}
+
+pub(super) fn put_supply_report(Report { queue, supply, missing, is_offer }: &Report, out: &mut Vec<u8>) {
+    put_name(queue, out);
+    let Supply { availability, priority, oldest, next_created, jobs, has_workers } = *supply;
+    let numbers = [priority.cast_unsigned(), oldest.0, next_created.0, jobs.into(), (*missing).into()];
+    numbers.into_iter().for_each(|number| put_number(number, out));
+    out.extend([availability as u8, has_workers.into(), (*is_offer).into()]);
+}
+
+impl<'a> Input<'a> {
+    /// Decodes WANTJOBS. A later release may know further wants, so the rows end at an unknown one.
+    pub(super) fn want_jobs(&mut self) -> Decoded<Message<'a>> {
+        let (request_id, mut rows) = (self.number(u64::MAX)?, Vec::new());
+        while !self.rest.is_empty() {
+            let name = self.name("queue name")?.into();
+            let want = match self.array()? {
+                [0] => Want::Reports,
+                [1] => Want::ReportsByPrefix,
+                [2] => Want::Jobs(self.wanted_jobs()?),
+                [kind @ (3 | 4)] => Want::Nothing { is_busy: kind == 4 },
+                _ => break,
+            };
+            rows.push(Request { name, want });
+        }
+        Ok(Message::WantJobs { request_id, rows })
+    }
+
+    fn wanted_jobs(&mut self) -> Decoded<Pull> {
+        let (needed, extra) = (self.job_count()?, self.job_count()?);
+        let [is_last, has_priority, has_time] = self.array()?.map(|flag| flag != 0);
+        let min_priority = has_priority.then(|| self.priority()).transpose()?;
+        let created_before = has_time.then(|| self.creation_time()).transpose()?;
+        Ok(Pull { needed, extra, min_priority, created_before, is_last })
+    }
+
+    /// Decodes HAVEJOBS.
+    pub(super) fn have_jobs(&mut self) -> Decoded<Message<'a>> {
+        let (request_id, [follows_loss], mut rows) = (self.number(u64::MAX)?, self.array()?, Vec::new());
+        while !self.rest.is_empty() {
+            let (queue, priority) = (self.name("queue name")?.into(), self.priority()?);
+            let (oldest, next_created) = (self.creation_time()?, self.creation_time()?);
+            let (jobs, missing) = (self.job_count()?, self.job_count()?);
+            let [availability, has_workers, is_offer] = self.array()?;
+            let (availability, has_workers) = (availability_of(availability), has_workers != 0);
+            let supply = Supply { availability, priority, oldest, next_created, jobs, has_workers };
+            rows.push(Report { queue, supply, missing, is_offer: is_offer != 0 });
+        }
+        Ok(Message::HaveJobs { request_id, follows_loss: follows_loss != 0, rows })
+    }
+
+    /// Decodes PULL.
+    pub(super) fn pull(&mut self) -> Decoded<Message<'a>> {
+        let (needed, extra, min_priority) = (self.job_count()?, self.job_count()?, self.priority()?);
+        let [is_awaited, is_first] = self.array()?.map(|flag| flag != 0);
+        let pull = EarlierPull { needed, extra, min_priority, is_awaited, is_first };
+        Ok(Message::Pull { queue: self.name("queue name")?.into(), pull })
+    }
+
+    /// Decodes SUPPLY.
+    pub(super) fn supply(&mut self) -> Decoded<Message<'a>> {
+        let (priority, oldest, following) = (self.priority()?, self.creation_time()?, self.job_count()?);
+        let [availability, is_answer] = self.array()?;
+        let supply =
+            Supply { availability: availability_of(availability), priority, oldest, ..Supply::default() };
+        Ok(Message::Supply {
+            queue: self.name("queue name")?.into(),
+            supply,
+            is_answer: is_answer != 0,
+            following,
+        })
+    }
+
+    fn job_count(&mut self) -> Decoded<u32> {
+        Ok(self.number(u32::MAX.into())? as u32)
+    }
+
+    fn priority(&mut self) -> Decoded<i64> {
+        self.number(u64::MAX).map(u64::cast_signed)
+    }
+
+    fn creation_time(&mut self) -> Decoded<Ctime> {
+        self.number(u64::MAX).map(Ctime)
+    }
+}
+
+fn availability_of(byte: u8) -> Availability {
+    match byte {
+        0 => Availability::NoJobs,
+        1 => Availability::Held,
+        _ => Availability::Ready,
+    }
+}

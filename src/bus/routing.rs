@@ -1,0 +1,94 @@
+//! The fields of the messages with which workers get the jobs of other nodes (`engine/delivery/routing`).
+
+use crate::types::Ctime;
+
+/// One row of WANTJOBS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    /// A queue, or the prefix of [`Want::ReportsByPrefix`].
+    pub(crate) name: Box<[u8]>,
+    pub(crate) want: Want,
+}
+
+/// What a node wants of another node's queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Want {
+    /// A report of its supply, now and after each change.
+    Reports,
+    /// The same for all queues with a prefix.
+    ReportsByPrefix,
+    Jobs(Pull),
+    /// Declines an offer. With `is_busy`, the node has no idle worker at all, and will say when it has one.
+    Nothing {
+        is_busy: bool,
+    },
+}
+
+/// A request for jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pull {
+    /// How many jobs workers wait for.
+    pub(crate) needed: u32,
+    /// How many more they will take soon.
+    pub(crate) extra: u32,
+    /// If set, only jobs of at least this priority are of use.
+    pub(crate) min_priority: Option<i64>,
+    /// If set, the jobs are of use only if the next one was created earlier.
+    pub(crate) created_before: Option<Ctime>,
+    /// Whether the sender takes these for the receiver's last jobs. If they are, it needs no report.
+    pub(crate) is_last: bool,
+}
+
+impl Pull {
+    pub(crate) fn jobs(self) -> u32 {
+        self.needed.saturating_add(self.extra)
+    }
+}
+
+/// One row of HAVEJOBS.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Report {
+    pub(crate) queue: Box<[u8]>,
+    pub(crate) supply: Supply,
+    /// How many of the jobs that the receiver has pulled will not come.
+    pub(crate) missing: u32,
+    /// Whether the receiver is told before the other watchers. It must pull the job, or decline it.
+    pub(crate) is_offer: bool,
+}
+
+/// Whether a node has jobs of a queue for the workers of other nodes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Availability {
+    #[default]
+    NoJobs = 0,
+    /// Its jobs wait for a limit, or for earlier jobs of their groups. The end of a job may release one.
+    Held = 1,
+    Ready = 2,
+}
+
+/// What a node has in one queue. The SUPPLY of 0.12.0 has only the first three fields.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Supply {
+    pub(crate) availability: Availability,
+    /// The priority of its next job.
+    pub(crate) priority: i64,
+    /// When its oldest job was created, and when its next one.
+    pub(crate) oldest: Ctime,
+    pub(crate) next_created: Ctime,
+    /// How many jobs are ready.
+    pub(crate) jobs: u32,
+    /// Whether workers fetch from the queue at that node too.
+    pub(crate) has_workers: bool,
+}
+
+/// The fields of PULL, with which 0.12.0 requests jobs of one queue and subscribes to its supply.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct EarlierPull {
+    pub(crate) needed: u32,
+    pub(crate) extra: u32,
+    pub(crate) min_priority: i64,
+    /// Whether the sender awaits an answer.
+    pub(crate) is_awaited: bool,
+    /// Whether the sender knows nothing of the receiver's supply.
+    pub(crate) is_first: bool,
+}

@@ -1,0 +1,328 @@
+//! Requests what the jobs of a fetch lack, and waits for the answers.
+//!
+//! Say that a worker repeats `GETJOB FROM urgent bulk` at node A, which has a backlog in `bulk`. The jobs of `urgent` are at
+//! node B, or lack a vote (`groups/`) or a permit (`limits.rs`). Each takes a round trip, so if the worker took what is
+//! deliverable, `urgent` would starve. The fetch therefore spends a *round*:
+//!
+//! 1. It plans its claims (`plan.rs`). If the reports about its sources have yet to come, it waits for those instead.
+//! 2. It requests the jobs, permits and votes that the claims lack, all at once.
+//! 3. It waits for the answers, or until the nodes count as late. Then the fetch runs again.
+//!
+//! Meanwhile the client is in no line. Votes and permits are requested for the claimed jobs, and other nodes cannot pull them.
+
+use super::askers::{Askers, Awaited};
+use super::plan::{Claim, Plan};
+use super::rules::{self, Outlook};
+use super::{Fetch, Sources};
+use crate::engine::api::Effects;
+use crate::engine::delivery::Delivery;
+use crate::engine::delivery::limits::note_worker_left;
+use crate::engine::delivery::routing::Peers;
+use crate::engine::delivery::routing::pulling::Pulled;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Queue;
+use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::timeouts::VOTE_LIFETIME;
+use crate::types::{NodeSet, UnixMillis};
+
+/// How many votes may be called in advance, for later fetches. Few, because a job that has won its vote is delivered
+/// before any job that arrives meanwhile.
+const MAX_VOTES_AHEAD: u32 = 8;
+/// How many clients that still wait can be overtaken by a later one that has its answers. Each change of a queue
+/// examines them, and there are about as many changes as clients.
+const MAX_OVERTAKEN: usize = 16;
+/// How many fetches run again between two rounds of background work.
+const RESUMED_PER_ROUND: usize = 256;
+
+/// The clients that ask.
+#[derive(Debug, Default)]
+pub(in crate::engine::delivery) struct Asking {
+    pub(super) askers: Askers,
+    plan: Plan,
+    /// Until when no client waits for a vote, because one has waited in vain. A stalled node or a missing majority delays the
+    /// votes of all queues.
+    skips_votes_until: UnixMillis,
+    /// How many fetches have run again since the last round of background work.
+    resumed: usize,
+    /// Whether answers have come in this step, and whether clients that have theirs wait for the next round.
+    pub(in crate::engine::delivery) has_reports: bool,
+    pub(in crate::engine::delivery) has_backlog: bool,
+}
+
+impl Asking {
+    /// Counts a fetch that runs again. Returns false if it must wait for the next round of background work.
+    pub(super) fn may_resume(&mut self) -> bool {
+        self.resumed += 1;
+        self.resumed <= RESUMED_PER_ROUND
+    }
+
+    /// Sums the claims on a queue. The audit compares this with its count.
+    pub(in crate::engine::delivery) fn claimed_of(&self, queue_id: QueueId) -> u32 {
+        let claims = self.askers.requests().map(|request| request.claim);
+        claims.filter(|claim| claim.queue_id == queue_id).map(|claim| claim.jobs).sum()
+    }
+}
+
+/// A claim, and what was requested for it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub(super) claim: Claim,
+    pulled: Option<Pulled>,
+    /// The value of `Limiter::finished` at the request for a permit. A refusal that the coordinator sent before it knew this
+    /// count is ignored.
+    ///
+    /// Say that a worker acknowledges a job of a queue with `in-flight 1`, and fetches again at once. An earlier
+    /// refusal must not send it to another queue, because its acknowledgement has just freed the permit.
+    finished_permits: u64,
+}
+
+/// The answers that a claim still lacks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Lacks {
+    jobs: bool,
+    vote: bool,
+    permit: bool,
+}
+
+impl Delivery {
+    /// Begins a round if the fetch should not take what is here. Returns true if the client waits.
+    #[inline]
+    pub(super) fn ask<'a>(
+        &mut self,
+        local: &mut Local,
+        fetch: &mut Fetch,
+        sources: &impl Sources<'a>,
+        queues: &mut [Option<QueueId>],
+        out: &mut Effects,
+    ) -> bool {
+        if self.needs_no_plan(local, fetch, queues) {
+            return false;
+        }
+        let mut plan = std::mem::take(&mut self.asking.plan);
+        let awaited = self.request_round(local, fetch, (sources, queues), &mut plan, out);
+        self.asking.plan = plan;
+        let Some(awaited) = awaited else { return false };
+        let (rounds, until) =
+            (fetch.rounds.saturating_add(1), local.store.now + local.nodes.answer_timeout());
+        let key = self.suspend(local, Fetch { rounds, ..*fetch }, sources, until);
+        self.asking.askers.insert(key, awaited);
+        true
+    }
+
+    /// Whether the first queues are known to have only local jobs that lack nothing, which is the common case.
+    #[inline]
+    fn needs_no_plan(&self, local: &Local, fetch: &Fetch, queues: &[Option<QueueId>]) -> bool {
+        let mut with_jobs = 0;
+        for queue_id in queues {
+            let queue = queue_id.and_then(|queue_id| local.store.queues.queue(queue_id));
+            let is_plain = |queue: &&Queue| queue.limiter().is_none() && !queue.has_groups();
+            let Some(queue) =
+                queue.filter(is_plain).filter(|queue| self.routing.is_alone_with(queue, local.store.now))
+            else {
+                return false;
+            };
+            with_jobs += u64::from(queue.has_next());
+            if with_jobs == fetch.wanted {
+                break;
+            }
+        }
+        true
+    }
+
+    /// Plans a fetch, and sends its requests. Returns what the client should wait for.
+    #[inline(never)]
+    fn request_round<'a>(
+        &mut self,
+        local: &mut Local,
+        fetch: &mut Fetch,
+        (sources, queues): (&impl Sources<'a>, &mut [Option<QueueId>]),
+        plan: &mut Plan,
+        out: &mut Effects,
+    ) -> Option<Awaited> {
+        let mut peers = self.routing.peers(local);
+        loop {
+            self.plan(local, fetch, (sources, queues), &mut peers, plan);
+            if plan.claims.is_empty() {
+                return None;
+            }
+            let reports =
+                self.watch_for_fetch(local, (sources, queues), (plan.sources, fetch.wanted), peers, out);
+            fetch.first_request = fetch.first_request.or(self.routing.request_in_outbox());
+            if let Some(request_id) = reports {
+                return Some(Awaited::Reports(request_id));
+            }
+            let requests = self.request_claims(local, plan, peers, out);
+            let is_refused = |request: &Request| {
+                local.store.queues.queue(request.claim.queue_id).is_some_and(|queue| queue.is_parked())
+            };
+            // If a permit was refused at once, the next queue has the turn.
+            let plans_again = requests.iter().any(is_refused);
+            if !plans_again && requests.iter().any(|request| self.lacks(local, request) != Lacks::default()) {
+                if requests.iter().any(|request| request.pulled.is_some()) {
+                    let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
+                    prefixes.for_each(|prefix| self.prefetch_by_pattern(local, prefix, peers));
+                }
+                return Some(Awaited::Claims(requests));
+            }
+            release(local, &requests);
+            if !plans_again {
+                return None;
+            }
+        }
+    }
+
+    /// Records the planned claims, and requests what they lack.
+    fn request_claims(
+        &mut self,
+        local: &mut Local,
+        plan: &Plan,
+        peers: Peers,
+        out: &mut Effects,
+    ) -> Box<[Request]> {
+        let (now, mut unfilled) = (local.store.now, plan.unfilled);
+        let request = |&claim: &Claim| {
+            let queue_id = claim.queue_id;
+            local.store.queues.open(queue_id, now).traffic_mut(now).claimed += claim.jobs;
+            let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
+            let queue = local.store.queues.queue(queue_id).expect("it was opened above");
+            let lacks_permit = queue.limiter().is_some_and(|limiter| limiter.permits() == 0);
+            let goes_on = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
+            if goes_on && queue.has_groups() && queue.voted_count() < queue.claimed() {
+                // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
+                let ahead = if queue.limiter().is_some() { 0 } else { peers.jobs_ahead(queue, now) };
+                self.call_votes_for_claims(local, queue_id, ahead.min(MAX_VOTES_AHEAD), out);
+            }
+            let pulled =
+                goes_on.then(|| self.routing.pull_for(local, (queue_id, claim.jobs), &mut unfilled, peers));
+            Request { claim, pulled: pulled.flatten(), finished_permits }
+        };
+        plan.claims.iter().map(request).collect()
+    }
+
+    /// Whether a client may wait for the votes of the other nodes.
+    pub(super) fn may_await_votes(&self, local: &Local, peers: Peers) -> bool {
+        self.asking.skips_votes_until <= local.store.now && peers.are_all_prompt()
+    }
+
+    fn lacks(&self, local: &Local, request: &Request) -> Lacks {
+        let Some(queue) = local.store.queues.queue(request.claim.queue_id) else { return Lacks::default() };
+        let possible = |limiter: &Limiter| match limiter.is_refusal_outdated(request.finished_permits) {
+            true => u32::MAX,
+            false => limiter.likely_permits(local.store.now),
+        };
+        let jobs = request.claim.jobs.min(queue.limiter().map_or(u32::MAX, possible));
+        let may_vote = self.asking.skips_votes_until <= local.store.now;
+        Lacks {
+            jobs: request.pulled.is_some_and(|pulled| pulled.is_awaited(queue, jobs)),
+            vote: may_vote && queue.open_votes() > 0 && queue.voted_count() < jobs,
+            permit: queue
+                .limiter()
+                .is_some_and(|limiter| limiter.permits() < jobs.min(queue.obtainable_count())),
+        }
+    }
+
+    /// Runs the fetches again that have all their answers, oldest first: those with a claim on a queue, or with `None` those
+    /// that wait for reports. A client that leaves marks its queues as ready, so those behind it are examined then.
+    pub(super) fn resume_askers(&mut self, local: &mut Local, subject: Option<QueueId>, out: &mut Effects) {
+        let (mut numbers, mut overtaken) = (self.asking.askers.numbers(), 0);
+        while overtaken <= MAX_OVERTAKEN
+            && let Some((key, awaited)) = self.asking.askers.next(subject, &mut numbers)
+        {
+            local.store.agenda.effort.add_jobs(1);
+            let (slot, now) = (key.slot, local.store.now);
+            let lacking =
+                awaited.requests().iter().find(|request| self.lacks(local, request) != Lacks::default());
+            let is_waiting = match *awaited {
+                Awaited::Reports(request_id) => self.routing.awaits_prompt_peers(local, request_id),
+                Awaited::AllReports(request_id) => self.routing.awaits_any_peer(local, request_id),
+                Awaited::Claims(_) => lacking.is_some(),
+            };
+            // This client still waits for one vote or permit of this queue. Later clients must not overtake it.
+            if lacking.is_some_and(|it| {
+                (Some(it.claim.queue_id), it.claim.jobs) == (subject, 1) && it.pulled.is_none()
+            }) {
+                return;
+            } else if is_waiting {
+                overtaken += 1;
+            } else if self.asking.may_resume() {
+                self.resume(local, slot, None, out);
+            } else {
+                self.asking.has_backlog |= subject.is_none();
+                subject
+                    .into_iter()
+                    .for_each(|queue_id| self.review_queue_by(&mut local.store, queue_id, now));
+                return local.store.agenda.work_by(now);
+            }
+        }
+    }
+
+    /// Resumes the clients that have their reports, if answers have come. Returns whether they have.
+    #[inline]
+    pub(crate) fn resume_after_reports(&mut self, local: &mut Local, out: &mut Effects) -> bool {
+        let has_reports = std::mem::take(&mut self.asking.has_reports);
+        if has_reports {
+            self.resume_askers(local, None, out);
+        }
+        has_reports
+    }
+
+    /// Begins a round of background work, in which the clients go on that the last one has left.
+    pub(in crate::engine::delivery) fn continue_resuming(&mut self) {
+        self.asking.resumed = 0;
+        self.asking.has_reports |= std::mem::take(&mut self.asking.has_backlog);
+    }
+
+    /// Ends the claims of the waiter in `slot`, if it asks. Returns whether it can now take the jobs that it has asked for.
+    pub(super) fn end_asking(&mut self, local: &mut Local, slot: u32) -> bool {
+        let Some(Awaited::Claims(requests)) = self.asking.askers.remove(slot) else { return false };
+        release(local, &requests);
+        let peers = self.routing.peers(local);
+        let facts_of = |request: &Request| {
+            let queue_id = request.claim.queue_id;
+            let facts = self.facts_of(local, (queue_id, local.store.queues.queue(queue_id)?), peers);
+            (rules::outlook(facts, true) != Outlook::Nothing)
+                .then_some((request.claim.is_fallback, facts.deliverable > 0))
+        };
+        // A fallback counts only in the place of the claims that have failed.
+        let mut remaining = requests.iter().filter_map(facts_of);
+        remaining.next().is_some_and(|(_, has_job)| has_job)
+            && remaining.all(|(is_fallback, has_job)| is_fallback || has_job)
+    }
+
+    /// Records which answers have not come for the waiter in `slot`, so that the next clients do not wait for them.
+    pub(super) fn note_missing_answers(&mut self, local: &mut Local, slot: u32) {
+        let (now, Some(awaited)) = (local.store.now, self.asking.askers.in_slot(slot)) else { return };
+        let mut late = self.routing.overdue_peers(local);
+        for request in awaited.requests() {
+            let (lacks, queue_id) = (self.lacks(local, request), request.claim.queue_id);
+            let coordinator = local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id));
+            let Some(queue) = local.store.queues.queue_mut(queue_id) else { continue };
+            if lacks.jobs {
+                late = late.union(queue.traffic_mut(now).suppliers.give_up());
+            }
+            if lacks.vote {
+                self.asking.skips_votes_until = now + VOTE_LIFETIME;
+            }
+            if let Some(limiter) = queue.limiter_mut().filter(|_| lacks.permit) {
+                limiter.await_answer(now);
+                late = late.union(coordinator.map_or(NodeSet::EMPTY, NodeSet::only));
+            }
+        }
+        local.nodes.note_late(late, now);
+    }
+}
+
+/// Ends claims, and has the permits that they leave unused returned at the end of the step.
+fn release(local: &mut Local, requests: &[Request]) {
+    for Request { claim: Claim { queue_id, jobs, .. }, .. } in requests {
+        if local.store.queues.queue(*queue_id).is_some_and(Queue::is_parked) {
+            // If the client blocks instead, it renews the request before the step ends.
+            note_worker_left(local, *queue_id);
+        }
+        let store = &mut local.store;
+        store.queues.open(*queue_id, store.now).traffic_mut(store.now).claimed -= jobs;
+        store.queues.watch_idle(*queue_id, store.now);
+        store.agenda.mark_ready(*queue_id);
+    }
+}

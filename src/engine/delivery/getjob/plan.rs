@@ -1,0 +1,185 @@
+//! Chooses the queues from which a fetch would get its jobs if the cluster were one node.
+//!
+//! The result is a *claim* on each. For `GETJOB COUNT 4 FROM a b`, with one job in `a` and nine in `b` on any nodes, the claims
+//! are 1 and 3. While the permit of a queue is doubtful, the plan goes on to the next queue with a *fallback* claim. So one round
+//! trip covers all queues, however many refuse.
+
+use super::rules::{self, Facts, Outlook, Permits};
+use super::{Fetch, Sources};
+use crate::engine::api::request::Source;
+use crate::engine::delivery::Delivery;
+use crate::engine::delivery::routing::Peers;
+use crate::engine::local::Local;
+use crate::engine::runtime::QueueId;
+use crate::engine::store::Queue;
+
+/// The most jobs that one fetch asks for.
+const MAX_CLAIMED_JOBS: u64 = 10_000;
+/// The most fallback claims of a fetch, and of one of its patterns.
+const MAX_FALLBACKS: usize = 256;
+const MAX_FALLBACKS_BY_PATTERN: usize = 32;
+/// How many queues a pattern passes over because only late nodes have their jobs, before it forgets those reports.
+const MAX_LATE_QUEUES: usize = 32;
+
+/// The jobs that a fetch will take from one queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Claim {
+    pub(super) queue_id: QueueId,
+    pub(super) jobs: u32,
+    pub(super) is_doubtful: bool,
+    pub(super) is_fallback: bool,
+    /// The position of its source in the request.
+    source: usize,
+}
+
+/// The result of planning. The buffers are reused.
+#[derive(Debug, Default)]
+pub(super) struct Plan {
+    pub(super) claims: Vec<Claim>,
+    /// How many sources were considered.
+    pub(super) sources: usize,
+    /// How many of the wanted jobs no claim covers.
+    pub(super) unfilled: u32,
+    jobs: Vec<u32>,
+}
+
+/// Counts the sources of a fetch, or the queues of a pattern, that have a job for it.
+#[derive(Clone, Copy, Default)]
+struct Tally {
+    claimed: u32,
+    /// Those that are not doubtful.
+    sure: u32,
+}
+
+impl Delivery {
+    /// Plans a fetch. `queues` has the queue of each source that names an existing one.
+    pub(super) fn plan<'a>(
+        &mut self,
+        local: &mut Local,
+        fetch: &Fetch,
+        (sources, queues): (&impl Sources<'a>, &[Option<QueueId>]),
+        peers: &mut Peers,
+        plan: &mut Plan,
+    ) {
+        let (count, is_retry) = (fetch.wanted.min(MAX_CLAIMED_JOBS) as u32, fetch.rounds > 0);
+        let mut tally = Tally::default();
+        plan.claims.clear();
+        for (at, (source, queue_id)) in sources().zip(queues).enumerate() {
+            let first = plan.claims.len();
+            plan.sources = at + 1;
+            if let Some(prefix) = source.prefix() {
+                self.plan_pattern(local, (prefix, at), (count, is_retry), peers, &mut plan.claims);
+            } else if let (Source::Queue(_), Some(queue_id)) = (source, queue_id) {
+                plan.claims.extend(self.claim_on(local, (*queue_id, at), is_retry, peers));
+            }
+            let claims = &mut plan.claims[first..];
+            claims.iter_mut().for_each(|claim| claim.is_fallback |= tally.claimed >= count);
+            tally.claimed += u32::from(!claims.is_empty());
+            tally.sure += u32::from(claims.iter().any(|claim| !claim.is_doubtful));
+            if tally.sure >= count || plan.claims.len() >= count as usize + MAX_FALLBACKS {
+                break;
+            }
+        }
+        plan.divide(count);
+    }
+
+    /// Adds claims on the queues of a pattern whose turn it is.
+    fn plan_pattern(
+        &mut self,
+        local: &mut Local,
+        (prefix, source): (&[u8], usize),
+        (count, is_retry): (u32, bool),
+        peers: &mut Peers,
+        claims: &mut Vec<Claim>,
+    ) {
+        let (mut tally, mut position, mut late) = (Tally::default(), None, 0);
+        while tally.sure < count
+            && tally.claimed < count + MAX_FALLBACKS_BY_PATTERN as u32
+            && let Some(next @ (_, queue_id)) =
+                local.store.queues.next_by_age(prefix, position, &local.store.jobs)
+        {
+            position = Some(next);
+            if let Some(claim) = self.claim_on(local, (queue_id, source), is_retry, peers) {
+                claims.push(Claim { is_fallback: tally.claimed >= count, ..claim });
+                tally =
+                    Tally { claimed: tally.claimed + 1, sure: tally.sure + u32::from(!claim.is_doubtful) };
+            } else if peers.has_late_supplier(local, queue_id) {
+                late += 1;
+                if late > MAX_LATE_QUEUES {
+                    self.routing.forget_late_suppliers(&mut local.store, queue_id, *peers);
+                }
+            }
+        }
+    }
+
+    /// Returns a claim on all jobs that a queue may have for a fetch.
+    fn claim_on(
+        &mut self,
+        local: &mut Local,
+        (queue_id, source): (QueueId, usize),
+        is_retry: bool,
+        peers: &mut Peers,
+    ) -> Option<Claim> {
+        self.routing.review_suppliers(local, queue_id, peers);
+        let queue = local.store.queues.queue(queue_id)?;
+        let (jobs, is_doubtful) =
+            match rules::outlook(self.facts_of(local, (queue_id, queue), *peers), is_retry) {
+                Outlook::Nothing => return None,
+                Outlook::Jobs(jobs) => (jobs, false),
+                Outlook::Doubtful(jobs) => (jobs, true),
+            };
+        Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, source })
+    }
+
+    pub(super) fn facts_of(
+        &self,
+        local: &Local,
+        (queue_id, queue): (QueueId, &Queue),
+        peers: Peers,
+    ) -> Facts {
+        let now = local.store.now;
+        let can_vote = !queue.has_groups() || self.may_await_votes(local, peers);
+        let permits = queue.limiter().map(|limiter| Permits {
+            held: limiter.permits(),
+            possible: limiter.likely_permits(now),
+            prospect: (local.coordinator(queue_id) != Some(local.nodes.me())).then(|| limiter.prospect(now)),
+        });
+        Facts {
+            local: (if can_vote { queue.candidate_count() } else { queue.voted_count() })
+                .saturating_add(queue.incoming()),
+            remote: peers
+                .suppliers(queue)
+                .fold(0, |sum, supplier| sum.saturating_add(supplier.jobs(queue.acknowledged()))),
+            deliverable: queue.deliverable_count(),
+            claimed: queue.claimed(),
+            permits,
+        }
+    }
+}
+
+impl Plan {
+    /// Reduces the claims to `count` jobs in all: first among the sources, and then among the queues of each. A fallback claim
+    /// is for one job.
+    fn divide(&mut self, count: u32) {
+        let Plan { claims, jobs, .. } = self;
+        let same_source = |a: &Claim, b: &Claim| (a.source, a.is_fallback) == (b.source, b.is_fallback);
+        let sum = |claims: &[Claim]| claims.iter().fold(0, |sum: u32, claim| sum.saturating_add(claim.jobs));
+        jobs.clear();
+        jobs.extend(
+            claims.chunk_by(same_source).map(|claims| if claims[0].is_fallback { 0 } else { sum(claims) }),
+        );
+        rules::divide(jobs, count);
+        self.unfilled = count - jobs.iter().sum::<u32>();
+        let sources = jobs.len();
+        for (at, claims) in claims.chunk_by_mut(same_source).enumerate() {
+            let of_source = jobs[at];
+            jobs.truncate(sources);
+            jobs.extend(claims.iter().map(|claim| claim.jobs));
+            rules::divide(&mut jobs[sources..], of_source);
+            for (claim, jobs) in claims.iter_mut().zip(&jobs[sources..]) {
+                claim.jobs = (*jobs).max(claim.is_fallback.into());
+            }
+        }
+        claims.retain(|claim| claim.jobs > 0);
+    }
+}

@@ -1,0 +1,126 @@
+//! The decisions of a fetch in a cluster, as pure functions.
+
+use crate::engine::store::queue::limiter::Prospect;
+
+/// What a node knows about one queue of a fetch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Facts {
+    /// The jobs that are here or on their way, and lack at most a vote and a permit.
+    pub(super) local: u32,
+    /// The jobs that a pull may bring.
+    pub(super) remote: u32,
+    /// The local jobs that lack nothing.
+    pub(super) deliverable: u32,
+    /// The jobs that earlier fetches will take.
+    pub(super) claimed: u32,
+    /// `None` without a limit.
+    pub(super) permits: Option<Permits>,
+}
+
+/// What a node knows about the permits of a limited queue.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Permits {
+    pub(super) held: u32,
+    /// How many the limits may allow now, including those.
+    pub(super) possible: u32,
+    /// `None` if this node grants them, and so has its answer at once.
+    pub(super) prospect: Option<Prospect>,
+}
+
+/// What a fetch can expect of a queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Outlook {
+    Nothing,
+    /// Up to this many jobs.
+    Jobs(u32),
+    /// The same, but a refusal would be no surprise. The fetch asks for a permit of its next queue too, and pulls no job
+    /// before it has one.
+    Doubtful(u32),
+}
+
+/// Returns how many jobs of a queue no other fetch will take.
+pub(super) fn unclaimed(facts: Facts) -> u32 {
+    let possible = facts.permits.map_or(u32::MAX, |permits| permits.possible);
+    facts.local.saturating_add(facts.remote).min(possible).saturating_sub(facts.claimed)
+}
+
+/// Decides what a fetch can expect of a queue. `is_retry` says that it has asked before, and so has fewer rounds left.
+pub(super) fn outlook(facts: Facts, is_retry: bool) -> Outlook {
+    let lacks_permit =
+        facts.permits.filter(|permits| permits.held <= facts.claimed && facts.deliverable == 0);
+    match (unclaimed(facts).max(facts.deliverable), lacks_permit.and_then(|permits| permits.prospect)) {
+        (0, _) => Outlook::Nothing,
+        (jobs, Some(Prospect::Contested)) => Outlook::Doubtful(jobs),
+        (jobs, Some(Prospect::Unknown)) if is_retry => Outlook::Doubtful(jobs),
+        (jobs, _) => Outlook::Jobs(jobs),
+    }
+}
+
+/// Divides `count` jobs among sources that have so many, as if one were taken from each in turn.
+pub(super) fn divide(available: &mut [u32], count: u32) {
+    let after = |turns: u32| available.iter().map(|jobs| u64::from(turns.min(*jobs))).sum::<u64>();
+    // The number of complete turns, by bisection.
+    let (mut turns, mut too_many) = (0, count.saturating_add(1));
+    while turns + 1 < too_many {
+        let middle = turns.midpoint(too_many);
+        *(if after(middle) <= count.into() { &mut turns } else { &mut too_many }) = middle;
+    }
+    let mut left = u64::from(count) - after(turns);
+    for jobs in available {
+        let gets_more = *jobs > turns && left > 0;
+        (*jobs, left) = (turns.min(*jobs) + u32::from(gets_more), left - u64::from(gets_more));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Outlook::{Doubtful, Jobs, Nothing};
+    use super::Prospect::{Contested, Likely, Unknown};
+    use super::*;
+
+    #[test]
+    fn the_outlook_follows_from_the_jobs_the_claims_and_the_permits() {
+        let plain =
+            |local, remote, claimed| Facts { local, remote, deliverable: local, claimed, permits: None };
+        let limited = |held, possible, prospect| Facts {
+            permits: Some(Permits { held, possible, prospect }),
+            ..plain(0, 9, 0)
+        };
+        // The facts, and the outlook in the first round and in a later one.
+        let table = [
+            (plain(0, 0, 0), Nothing, Nothing),
+            (plain(2, 3, 1), Jobs(4), Jobs(4)),
+            (plain(0, 3, 3), Nothing, Nothing),
+            (plain(1, 0, 1), Jobs(1), Jobs(1)),
+            (limited(0, 0, Some(Contested)), Nothing, Nothing),
+            (limited(0, 1, Some(Likely)), Jobs(1), Jobs(1)),
+            (limited(0, 99, Some(Unknown)), Jobs(9), Doubtful(9)),
+            (limited(0, 99, Some(Contested)), Doubtful(9), Doubtful(9)),
+            (limited(1, 1, Some(Contested)), Jobs(1), Jobs(1)),
+            (limited(0, 99, None), Jobs(9), Jobs(9)),
+            (Facts { claimed: 1, ..limited(0, 1, Some(Likely)) }, Nothing, Nothing),
+            (Facts { claimed: 1, ..limited(1, 99, Some(Contested)) }, Doubtful(8), Doubtful(8)),
+        ];
+        for (facts, first, later) in table {
+            assert_eq!((outlook(facts, false), outlook(facts, true)), (first, later), "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn jobs_are_divided_as_if_taken_one_from_each_source_in_turn() {
+        let table: [(&[u32], u32, &[u32]); 7] = [
+            (&[9], 4, &[4]),
+            (&[9, 9], 5, &[3, 2]),
+            (&[1, 9, 0], 4, &[1, 3, 0]),
+            (&[2, 3], 50, &[2, 3]),
+            (&[9, 9, 9], 1, &[1, 0, 0]),
+            (&[u32::MAX, 10, u32::MAX], 100, &[45, 10, 45]),
+            (&[], 3, &[]),
+        ];
+        for (available, count, expected) in table {
+            let mut jobs = available.to_vec();
+            divide(&mut jobs, count);
+            assert_eq!(jobs, expected, "{count} of {available:?}");
+        }
+    }
+}
