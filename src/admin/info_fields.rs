@@ -107,7 +107,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("jobs_ended_dead", "dead-lettered jobs"),
             ("jobs_ended_dropped", "jobs dropped from a full queue"),
             ("jobs_ended_distributed", "jobs fanned out from a topic"),
-            ("jobs_ended_unanswered", "prepared jobs that a node of 0.12.0 gave up"),
+            ("jobs_ended_unanswered", "prepared jobs that were never committed"),
             ("jobs_unmatched", "jobs that matched no binding of their topic"),
         ],
     },

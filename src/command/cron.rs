@@ -1,6 +1,7 @@
 //! The specification and parser of CRON, which manages schedules that add recurring jobs.
 
 use super::after::begins_members;
+use super::defaults::begins_default;
 use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options};
 use super::options::Follows;
@@ -104,12 +105,14 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
         let follows =
             job_option_arity(word).filter(|follows| !is_name || *follows != Follows::NothingOutsidePairs);
         // How many arguments to pass on: a flag, ATTR with its first pair, or a word and its value.
+        let is_default = begins_default(args, at);
         let words = match follows {
+            _ if is_default => 3,
             Some(Follows::Nothing | Follows::NothingOutsidePairs) => 1,
             Some(Follows::Pairs) => 3,
             Some(Follows::Value) | None => 2,
         };
-        in_attributes = follows.map_or(in_attributes, |follows| follows == Follows::Pairs);
+        in_attributes = follows.map_or(in_attributes && !is_default, |follows| follows == Follows::Pairs);
         job_options.extend((at..at + words).filter_map(|at| args.get(at)).map(<[u8]>::to_vec));
         at += words;
     }

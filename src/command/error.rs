@@ -165,6 +165,8 @@ pub enum CommandError {
     NullInFilter,
     /// PAUSE … FOR lacks a direction or a duration.
     PauseForm,
+    /// DEFAULT precedes an option that has no default, or RETRY 0.
+    DefaultForm,
     /// QPURGE got a filter with BODY.
     PurgeByBody,
     /// QCONF has no such subcommand, or the subcommand has a wrong number of arguments.
@@ -376,6 +378,9 @@ impl CommandError {
             CommandError::MoveSubcommand => MOVE_SUBCOMMAND,
             CommandError::EmptyRange => "ERR FROM is later than TO",
             CommandError::NullInFilter => NULL_IN_FILTER,
+            CommandError::DefaultForm => {
+                "ERR DEFAULT is followed by RETRY above 0, KEEP, MAXDELIVERIES or BACKOFF"
+            }
             CommandError::PauseForm => PAUSE_FORM,
             CommandError::PurgeByBody => PURGE_BY_BODY,
             CommandError::QconfSubcommand => {

@@ -9,15 +9,14 @@ use std::num::{NonZeroU16, NonZeroU64};
 use super::after::{add_members, check_after};
 use super::arguments;
 use super::barrier::check_barrier;
+use super::defaults;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use crate::engine::{
-    AddJob, AddJobs, AddUnique, KeyRequest, PolicyField, Query, QueueRequest, Replication, Request,
-    ShowGlobal, Unique,
+    AddJob, AddJobs, AddUnique, KeyRequest, Query, QueueRequest, Replication, Request, ShowGlobal, Unique,
 };
 use crate::types::extras::{self, MAX_KEY, set_attribute};
-use crate::types::value::{Value as _, ValueError};
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis};
 
 /// The list of job IDs that many commands take.
@@ -296,33 +295,27 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
         "duration",
         ArgType::Duration,
         "how long to retain the job's outcome and result",
-        |options, value| {
-            let keep = arguments::duration(value, CommandError::KeepNotADuration)?;
-            options.extras.set(extras::KEEP, &keep.0.to_le_bytes());
-            Ok(())
-        },
+        |options, value| defaults::set_keep(&mut options.extras, extras::KEEP, value),
     ),
     OptionRow::value(
         "MAXDELIVERIES",
         "count",
         ArgType::Integer,
         "deliveries before the job is dead-lettered, 0 for no limit; overrides the queue's policy",
-        |options, value| {
-            let count = u32::parse(&[value])
-                .map_err(|error| policy_error(PolicyField::MaxDeliveries, value, error))?;
-            options.extras.set(extras::MAX_DELIVERIES, &i64::from(count).to_le_bytes());
-            Ok(())
-        },
+        |options, value| defaults::set_max_deliveries(&mut options.extras, extras::MAX_DELIVERIES, value),
     ),
     OptionRow::value(
         "BACKOFF",
         "range",
         ArgType::Text,
         "minimum and maximum delay between attempts, such as 1s..1m; overrides the queue's policy",
-        |options, value| {
-            options.extras.set(extras::BACKOFF, &policy_value(PolicyField::Backoff, value)?);
-            Ok(())
-        },
+        |options, value| defaults::set_backoff(&mut options.extras, extras::BACKOFF, value),
+    ),
+    OptionRow::prefix(
+        "DEFAULT",
+        "RETRY, KEEP, MAXDELIVERIES or BACKOFF, unless the job or its queue's policy states that option",
+        |options, option, value| defaults::set_default(&mut options.extras, option, value),
+        defaults::has_default,
     ),
     OptionRow::value(
         "PRIORITY",
@@ -422,16 +415,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
 ];
 
 /// How many options ADDJOB has.
-const ADDJOB_OPTION_COUNT: usize = 21;
-
-/// Reads an option that overrides a field of the queue's policy, as QCONF SET reads that field.
-fn policy_value(field: PolicyField, value: &[u8]) -> Result<Box<[u8]>, CommandError> {
-    field.parse(value).map_err(|error| policy_error(field, value, error))
-}
-
-fn policy_error(field: PolicyField, value: &[u8], error: ValueError) -> CommandError {
-    CommandError::PolicyValue { field: field.name(), error, value: value.to_vec() }
-}
+const ADDJOB_OPTION_COUNT: usize = 22;
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
 /// The options of ADDJOBS: those of ADDJOB plus BODIES, without the four about a key, which it refuses.

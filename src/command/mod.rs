@@ -22,6 +22,7 @@ mod bulk;
 mod cluster;
 mod connection;
 mod cron;
+mod defaults;
 mod error;
 mod introspection;
 mod job;

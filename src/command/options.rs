@@ -28,6 +28,8 @@ enum Takes<T> {
     Index(fn(&mut T, usize)),
     /// Name-value pairs, up to the next option token.
     Pairs(SetPair<T>),
+    /// One name and its value. The second function says which names there are.
+    Pair(SetPair<T>, fn(&[u8]) -> bool),
     /// A count and that many job IDs. The function gets the index of the count, and returns that of the next option.
     JobIds(SetJobIds<T>),
     /// All remaining arguments, of which there must be at least one. The function gets the index of the
@@ -84,6 +86,18 @@ impl<T> OptionRow<T> {
     pub(super) const fn pairs(token: &'static str, summary: &'static str, set: SetPair<T>) -> OptionRow<T> {
         let row = OptionRow::row(token, "name value", ArgType::Text, summary, Takes::Pairs(set));
         OptionRow { doc: ArgDoc { repeats: Repeats::Value, ..row.doc }, ..row }
+    }
+
+    /// Declares an option that takes the token of another and its value. Inside a list of pairs its own token is a name,
+    /// unless one follows for which `is_token` is true.
+    pub(super) const fn prefix(
+        token: &'static str,
+        summary: &'static str,
+        set: SetPair<T>,
+        is_token: fn(&[u8]) -> bool,
+    ) -> OptionRow<T> {
+        OptionRow::row(token, "option value", ArgType::Text, summary, Takes::Pair(set, is_token))
+            .accumulating()
     }
 
     /// Declares an option that takes a count and that many job IDs. Inside a list of pairs its token is a name, unless
@@ -197,12 +211,18 @@ pub(super) fn parse<T>(
                 // The last argument cannot be a name, because no value follows it.
                 let ends_list = |row: &OptionRow<T>| match row.takes {
                     Takes::JobIds(_) => begins_members(args, at + 1),
+                    Takes::Pair(_, is_token) => args.get(at + 1).is_some_and(is_token),
                     _ => row.ends_pairs || at + 1 == args.len(),
                 };
                 if args.get(at).is_none_or(|word| find(word).is_some_and(ends_list)) {
                     break;
                 }
             },
+            (Some(Takes::Pair(set, _)), name) => {
+                let (name, value) = name.zip(args.get(at + 1)).ok_or(CommandError::Syntax)?;
+                set(into, name, value)?;
+                at += 2;
+            }
             (Some(Takes::JobIds(set)), _) => at = set(into, args, at)?,
             (Some(Takes::Rest(set)), Some(_)) => {
                 set(into, at);
@@ -251,7 +271,7 @@ pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> 
         Takes::Nothing(_) if row.ends_pairs => Follows::Nothing,
         Takes::Nothing(_) => Follows::NothingOutsidePairs,
         Takes::Pairs(_) => Follows::Pairs,
-        Takes::JobIds(_) => return None,
+        Takes::JobIds(_) | Takes::Pair(..) => return None,
         _ => Follows::Value,
     })
 }

@@ -17,6 +17,9 @@ const NO_MAJORITY: &str = "NOREPL The queue has group-order strict, and this nod
                            try another node";
 const GROUP_UNCONFIRMED: &str =
     "ERR GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away";
+const SCHEDULE_NEEDS_LEASE: &str = "ERR Only a lease can keep this schedule's jobs apart, but their queue has the policy \
+    retry 0; give them a lease (RETRY), or let them overlap (no GROUP)";
+const AT_MOST_ONCE_RESENT: &str = "ERR A job that runs at most once is not added again after a lost reply";
 const BARRIER_WITHOUT_GROUP: &str =
     "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
 const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
@@ -152,6 +155,8 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::MaxlenAtTopic => MAXLEN_AT_TOPIC,
         Refusal::AgingWithLifo => AGING_WITH_LIFO,
         Refusal::CannotReplace => CANNOT_REPLACE,
+        Refusal::ScheduleNeedsLease => SCHEDULE_NEEDS_LEASE,
+        Refusal::AtMostOnceResent => AT_MOST_ONCE_RESENT,
         Refusal::PartialLength { jobs, silent } => return partial_length(jobs, silent),
         Refusal::NamesDeadLetterQueue => NAMES_DEAD_LETTER_QUEUE,
         Refusal::ForeignWildcard => FOREIGN_WILDCARD,

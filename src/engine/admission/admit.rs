@@ -11,7 +11,7 @@ use std::num::NonZeroU16;
 use super::costs::{check_memory_for, check_node, check_tenants_for_records, purpose_for_tenants};
 use super::origin::Origin;
 use super::targets::Content;
-use super::{capacity, routes, targets};
+use super::{capacity, defaults, routes, targets};
 use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
 use crate::engine::local::Local;
@@ -23,7 +23,7 @@ use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::after::{awaited, is_awaiting};
-use crate::types::extras::{AFTER, BARRIER, GROUP, ORIGINAL_DELAY, PREPARED};
+use crate::types::extras::{AFTER, BARRIER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::ttl::{NO_TTL, is_unlimited};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -83,7 +83,7 @@ pub(crate) fn admit(
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch, queues_per_job } = spec;
     check_node(&mut local.store, &job, origin, source)?;
-    resolve_delay(&local.store, &mut job);
+    resolve_options(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
     let policy = local.store.queues.policy_by_name(name, job.queue);
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
@@ -132,7 +132,7 @@ pub(crate) fn admit(
         ctime: ctime.max(later),
         reserves_capacity: (has_limit || needs_room) && job.delay.is_zero() && !is_awaiting(&job.extras),
         body: if let Some(at) = spilled { JobBody::Spilled(at) } else { job.body.into() },
-        extras: job.extras,
+        extras: defaults::without_retry(job.extras),
         ttl: terms.ttl,
         delay: job.delay,
         retry: terms.retry,
@@ -173,14 +173,22 @@ fn charge(
     Ok(())
 }
 
-/// Converts the time of AT into a delay, and saves the delay of a prepared or waiting job in its extras.
+/// Converts the time of AT into a delay, applies a default KEEP, and saves the delay of a prepared or waiting job in its
+/// extras.
 #[inline(always)]
-fn resolve_delay(store: &Store, job: &mut AddJob<'_>) {
+fn resolve_options(store: &Store, job: &mut AddJob<'_>) {
     if let Some(at) = job.at {
         // A time in the past means no delay.
         job.delay = Span32::new(at.since(store.wall_now()));
     }
-    if !job.extras.is_empty() && TagSet::of(&job.extras).has_any(&[PREPARED, AFTER]) {
+    if job.extras.is_empty() {
+        return;
+    }
+    let tags = TagSet::of(&job.extras);
+    if tags.has(DEFAULT_KEEP) {
+        defaults::resolve_keep(store, job);
+    }
+    if tags.has_any(&[PREPARED, AFTER]) {
         // The commit or release needs the original delay, and a later replica gets only the time until it is next due
         // in the delay field.
         job.extras.set(ORIGINAL_DELAY, &job.delay.millis().0.to_le_bytes());
@@ -256,8 +264,10 @@ fn terms(local: &Local, job: &AddJob<'_>, policy: &Policy, source: Option<JobInd
         } else {
             Millis(base_ttl.0.saturating_add(job.delay.millis().0))
         };
-    let retry =
-        job.retry.or(policy.retry).unwrap_or_else(|| default_retry(job.ttl.unwrap_or(policy.ttl.millis())));
+    let retry = job
+        .retry
+        .or(policy.retry)
+        .unwrap_or_else(|| defaults::retry(job, job.ttl.unwrap_or(policy.ttl.millis())));
     let mut terms = match job.replicate.map(NonZeroU16::get).or(policy.replicate) {
         Some(replicate) => Terms { ttl, retry, replicate, replicate_min: replicate, grows: false },
         // Default to one replica, because the producer cannot know that the queue's policy is at most once.

@@ -5,6 +5,7 @@ pub(crate) mod add;
 pub(crate) mod admit;
 pub(crate) mod capacity;
 pub(crate) mod costs;
+mod defaults;
 pub(crate) mod origin;
 pub(crate) mod owned;
 mod routes;

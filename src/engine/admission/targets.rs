@@ -7,8 +7,9 @@
 
 use std::collections::BTreeSet;
 
-use super::admit::{Terms, default_retry, default_ttl, is_strictly_ordered};
+use super::admit::{Terms, default_ttl, is_strictly_ordered};
 use super::costs::{check_fan_out_capacity, logged_by_fan_out};
+use super::defaults;
 use super::origin::Origin;
 use crate::engine::api::policy::values::Unmatched;
 use crate::engine::api::{AddJob, PolicyField, Refusal, Unique};
@@ -129,7 +130,7 @@ pub(super) fn add_targets(
         let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || allows_at_most_once) {
             _ if is_at_most_once => Span32::ZERO,
             Some(retry) => retry,
-            None => default_retry(if has_own_ttl { bound.ttl.millis() } else { terms.ttl }),
+            None => defaults::retry(job, if has_own_ttl { bound.ttl.millis() } else { terms.ttl }),
         };
         last_retry.take_if(|(last, _)| *last != retry);
         let (_, text) = last_retry.get_or_insert_with(|| (retry, retry.show()));

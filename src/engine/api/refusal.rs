@@ -64,6 +64,10 @@ pub enum Refusal {
     AgingWithLifo,
     /// REPLACE has found a job that has started, and the new one cannot follow it.
     CannotReplace,
+    /// CRON SET has a GROUP, and its queue's policy is at most once.
+    ScheduleNeedsLease,
+    /// A package has resent a job whose only replica may be on the node that did not reply.
+    AtMostOnceResent,
     /// QLEN … GLOBAL lacks the answers of some nodes.
     PartialLength {
         /// The sum of the answers.

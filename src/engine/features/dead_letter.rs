@@ -145,7 +145,7 @@ pub(super) fn dead_letter_expired(
     let extras = local.store.jobs.extras_at(index);
     let is_expected = local.store.queues.policy(job.queue).dead_letters_expired(extras, job.is_spent())
         || extras.get(DEAD_LETTER_PENDING).is_some();
-    let is_limited = retry::retry_rules(&local.store, index).max_deliveries > 0;
+    let is_limited = retry::retry_rules(&local.store, index).is_limited();
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))

@@ -519,6 +519,7 @@ impl WorkerCommand {
             }),
             b"working" => FencedAct::Working { lease: span },
             replacing::SUSPEND => return replacing::suspend(&mut cx.local.store, &id),
+            replacing::FOLLOW => return replacing::mark_followed(cx, id),
             replacing::RESUME => return replacing::resume(&mut cx.local.store, &id),
             replacing::RESCHEDULE => {
                 return replacing::reschedule(&mut cx.local.store, &id, span.unwrap_or(Millis(0)));

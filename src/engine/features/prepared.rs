@@ -26,12 +26,17 @@ use crate::engine::replication::ends::cancel;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
 use crate::engine::store::{Cause, Change, Due, JobFlags, Phase};
-use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, set_attribute};
+use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, Pairs, set_attribute};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
 /// The maximum interval between two status checks.
 const MAX_CHECK_INTERVAL: Millis = Millis(3_600_000);
+
+/// The attribute by which a producer declares that nobody answers status checks. Its job then gets none.
+const UNCHECKED: (&[u8], &[u8]) = (b"disque-checks", b"none");
+/// How long such a job waits for its commit.
+const UNCHECKED_LIFETIME: Millis = Millis(86_400_000);
 
 /// A status check that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,6 +117,14 @@ pub(crate) fn check_on_prepared(
 ) {
     let job = &local.store.jobs[index];
     let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
+    if Pairs::new(local.store.jobs.extras(job).get(ATTRIBUTES).unwrap_or_default())
+        .any(|pair| pair == UNCHECKED)
+    {
+        return match (job.ctime.millis() + UNCHECKED_LIFETIME).since(local.store.now) {
+            Millis(0) => _ = replicator.end_known(local, index, EndReason::Unanswered, out),
+            left => local.store.set_due(index, Due::In(left)),
+        };
+    }
     let (check_due, next_at) = last_due(job.ctime.millis(), first, local.store.now);
     let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, while the previous check is still the latest

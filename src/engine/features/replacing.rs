@@ -3,7 +3,7 @@
 //!
 //! The node that adds the new job has found the old one by its deduplication key. It calls `suspend_for_key`, and
 //! `resume_suspended` if the old job is to stay after all. The old job's owner then runs `suspend`, `resume` or
-//! `reschedule`.
+//! `reschedule`. If a worker has the old job, `note_follower` makes its owner run `mark_followed`.
 
 use super::FeatureSet;
 use super::job_commands::{Caller, Context};
@@ -11,12 +11,14 @@ use crate::engine::api::Reply;
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Cause, Due, JobFlags, Phase, Store};
+use crate::types::extras::FOLLOWED;
 use crate::types::{JobId, KeyMark, Millis, UnixMillis};
 
 /// The names of the commands when they are forwarded to the owner.
 pub(super) const SUSPEND: &[u8] = b"suspend";
 pub(super) const RESUME: &[u8] = b"resume";
 pub(super) const RESCHEDULE: &[u8] = b"reschedule";
+pub(super) const FOLLOW: &[u8] = b"follow";
 
 /// The results of SUSPEND. For a postponed job the result is `POSTPONED` plus the milliseconds that the job had left,
 /// which nodes before 0.5.2 read as `HELD`.
@@ -32,6 +34,11 @@ impl FeatureSet {
     /// Has the owner of `job` suspend it. The result arrives as an event for the search of `key`.
     pub(crate) fn suspend_for_key(&mut self, cx: &mut Context<'_>, key: KeyMark, job: JobId) {
         self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), (SUSPEND, None));
+    }
+
+    /// Tells the owner of the running `job` that another job now follows it.
+    pub(crate) fn note_follower(&mut self, cx: &mut Context<'_>, job: JobId) {
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, (FOLLOW, None));
     }
 
     /// Undoes a suspension, if it has changed anything and is still in effect.
@@ -66,6 +73,18 @@ pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
         _ if left < SUSPENSION && set_timer(store, index, SUSPENSION) => POSTPONED + left.0 as i64,
         _ => HELD,
     })
+}
+
+/// Keeps a running job from being retried. If it has returned meanwhile, its follower replaces it now.
+pub(super) fn mark_followed(cx: &mut Context<'_>, id: JobId) -> Reply {
+    let Some(index) = cx.local.store.jobs.find_live(&id) else { return Reply::NoJob };
+    match cx.local.store.jobs[index].phase {
+        Phase::Leased | Phase::HandingOff => {
+            cx.local.store.record_failure(index, FOLLOWED, &1u64.to_le_bytes())
+        }
+        _ => _ = cx.replicator.cancel(cx.local, &[id], cx.out),
+    }
+    Reply::Int(1)
 }
 
 /// Puts a job back that `suspend` has taken out of its queue.

@@ -9,7 +9,9 @@
 use rand::Rng as _;
 
 use super::dead_letter::{self, DeadLetterReason};
+use crate::engine::admission::unique::following;
 use crate::engine::api::Effects;
+use crate::engine::api::PolicyField;
 use crate::engine::api::policy::values::Backoff;
 use crate::engine::api::reply::NackState;
 use crate::engine::api::request::{Attempt, Failure};
@@ -19,7 +21,10 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Cause, JobFlags, Phase, Store, successor_of};
 use crate::types::attempts::{FailedAttempt, FailureCause};
 use crate::types::error_text;
-use crate::types::extras::{BACKOFF, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES, TIMEOUTS};
+use crate::types::extras::{
+    BACKOFF, DEFAULT_BACKOFF, DEFAULT_MAX_DELIVERIES, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES,
+    TIMEOUTS,
+};
 use crate::types::value::Value as _;
 use crate::types::{Derivation, EndReason, ExpBackoff, JobId, Millis, attempts, extras};
 
@@ -31,7 +36,15 @@ const MAX_FAILING_TIME: Millis = Millis(86_400_000);
 pub(crate) struct RetryRules {
     /// Zero means no limit.
     pub(crate) max_deliveries: u32,
+    /// The limit of `DEFAULT MAXDELIVERIES`, if neither the job nor its queue states one.
+    default_limit: Option<u32>,
     backoff: Backoff,
+}
+
+impl RetryRules {
+    pub(super) fn is_limited(self) -> bool {
+        self.max_deliveries > 0 || self.default_limit.is_some()
+    }
 }
 
 /// Applies NACK to one job.
@@ -66,8 +79,8 @@ pub(crate) fn nack_job(
     // The name must outlive this job, which may be the last one that refers to it.
     local.store.queues.retain(queue_id);
     let was_handing_off = local.store.jobs[index].phase == Phase::HandingOff;
-    let is_dead_lettered =
-        failure.dead && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Rejected, out);
+    let is_dead_lettered = failure.dead
+        && dead_letter::dead_letter(local, replicator, index, reason_for_rejection(&local.store, index), out);
     let state = if !is_dead_lettered {
         local.store.take_out_of_queue(index);
         try_again_later(local, replicator, index, Cause::Nack, failure.delay, out)
@@ -81,6 +94,14 @@ pub(crate) fn nack_job(
     }
     local.store.queues.release(queue_id);
     state
+}
+
+/// A worker that decides on the retries itself ends the last of a job's default attempts with DEAD.
+fn reason_for_rejection(store: &Store, index: JobIndex) -> DeadLetterReason {
+    match retry_rules(store, index).default_limit == Some(store.jobs.failures_with(index, true)) {
+        true => DeadLetterReason::MaxDeliveries,
+        false => DeadLetterReason::Rejected,
+    }
 }
 
 /// Returns whether this node has the job's dead letter, and a NACK with this token may have caused it. A worker repeats
@@ -101,10 +122,11 @@ fn postpone(
     out: &mut Effects,
 ) -> NackState {
     let delay = failure.delay.unwrap_or(Millis(0));
-    // A job that was cancelled while its worker had it ends instead of returning.
-    if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
-        let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
-        return if has_ended { NackState::Cancelled } else { NackState::Unchanged };
+    if let Some(state) = end_if_cancelled(local, replicator, index, out) {
+        return state;
+    }
+    if following::has_follower(&local.store, index) {
+        return give_way(local, replicator, index, out);
     }
     if local.store.now + delay >= local.store.jobs[index].expires_at()
         && dead_letter::can_dead_letter(&local.store, &local.store.jobs[index])
@@ -123,6 +145,25 @@ fn postpone(
         local.store.queue(index, Cause::Command)
     };
     if is_retried { NackState::Retrying } else { NackState::Unchanged }
+}
+
+/// Ends a job that was cancelled while its worker had it, instead of returning it.
+fn end_if_cancelled(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> Option<NackState> {
+    local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now).then(|| {
+        let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
+        if has_ended { NackState::Cancelled } else { NackState::Unchanged }
+    })
+}
+
+/// Ends a job that would wait again, so that the job that follows it replaces it.
+fn give_way(local: &mut Local, replicator: &mut Replicator, index: JobIndex, out: &mut Effects) -> NackState {
+    replicator.cancel(local, &[local.store.jobs[index].id], out);
+    NackState::Cancelled
 }
 
 /// Handles the expiry of a lease that this node has granted.
@@ -150,16 +191,21 @@ pub(super) fn dead_letter_if_exhausted(
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Exhausted, out)
 }
 
-/// Returns the job's own retry rules, falling back to those of its queue.
+/// Returns the job's own retry rules, falling back to those of its queue, and then to the job's defaults.
 pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
     let job = &store.jobs[index];
     let (extras, policy) = (store.jobs.extras(job), store.queues.policy(job.queue));
+    let is_unset = |field| !store.queues.policies.is_set(store.queues.name(job.queue), field);
+    let limit = |tag| extras.number(tag).and_then(|count| u32::try_from(count).ok());
+    let backoff = |tag| extras.get(tag).and_then(|text| Backoff::parse(&[text]).ok());
     RetryRules {
-        max_deliveries: extras
-            .number(MAX_DELIVERIES)
-            .and_then(|count| count.try_into().ok())
-            .unwrap_or(policy.max_deliveries),
-        backoff: extras.get(BACKOFF).and_then(|text| Backoff::parse(&[text]).ok()).unwrap_or(policy.backoff),
+        max_deliveries: limit(MAX_DELIVERIES).unwrap_or(policy.max_deliveries),
+        default_limit: limit(DEFAULT_MAX_DELIVERIES).filter(|count| {
+            *count > 0 && limit(MAX_DELIVERIES).is_none() && is_unset(PolicyField::MaxDeliveries)
+        }),
+        backoff: backoff(BACKOFF)
+            .or_else(|| backoff(DEFAULT_BACKOFF).filter(|_| is_unset(PolicyField::Backoff)))
+            .unwrap_or(policy.backoff),
     }
 }
 
@@ -173,21 +219,24 @@ fn try_again_later(
     requested_delay: Option<Millis>,
     out: &mut Effects,
 ) -> NackState {
-    // A job that was cancelled while its worker had it is not retried.
-    if local.store.tombstones.cancelled.contains(&{ local.store.jobs[index].id }, local.store.now) {
-        let has_ended = replicator.end_known(local, index, EndReason::Cancelled, out);
-        return if has_ended { NackState::Cancelled } else { NackState::Unchanged };
+    if let Some(state) = end_if_cancelled(local, replicator, index, out) {
+        return state;
     }
     // The count includes the delivery that has just failed.
     let (failures, rules) =
         (local.store.jobs.failures_with(index, true).max(1), retry_rules(&local.store, index));
-    if rules.max_deliveries > 0
-        && failures >= rules.max_deliveries
+    // A worker that names a delay overrules a default limit, since its task may state a higher one.
+    let is_at_default_limit = rules.default_limit == Some(failures) && requested_delay.is_none();
+    if ((1..=failures).contains(&rules.max_deliveries) || is_at_default_limit)
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::MaxDeliveries, out)
     {
         return NackState::Dead;
     }
+    if following::has_follower(&local.store, index) {
+        return give_way(local, replicator, index, out);
+    }
     if rules.max_deliveries == 0
+        && rules.default_limit.is_none_or(|limit| failures > limit)
         && !local.store.jobs[index].has_ttl(local.store.now)
         && attempts::failing_time(failures, local.store.jobs.extras_at(index)) >= MAX_FAILING_TIME
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::KeptFailing, out)
@@ -197,15 +246,14 @@ fn try_again_later(
     let delay =
         requested_delay.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
     // Without any of these, the job follows the rules of Disque 1.0 RC1 and simply expires.
-    let is_configured =
-        rules.max_deliveries > 0 || rules.backoff != Backoff::Default || requested_delay.is_some();
+    let is_configured = rules.is_limited() || rules.backoff != Backoff::Default || requested_delay.is_some();
     if is_configured
         && local.store.now + delay >= local.store.jobs[index].expires_at()
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
         return NackState::Dead;
     }
-    if rules.max_deliveries > 0 && !local.store.jobs[index].is_at_most_once() {
+    if rules.is_limited() && !local.store.jobs[index].is_at_most_once() {
         begin_counting_deliveries(&mut local.store, index, failures);
     }
     if cause == Cause::Timer {

@@ -105,6 +105,7 @@ impl Engine {
             Event::Acquired(_)
             | Event::KeyResolved { .. }
             | Event::SuspendForKey { .. }
+            | Event::Followed(_)
             | Event::ResumeSuspended(..) => {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
@@ -292,6 +293,7 @@ fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) 
         Event::KeyResolved { job, client, holder } => features.commands.key_resolved(cx, job, holder, client),
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
         Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
+        Event::Followed(job) => features.note_follower(cx, job),
         _ => unreachable!("the caller has handled the others"),
     }
 }

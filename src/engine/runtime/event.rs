@@ -51,6 +51,8 @@ pub(crate) enum Event {
     SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
     /// A job that was suspended is not replaced after all.
     ResumeSuspended(JobId, Suspension),
+    /// A job with REPLACE was added that follows this running one.
+    Followed(JobId),
     /// This node was silent for so long that a member may have counted it as lost.
     WasSilent,
     /// A node that waits at its startup barrier has been sent all policies.

@@ -20,12 +20,14 @@ use super::phase::Phase;
 use crate::bus::Counts;
 use crate::engine::runtime::JobIndex;
 use crate::types::attempts::{self};
-use crate::types::extras::{self, DELIVERIES, HISTORY, LAST_ERROR, MORE_ATTEMPTS, POSTPONED, TIMEOUTS, Tag};
+use crate::types::extras::{
+    self, DELIVERIES, FOLLOWED, HISTORY, LAST_ERROR, MORE_ATTEMPTS, POSTPONED, TIMEOUTS, Tag,
+};
 use crate::types::{Extras, JobId};
 
 /// The extras that change when a job fails. The AOF can hold them in a record of their own.
-pub(super) const FAILURE_TAGS: [Tag; 6] =
-    [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY];
+pub(super) const FAILURE_TAGS: [Tag; 7] =
+    [FOLLOWED, TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY];
 /// From this body length on, a failure is logged in a record of its own. A job with a shorter body is logged again
 /// in full, because version 0.4.0 ignores the separate record.
 const LARGE_BODY: usize = 4096;
@@ -174,7 +176,7 @@ impl Store {
         if let Some(history) = other.get(HISTORY) {
             self.merge_history(index, history);
         }
-        for tag in [TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR] {
+        for tag in [FOLLOWED, TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR] {
             let own = self.jobs.extras_at(index);
             // Counters only grow, so the higher one wins. An error text is taken only if this node has none.
             let is_newer =

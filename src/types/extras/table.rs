@@ -79,6 +79,17 @@ extras! {
     8: pub KEY, Dropped, Individual, shown(8, "key", Marked, KEY_MARK_LEN + MAX_KEY, Observers);
     /// How long the key stays reserved. In a job this counts from the creation, and in an outcome from the end.
     9: pub WINDOW, Dropped, Individual, shown(9, "window", Span, 8, Observers);
+    /// Only before admission: the lease of `DEFAULT RETRY`.
+    10: pub(crate) DEFAULT_RETRY, Dropped, Common, shown(20, "default-retry", Span, 8, Observers);
+    /// Only before admission: the duration of `DEFAULT KEEP`.
+    11: pub(crate) DEFAULT_KEEP, Dropped, Common, shown(21, "default-keep", Span, 8, Observers);
+    /// Like `MAX_DELIVERIES`, unless the job's queue sets that field.
+    12: pub(crate) DEFAULT_MAX_DELIVERIES, Inherited, Common, shown(22, "default-max-deliveries", Integer, 8, Observers);
+    /// Like `BACKOFF`, unless the job's queue sets that field.
+    13: pub(crate) DEFAULT_BACKOFF, Inherited, Common, shown(23, "default-backoff", Text, 64, Observers);
+    /// A job with REPLACE was added while a worker had this one, which is therefore not retried. The value is 1, in eight
+    /// bytes.
+    14: pub(crate) FOLLOWED, Dropped, Common;
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
     20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
     /// In a prepared job that is not committed yet: the time until its transaction status check.

@@ -64,6 +64,7 @@ const OPTIONS: &[&str] = &[
     "MAXLEN 3",
     "{ASYNC|SYNC}",
     "KEEP 10s",
+    "DEFAULT {RETRY 2|KEEP 10s|BACKOFF 1s}",
     "PRIORITY %i",
     "GROUP g{1|2}{|| BARRIER}",
     "DEDUP k{1|2}{| WINDOW 5s| REPLACE}",

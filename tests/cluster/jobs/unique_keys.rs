@@ -271,6 +271,23 @@ fn a_key_is_found_at_a_holder_that_answers_within_half_a_second() {
 }
 
 #[test]
+fn a_follower_does_not_wait_for_the_retries_of_the_running_job_whichever_nodes_hold_the_two() {
+    let mut net = Net::cluster(5);
+    for key in 0..20 {
+        let first = net.add_job(key % 5, &format!("{ADD} {key} REPLICATE 2 BACKOFF 1h"));
+        assert_eq!(net.take(key % 5, "q"), Some(first.clone()));
+        let next = net.add_job(key / 4, &format!("{ADD} {key} REPLICATE 2 REPLACE"));
+        net.run(Millis(100 * (key % 2) as u64));
+        net.call(key % 5, &format!("NACK {first}"));
+        net.run(Millis(3000));
+        assert_eq!(net.take(4, "q"), Some(next.clone()), "key {key}");
+        net.call(4, &format!("ACKJOB {next}"));
+        net.run(Millis(3000));
+        assert_eq!(net.jobs(), 0, "key {key}");
+    }
+}
+
+#[test]
 fn a_job_that_replaces_a_running_one_follows_it_whichever_nodes_hold_the_two() {
     let mut net = Net::cluster(5);
     for key in 0..10 {

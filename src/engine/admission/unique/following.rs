@@ -2,18 +2,35 @@
 //!
 //! Both jobs have the key meanwhile, and a search finds the later one. A follower waits as with AFTER, and passes that
 //! wait on to a job that replaces it in turn. A grouped job needs no such wait, because its group gives the order.
+//!
+//! If the running job returns instead of ending, the follower replaces it, and so does not wait for its retries. The
+//! owner of the running job may not hold the follower, so that job gets the extra `FOLLOWED` (`features/replacing.rs`).
 
 use super::{AddRequest, KeyLookups, KeyOperation, Known};
 use crate::bus::KeyStage;
 use crate::engine::api::{OnceAdded, Refusal};
+use crate::engine::runtime::JobIndex;
+use crate::engine::store::derived::mark_of;
 use crate::engine::store::{Phase, Store};
-use crate::types::extras::{FOLLOWS, GROUP, PREPARED};
+use crate::types::extras::{FOLLOWED, FOLLOWS, GROUP, PREPARED};
 use crate::types::{Extras, JobId, KeyMark, Millis, after};
 
 /// Returns the job that a follower still waits for.
 pub(super) fn followed_by(extras: &Extras<'_>) -> Option<JobId> {
     let id = extras.get(FOLLOWS).filter(|_| after::is_awaiting(extras))?;
     Some(JobId::from_bytes(id.try_into().ok()?))
+}
+
+/// Whether another job follows this one. A node that has taken it over lacks `FOLLOWED`, but usually holds the follower.
+pub(crate) fn has_follower(store: &Store, index: JobIndex) -> bool {
+    let (id, extras) = (store.jobs[index].id, store.jobs.extras_at(index));
+    let is_follower = |other: JobId| {
+        store.jobs.by_id(&other).is_some_and(|job| {
+            job.phase == Phase::AwaitingJobs && followed_by(&store.jobs.extras(job)) == Some(id)
+        })
+    };
+    mark_of(extras)
+        .is_some_and(|key| extras.get(FOLLOWED).is_some() || store.jobs.with_key(key).any(is_follower))
 }
 
 /// Makes a new job with these extras follow `running`.

@@ -30,7 +30,7 @@
 pub(crate) mod asking;
 mod backpressure;
 pub(crate) mod conflicts;
-mod following;
+pub(crate) mod following;
 mod lookup;
 mod repeats;
 pub(crate) mod resolve;
@@ -38,7 +38,7 @@ pub(crate) mod show;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{admit, targets};
+use super::{admit, defaults, targets};
 use crate::bus::KeyStage;
 use crate::engine::api::request::KeyRequest;
 use crate::engine::api::{AddJob, AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply, Unique};
@@ -338,6 +338,9 @@ impl KeyLookups {
             && let Err(why) = targets::check_options(&local.store, &job, Some(&unique))
         {
             return answer_key(client, Reply::Refused(why), out);
+        }
+        if defaults::is_unsafe_resend(local, &job, &unique) {
+            return answer_key(client, Reply::Refused(Refusal::AtMostOnceResent), out);
         }
         let key = KeyMark::new(job.queue, &unique.key);
         // A repeated THEN that found its key taken gets the same reply as the first time.

@@ -342,6 +342,7 @@ impl KeyLookups {
             return;
         }
         let replaced = search.replaced.take();
+        search.running.take().into_iter().for_each(|running| local.store.emit(Event::Followed(running)));
         self.totals.added += 1;
         let (client, operation) = self.pop_front(local, key);
 
@@ -389,7 +390,9 @@ impl KeyLookups {
             _ => {
                 // The new job stays, so the one that it replaces must not.
                 let search = self.by_key.get_mut(&key).filter(|search| search.stage == SearchStage::Creating);
-                let replaced = search.and_then(|search| search.replaced.take());
+                let (replaced, running) =
+                    search.map_or((None, None), |search| (search.replaced.take(), search.running.take()));
+                running.into_iter().for_each(|running| local.store.emit(Event::Followed(running)));
                 self.key_refused(local, key, Refusal::NotReplicated, out);
                 replaced.into_iter().for_each(|old| _ = replicator.cancel(local, &[old], out));
             }

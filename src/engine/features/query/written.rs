@@ -20,10 +20,11 @@ use crate::types::extras::{ATTRIBUTES, LAST_ERROR, Pairs};
 use crate::types::{Extras, JobId, callback};
 
 /// The attributes that the packages, their tracing and the server set.
-const GENERATED_ATTRIBUTES: [&[u8]; 8] = [
+const GENERATED_ATTRIBUTES: [&[u8]; 9] = [
     b"disque-options",
     b"disque-after",
     b"disque-commit",
+    b"disque-checks",
     b"earlier-attempts",
     b"next-attempt",
     b"traceparent",

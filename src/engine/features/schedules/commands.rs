@@ -6,7 +6,7 @@ use crate::engine::admission::{add, admit, targets};
 use crate::engine::api::reply::ScheduleDetails;
 use crate::engine::api::schedule::CronRequest;
 use crate::engine::api::schedule::definition::Schedule;
-use crate::engine::api::{AddUnique, ClientId, Effects, Refusal, Reply};
+use crate::engine::api::{AddUnique, ClientId, Effects, Refusal, Replication, Reply};
 use crate::engine::features::qconf::deletes_unknown_values;
 use crate::engine::features::schedules;
 use crate::engine::local::Local;
@@ -68,13 +68,18 @@ impl Schedules {
         schedule: &Schedule,
         out: &mut Effects,
     ) -> Reply {
-        if let Err(refusal) = admit::validate(local, &schedule.job(COPIES_TIME)) {
-            return Reply::Refused(refusal);
+        let job = schedule.job(COPIES_TIME);
+        match admit::validate(local, &job) {
+            Err(Refusal::GroupUnconfirmed)
+                if job.retry.is_none() && job.replication != Replication::Async =>
+            {
+                return Reply::Refused(Refusal::ScheduleNeedsLease);
+            }
+            Err(refusal) => return Reply::Refused(refusal),
+            Ok(()) => {}
         }
         if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
-            if let Err(refusal) =
-                targets::check_options(&local.store, &schedule.job(COPIES_TIME), schedule.unique().as_ref())
-            {
+            if let Err(refusal) = targets::check_options(&local.store, &job, schedule.unique().as_ref()) {
                 return Reply::Refused(refusal);
             }
             if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {

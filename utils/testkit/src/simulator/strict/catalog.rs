@@ -118,7 +118,7 @@ pub const OPTIONS: &[(&str, &str, &str)] = &[
     ("AFTER", "add", "AFTER {1 $added|1 $added|2 $added $added|3 $added $added $added}"),
     ("WHERE", "add", "ATTR r {eu|us}"),
     ("MAXDELIVERIES", "add", "MAXDELIVERIES {1|2|3}"),
-    ("BACKOFF", "add", "BACKOFF {200ms..1s|1s..4s|3s..20s}"),
+    ("BACKOFF", "add", "{BACKOFF 200ms..1s|BACKOFF 1s..4s|BACKOFF 3s..20s|DEFAULT BACKOFF 1s..4s}"),
     ("COUNT", "get", "COUNT {2|10}"),
     ("WITHATTRS", "get", "{WITHATTRS|WITHCOUNTERS|WITHTOKEN|WITHATTEMPT}"),
     ("LEASE", "get", "LEASE {500ms|5s|20s}"),

@@ -66,11 +66,12 @@ impl<'a> Model<'a> {
         let mut values = self.policies.values(&job.queue, "backoff", from, to).0;
         if let Some(own) = self.family(job).option("BACKOFF") {
             // The option overrides the policy for the job that the producer added, and for its copies in bound queues.
-            // For jobs that were derived later, the model allows either.
-            if job.is_first_hand() {
-                values.clear();
+            // A default applies only without a policy. For jobs that were derived later, the model allows either.
+            match (self.family(job).has("DEFAULT"), job.is_first_hand()) {
+                (true, true) => values.iter_mut().for_each(|value| *value = value.or(Some(own))),
+                (false, true) => values = vec![Some(own)],
+                (_, false) => values.push(Some(own)),
             }
-            values.push(Some(own));
         }
         values.into_iter().map(|value| value.and_then(range)).collect()
     }

@@ -1,0 +1,51 @@
+//! Applies `DEFAULT KEEP` and `DEFAULT RETRY` to a new job. The other two defaults stay in the job, and
+//! `features/retry.rs` weighs them against the policy at each failure.
+
+use super::admit::{default_retry, is_at_most_once_in};
+use crate::engine::api::{AddJob, PolicyField, Unique};
+use crate::engine::local::Local;
+use crate::engine::store::Store;
+use crate::engine::store::derived::RESEND_KEY_PREFIX;
+use crate::types::extras::{DEFAULT_KEEP, DEFAULT_RETRY, KEEP};
+use crate::types::{Extras, Millis, Span32};
+
+/// The window of the key with which a task resends its job. An outbox, which must deliver in any case, has a longer one.
+const RESEND_WINDOW: Millis = Millis(60_000);
+
+/// Whether a task resends a job after a lost reply, without knowing that the queue's policy makes it at-most-once. Its only
+/// replica may be on the silent node, where no search finds it.
+pub(super) fn is_unsafe_resend(local: &Local, job: &AddJob<'_>, unique: &Unique) -> bool {
+    unique.with_state
+        && unique.key.starts_with(RESEND_KEY_PREFIX)
+        && unique.window <= Some(RESEND_WINDOW)
+        && job.extras.get(DEFAULT_RETRY).is_some()
+        && is_at_most_once_in(local, job.queue, job)
+}
+
+/// Turns a default KEEP into the job's own, unless the job or its queue states one.
+pub(super) fn resolve_keep(store: &Store, job: &mut AddJob<'_>) {
+    let Some(keep) = job.extras.number(DEFAULT_KEEP) else { return };
+    job.extras.remove(DEFAULT_KEEP);
+    if job.extras.get(KEEP).is_none() && !store.queues.policies.is_set(job.queue, PolicyField::Keep) {
+        job.extras.set(KEEP, &keep.to_le_bytes());
+    }
+}
+
+/// Returns the lease of a job with this TTL, if neither the job nor its queue states one. A default RETRY is shortened
+/// like the server's own, so that a short TTL leaves time for another attempt.
+#[inline(always)]
+pub(super) fn retry(job: &AddJob<'_>, ttl: Millis) -> Span32 {
+    match job.extras.number(DEFAULT_RETRY) {
+        None => default_retry(ttl),
+        Some(retry) => Span32::new(Millis(retry).min(Millis(ttl.0 / 10).max(default_retry(ttl).millis()))),
+    }
+}
+
+/// Removes the default RETRY, once the job's lease and those for its bound queues are known.
+#[inline(always)]
+pub(super) fn without_retry(mut extras: Extras<'static>) -> Extras<'static> {
+    if extras.get(DEFAULT_RETRY).is_some() {
+        extras.remove(DEFAULT_RETRY);
+    }
+    extras
+}
