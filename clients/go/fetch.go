@@ -3,14 +3,42 @@ package disque
 import (
 	"slices"
 	"strings"
+	"time"
 )
+
+// partialTimeout is the longest time for which a fetch from a server of 0.12.0 blocks on only some of its entries.
+const partialTimeout = 250 * time.Millisecond
+
+// An entry is a queue or a pattern that a GETJOB lists.
+type entry struct {
+	name      string
+	isPattern bool
+}
+
+func entriesOf(sources []*source) (entries []entry) {
+	for _, source := range sources {
+		own, partitions := entry{name: source.name}, entry{source.name + "/*", true}
+		switch {
+		case !source.isPartitioned():
+			entries = append(entries, own)
+		case source.wasPartition:
+			entries = append(entries, own, partitions)
+		default:
+			entries = append(entries, partitions, own)
+		}
+	}
+	return entries
+}
 
 // fetch sends a request whose slots are reserved, and starts its jobs.
 func (s *session) fetch(request *request) {
-	jobs, err := s.getJobs(request)
+	jobs, err := s.getJobs(request.entries, request.count, request.timeout)
+	if len(request.entries) > len(request.sources) && hasText(err, "syntax error") {
+		jobs, err = s.getJobsInTurn(request)
+	}
 	s.update(func() {
 		s.free += request.count
-		s.planner.finish(request, len(jobs))
+		s.planner.finish(request, jobs)
 		for _, job := range jobs {
 			s.start(request.sourceOf(job), job)
 		}
@@ -20,10 +48,32 @@ func (s *session) fetch(request *request) {
 	})
 }
 
+// getJobsInTurn serves a server of 0.12.0, which takes either names or one pattern.
+func (s *session) getJobsInTurn(r *request) ([]*Job, error) {
+	for rest := r.entries; ; {
+		end := 1
+		for end < len(rest) && !rest[0].isPattern && !rest[end].isPattern {
+			end++
+		}
+		if end == len(rest) {
+			return s.getJobs(rest, r.count, min(r.timeout, partialTimeout))
+		}
+		if jobs, err := s.getJobs(rest[:end], r.count, 0); err != nil || len(jobs) > 0 {
+			return jobs, err
+		}
+		rest = rest[end:]
+	}
+}
+
 // getJobs keeps trying through an outage. After a stop it still awaits a reply, so that its jobs can be returned.
-func (s *session) getJobs(request *request) ([]*Job, error) {
-	route := route{blocks: request.timeout, awaitsReply: true}
-	words := request.words()
+func (s *session) getJobs(entries []entry, count int, timeout time.Duration) ([]*Job, error) {
+	route := route{blocks: timeout, awaitsReply: true}
+	words := []any{"NOHANG"}
+	if timeout > 0 {
+		words = []any{"TIMEOUT", timeout.Milliseconds()}
+	}
+	words = append(words, "COUNT", count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT")
+	words = append(words, wordsOf(entries)...)
 	var rows any
 	err := s.client.retry(s.fetching, func() (err error) {
 		rows, err = s.client.send(s.fetching, route, "GETJOB", words...)
@@ -53,30 +103,34 @@ func (s *session) logOutage(err error) {
 	}
 }
 
-// words returns the arguments of GETJOB.
-func (r *request) words() []any {
-	words := []any{"NOHANG"}
-	if r.timeout > 0 {
-		words = []any{"TIMEOUT", r.timeout.Milliseconds()}
+// wordsOf returns the last arguments of GETJOB. It uses FROM where it can, which every server knows.
+func wordsOf(entries []entry) (words []any) {
+	if len(entries) > 1 && slices.ContainsFunc(entries, func(e entry) bool { return e.isPattern }) {
+		for _, entry := range entries {
+			kind := "QUEUE"
+			if entry.isPattern {
+				kind = "PATTERN"
+			}
+			words = append(words, kind, entry.name)
+		}
+		return words
 	}
-	words = append(words, "COUNT", r.count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "FROM")
-	if r.isPattern {
-		return append(words, "PATTERN", r.sources[0].name+"/*")
+	if entries[0].isPattern {
+		return []any{"FROM", "PATTERN", entries[0].name}
 	}
-	for _, source := range r.sources {
-		words = append(words, source.name)
+	words = []any{"FROM"}
+	for _, entry := range entries {
+		words = append(words, entry.name)
 	}
 	// The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
-	if len(r.sources) == 2 && strings.EqualFold(r.sources[0].name, "pattern") {
-		words = append(words, r.sources[1].name)
+	if len(entries) == 2 && strings.EqualFold(entries[0].name, "pattern") {
+		words = append(words, entries[1].name)
 	}
 	return words
 }
 
 func (r *request) sourceOf(job *Job) *source {
-	if r.isPattern {
-		return r.sources[0]
-	}
-	at := slices.IndexFunc(r.sources, func(source *source) bool { return source.name == job.Queue })
-	return r.sources[at]
+	return r.sources[slices.IndexFunc(r.sources, func(s *source) bool {
+		return s.name == job.Queue || s.isPartitioned() && strings.HasPrefix(job.Queue, s.name+"/")
+	})]
 }

@@ -34,10 +34,8 @@ type session struct {
 	idle       chan struct{}
 	isInOutage atomic.Bool
 
-	mutex sync.Mutex
-	// sources has the plain queues in a fixed order, and then the tasks, which take turns.
-	sources []*source
-	planner planner
+	mutex   sync.Mutex
+	planner *planner
 	// free counts the slots that are neither used nor reserved.
 	free       int
 	deliveries map[string]*delivery
@@ -56,27 +54,14 @@ func newSession(ctx context.Context, w *Worker) *session {
 		middleware: w.middleware,
 		finalHooks: w.finalHooks,
 		idle:       make(chan struct{}),
-		sources:    sourcesOf(w.queues),
+		planner:    newPlanner(w.queues, w.settings.concurrency),
 		free:       w.settings.concurrency,
 		deliveries: map[string]*delivery{},
 	}
-	s.planner = newPlanner(s.sources, s.free)
 	s.fetching, s.stopFetching = context.WithCancel(ctx)
 	s.reporting, s.end = context.WithCancel(context.WithoutCancel(ctx))
 	s.jobs, s.stopJobs = context.WithCancelCause(s.reporting)
 	return s
-}
-
-func sourcesOf(queues []*queue) []*source {
-	var plain, tasks []*source
-	for _, queue := range queues {
-		if queue.isTask {
-			tasks = append(tasks, &source{queue: queue})
-		} else {
-			plain = append(plain, &source{queue: queue})
-		}
-	}
-	return append(plain, tasks...)
 }
 
 // update changes the state under the lock, and then sends the requests that have become possible.
@@ -93,7 +78,7 @@ func (s *session) update(change func()) {
 		return
 	}
 	for s.free > 0 && !s.isPaused() {
-		next := s.planner.next(s.sources, s.free)
+		next := s.planner.next(s.free)
 		if next == nil {
 			return
 		}
@@ -108,25 +93,16 @@ func (s *session) start(source *source, job *Job) {
 	if earlier := s.deliveries[job.ID]; earlier != nil && earlier.takeOver(job) {
 		return
 	}
-	if source.isTask {
-		s.moveToEnd(source)
-	}
 	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token, began: time.Now()}
 	job.delivery = started
 	job.Partition = partitionOf(source.name, job.Queue)
 	s.deliveries[job.ID] = started
 	s.free--
-	source.running++
+	source.occupy(job, started.began)
 	go func() {
 		defer s.update(func() { s.release(source, started) })
 		started.run()
 	}()
-}
-
-// moveToEnd makes the task that was served last wait for the others. The caller has the lock.
-func (s *session) moveToEnd(task *source) {
-	at := slices.Index(s.sources, task)
-	s.sources = append(slices.Delete(s.sources, at, at+1), task)
 }
 
 // release frees the slot of a job that has been reported. The caller has the lock.
@@ -137,7 +113,7 @@ func (s *session) release(source *source, ended *delivery) {
 	}
 	s.suspects = slices.DeleteFunc(s.suspects, func(suspect *suspect) bool { return suspect.delivery == ended })
 	s.free++
-	source.running--
+	source.release(ended.began)
 }
 
 // countStuck adds to the number of stuck jobs, and ends the session if they fill all slots for the grace period.

@@ -63,3 +63,17 @@ func TestAStatusIsRefusedBesideRC1(t *testing.T) {
 	_, err := enqueue(s, NewTask[string, string]("echo"), "x").Status(s.ctx)
 	checkContains(t, err, refusal)
 }
+
+func TestPartitionsAreServedWithoutAListInGETJOB(t *testing.T) {
+	s, _ := newDisguisedStage(t, `WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)`, "WITHATTEMPT\r\n$4\r\nWHAT")
+	worker, a, b := NewWorker(s.client), NewTask[string, string]("a", Partitioned()), NewTask[string, string]("b", Partitioned())
+	for _, task := range []*Task[string, string]{a, echo, b} {
+		task.Handle(worker, repeat)
+	}
+	s.run(worker)
+	for _, job := range []*Handle[string]{
+		enqueue(s, a, "x"), enqueue(s, echo, "x"), enqueue(s, b, "x"), enqueue(s, a, "x", Partition("1")), enqueue(s, b, "x", Partition("1")),
+	} {
+		check(t, "result", must(job.Result(s.ctx)), "x")
+	}
+}

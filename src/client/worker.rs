@@ -63,7 +63,8 @@ pub struct Report {
 }
 
 impl Worker {
-    /// Creates a worker for these queues. Earlier queues are served first.
+    /// Creates a worker for these queues. Earlier queues are served first. `["PATTERN", "news.*"]` serves all
+    /// queues with that prefix.
     pub fn new<Queue: AsRef<[u8]>>(config: Config, queues: impl IntoIterator<Item = Queue>) -> Worker {
         let queues = queues.into_iter().map(|queue| queue.as_ref().to_vec()).collect();
         let (first_renewal, grace) = (FIRST_RENEWAL, DEFAULT_GRACE);
@@ -183,11 +184,24 @@ struct Done {
     successor: Option<(Successor, Option<Lease>)>,
 }
 
+/// Returns the words after FROM. The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
+pub(super) fn as_names(mut queues: Vec<&[u8]>) -> Vec<&[u8]> {
+    if let [first, second] = queues[..]
+        && first.eq_ignore_ascii_case(b"pattern")
+    {
+        queues.push(second);
+    }
+    queues
+}
+
 impl Run<'_> {
     fn fetch(&mut self) -> Result<Vec<Job>, Error> {
         let mut queues: Vec<_> = self.worker.queues.iter().collect();
         queues.sort_by_key(|queue| self.failing.contains(queue));
         let options = GetOptions::new().count(self.worker.count).timeout(FETCH_TIMEOUT);
+        let queues: Vec<_> = queues.into_iter().map(Vec::as_slice).collect();
+        let is_pattern = matches!(&self.worker.queues[..], [_, second] if second.ends_with(b"*"));
+        let queues = if is_pattern { queues } else { as_names(queues) };
         let jobs = self.client.get_jobs(&queues, options.tokens())?;
         self.backoff = BACKOFF_MIN;
         if let Some(current) = &self.client.current {

@@ -5,38 +5,30 @@
 
 'use strict';
 
-/** @typedef {{ queues: Set<string>, count: number, isCapped: boolean }} Reservation `isCapped`: the limit of a task has lowered its count. */
+/**
+ * @typedef {object} Reservation
+ * @property {Set<string>} queues
+ * @property {number} count
+ * @property {boolean} isCapped Whether the limit of a task has lowered its count.
+ * @property {boolean} isForKept Whether its slots are among those that `Shares` keeps.
+ */
 
 /** @param {Reservation[]} some */
 const reserved = (some) => some.reduce((sum, { count }) => sum + count, 0);
 
 class Capacity {
-  /** @type {Map<string, { limit: number, running: number }>} For the queues of tasks with a `concurrency`. */
-  #places = new Map();
+  #shares;
+  #slots;
   /** @type {Set<Reservation>} */
   #reservations = new Set();
 
   /**
-   * @param {string} queue
-   * @param {number} limit
+   * @param {import('./shares.js').Shares} shares
+   * @param {() => number} slots
    */
-  limit(queue, limit) {
-    this.#places.set(queue, { limit, running: 0 });
-  }
-
-  /**
-   * @param {string} queue
-   * @param {1 | -1} change
-   */
-  countRunning(queue, change) {
-    const places = this.#places.get(queue);
-    if (places) places.running += change;
-  }
-
-  /** How many more jobs of a queue may run, including those that are reserved. @param {string} queue */
-  placesOf(queue) {
-    const places = this.#places.get(queue);
-    return places ? places.limit - places.running : Infinity;
+  constructor(shares, slots) {
+    this.#shares = shares;
+    this.#slots = slots;
   }
 
   /**
@@ -44,28 +36,35 @@ class Capacity {
    *
    * @param {string[]} served
    * @param {number} free How many more jobs the worker can start, including those that are reserved.
+   * @param {number} [most] How many jobs all open fetches may ask for.
    */
-  reserve(served, free) {
+  reserve(served, free, most = free) {
     const open = [...this.#reservations];
-    const reservation = { queues: new Set(served), count: free - reserved(open), isCapped: false };
+    const unreserved = free - reserved(open);
+    if (unreserved < 1) return undefined;
+    const kept = Math.max(0, this.#shares.kept(this.#slots()) - reserved(open.filter(({ isForKept }) => isForKept)));
+    const isForKept = unreserved <= kept;
+    const wanted = Math.min(isForKept ? unreserved : unreserved - kept, most - reserved(open));
+    const queues = new Set(isForKept ? served.filter((queue) => this.#shares.lack(queue, this.#slots()) > 0) : served);
+    const reservation = { queues, count: wanted, isCapped: false, isForKept };
     let placesLeftOut = 0;
-    for (const [queue, { limit, running }] of this.#places) {
-      if (!reservation.queues.has(queue)) continue;
-      const places = limit - running - reserved(open.filter(({ queues }) => queues.has(queue)));
+    for (const queue of queues) {
+      const { limit, running } = this.#shares.of(queue);
+      const places = this.#placesOf(queue, open);
       if (places > 0) reservation.count = Math.min(reservation.count, places);
       else {
-        reservation.queues.delete(queue);
+        queues.delete(queue);
         placesLeftOut += Math.max(0, limit - running);
       }
     }
-    reservation.isCapped = reservation.count < free - reserved(open);
+    reservation.isCapped = reservation.count < wanted;
     // The limit of one task must not slow down the queues without one, so they get another fetch.
     const isCovered = (/** @type {string} */ queue) =>
-      open.some(({ queues, isCapped }) => queues.has(queue) && (!isCapped || this.#places.has(queue)));
+      open.some(({ queues, isCapped }) => queues.has(queue) && (!isCapped || this.#shares.of(queue).limit < Infinity));
     const isNeeded = served.some((queue) => reservation.queues.has(queue) && !isCovered(queue));
     // That fetch may block, so it leaves slots for the next jobs of the tasks that it does not name.
     const isExtra = [...reservation.queues].every((queue) => open.some(({ queues }) => queues.has(queue)));
-    if (isExtra) reservation.count = Math.min(reservation.count, free - reserved(open) - placesLeftOut);
+    if (isExtra) reservation.count = Math.min(reservation.count, wanted - placesLeftOut);
     if (reservation.count <= 0 || !isNeeded) return undefined;
     this.#reservations.add(reservation);
     return reservation;
@@ -79,7 +78,16 @@ class Capacity {
    */
   hasRoom(queue, free) {
     const open = [...this.#reservations];
-    return free > reserved(open) && this.placesOf(queue) > reserved(open.filter(({ queues }) => queues.has(queue)));
+    return free > reserved(open) && this.#placesOf(queue, open) > 0;
+  }
+
+  /**
+   * @param {string} queue
+   * @param {Reservation[]} open
+   */
+  #placesOf(queue, open) {
+    const { limit, running } = this.#shares.of(queue);
+    return limit === Infinity ? limit : limit - running - reserved(open.filter(({ queues }) => queues.has(queue)));
   }
 
   /** @param {Reservation} reservation */

@@ -14,7 +14,7 @@ const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
 const { findHistory } = require('./history.js');
-const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
 const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
 const { parseData } = require('./markers.js');
@@ -222,7 +222,7 @@ class Disque {
   }
 
   async fetch(queues, options) {
-    const { count = 1, timeout = 5000, lease, signal } = checked(options, ['count', 'timeout', 'lease', 'signal']);
+    const { count = 1, timeout = 5000, lease, signal, [IS_LIST]: isList } = checked(options, ['count', 'timeout', 'lease', 'signal']);
     const names = [queues].flat();
     names.forEach(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
@@ -233,7 +233,8 @@ class Disque {
       const now = performance.now();
       const words = ['COUNT', count, 'WITHCOUNTERS', 'WITHTOKEN', 'WITHATTRS', 'WITHATTEMPT'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
-      words.push('FROM', ...names);
+      if (!isList) words.push('FROM');
+      words.push(...names);
       const { reply, node } = await (now < until
         ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
         : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));

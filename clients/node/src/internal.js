@@ -26,6 +26,8 @@ const SERIALIZE = Symbol('serialize');
 const SERVICES = Symbol('services');
 /** A method of `Worker` that gives an error to its listeners, or logs it. */
 const REPORT = Symbol('report');
+/** An option of `fetch`: its words are pairs such as `QUEUE name`, which take the place of FROM. */
+const IS_LIST = Symbol('isList');
 
 /**
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
@@ -53,5 +55,6 @@ module.exports = {
   SERIALIZE,
   SERVICES,
   REPORT,
+  IS_LIST,
   CAPTURE,
 };

@@ -12,6 +12,7 @@ const { Chunk } = require('./chunk.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
 const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
+const { fetchEntries } = require('./entries.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { logText } = require('./failure-text.js');
 const { Fetcher } = require('./fetcher.js');
@@ -28,9 +29,9 @@ const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
 const { isOutage } = require('./replies.js');
 const { Services } = require('./services.js');
+const { Shares } = require('./shares.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
-const { BATCH, Sources, WAIT, byTaskShare } = require('./sources.js');
 const { sizeFor } = require('./tasks/chunks.js');
 const { screen } = require('./tasks/limits.js');
 const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
@@ -43,6 +44,10 @@ const { abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
+/** How long an idle worker waits at most until it notices that it is to stop. */
+const WAIT = 1000;
+/** How many jobs are fetched at a time at most. */
+const BATCH = 100;
 const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
@@ -64,10 +69,9 @@ class Worker extends EventEmitter {
   #tasks = new Map();
   /** The queues of the partitioned tasks. */
   #partitioned = [];
-  /** The `Sources`, if this run serves a partitioned task, and the number of handlers that they were made for. */
-  #sources = {};
-  #fetcher = new Fetcher();
-  #capacity = new Capacity();
+  #shares = new Shares();
+  #fetcher = new Fetcher(this.#shares);
+  #capacity = new Capacity(this.#shares, () => this.concurrency);
   /** The promises of the fetches that are under way. */
   #fetches = new Set();
   #fetchFailures = 0;
@@ -75,7 +79,7 @@ class Worker extends EventEmitter {
   /** The jobs of chunks that have no outcome yet, by ID, and how many more their open fetches ask for. */
   #members = new Map();
   #gathering = 0;
-  /** The chunks in whose slots further calls may wait, each with its task's queue and its `occupy`. */
+  /** The chunks in whose slots further calls may wait, each with its task's queue. */
   #withLaterCalls = [];
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
@@ -151,7 +155,7 @@ class Worker extends EventEmitter {
     }
     const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn, onFinalFailure }, this.#context);
     this.handle(queue, (job) => runner.handle(job), { timeLimit });
-    if (concurrency !== undefined) this.#capacity.limit(queue, concurrency);
+    this.#shares.declare(queue, partitioned ? 'partitioned' : 'task', concurrency);
     this.#tasks.set(queue, runner);
     if (partitioned) this.#partitioned.push(queue);
     return task;
@@ -213,7 +217,6 @@ class Worker extends EventEmitter {
     if (globalThis[IS_LOADING]) throw new TypeError('disque-worker runs the worker itself: export the worker, and do not call run()');
     if (this.#handlers.size === 0) throw new TypeError(NOTHING_TO_RUN);
     this.#isChosen = chooseQueues([...this.#handlers.keys()], this.#withPrefix(only), this.#withPrefix(exclude));
-    this.#sources = {};
     const stop = () => this.stop();
     signal?.addEventListener('abort', stop, { once: true });
     if (signal?.aborted) stop();
@@ -297,7 +300,7 @@ class Worker extends EventEmitter {
 
   /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
   async #reconcileSchedules(stopping) {
-    const { tasks } = this.#queues();
+    const tasks = this.#served().filter((queue) => this.#tasks.has(queue));
     const reconciler = new Reconciler(this.disque, this.#supervisor?.isFirstStart ?? true);
     for (let pause = 0, failures = 0; tasks.length > 0 && !stopping.aborted; await sleep(pause, stopping)) {
       // A retiring process may have older code than its replacement.
@@ -345,17 +348,17 @@ class Worker extends EventEmitter {
     while (!stopping.aborted) {
       const quota = this.#supervisor?.quota ?? Infinity;
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
-      const free = Math.min(BATCH, quota - this.#gathering, this.#isolation.capacity, this.#freeSlots);
-      const sources = this.#currentSources();
       if (this.#withLaterCalls.length > 0) this.#withLaterCalls = this.#withLaterCalls.filter(({ chunk }) => chunk.hasWaitingCall);
-      // A plain fetch reserves all the slots that it may, so it gets only one while calls wait.
-      const plan = sources ? this.#planTurn(sources, free, signal) : this.#planFetch(this.#withLaterCalls.length > 0 ? Math.min(free, 1) : free, signal);
-      if (!plan) {
-        if (!this.#startWaitingCall(sources ?? this.#capacity)) await new Promise((resolve) => (this.#wake = resolve));
+      // A fetch reserves all the slots that it may, so it gets only one while calls wait.
+      const most = Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota - this.#gathering, this.#isolation.capacity);
+      const reservation = this.#capacity.reserve(this.#served(), this.#freeSlots, most);
+      if (!reservation) {
+        if (!this.#startWaitingCall()) await new Promise((resolve) => (this.#wake = resolve));
         continue;
       }
-      const fetching = this.#fetchReserved(plan.fetch, signal, stopping).then(() => {
-        plan.release();
+      const fetching = this.#fetchReserved(reservation, signal, stopping).then(() => {
+        this.#capacity.release(reservation);
+        for (const task of this.#partitioned) if (!this.#capacity.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task, this.#shares.of(task).running);
         this.#fetches.delete(fetching);
         this.#wake();
       });
@@ -365,64 +368,15 @@ class Worker extends EventEmitter {
   }
 
   /** Gives a slot that no fetch wants to a later call of a chunk. Returns whether it has. */
-  #startWaitingCall(places) {
-    const waiting = this.#withLaterCalls.find(({ queue }) => this.#isolation.capacity > 0 && places.hasRoom(queue, this.#freeSlots));
-    if (waiting) this.#startChunk(waiting.chunk.takeWaitingCall(), waiting.occupy);
+  #startWaitingCall() {
+    const waiting = this.#withLaterCalls.find(({ queue }) => this.#isolation.capacity > 0 && this.#capacity.hasRoom(queue, this.#freeSlots));
+    if (waiting) this.#startChunk(waiting.chunk.takeWaitingCall());
     return waiting !== undefined;
   }
 
   /** Those that fetches have reserved are included. */
   get #freeSlots() {
     return Math.floor(this.concurrency - this.#slots.size);
-  }
-
-  /** Reserves slots, if a fetch is to be sent now. Returns the functions that send it and that release them. */
-  #planFetch(free, signal) {
-    const reservation = this.#capacity.reserve(this.#served(), free);
-    if (!reservation) return undefined;
-    const ask = (queues, count, mode) => this.#fetch(queues, count, mode === 'block' ? WAIT : 0, signal);
-    const fetch = () => this.#fetcher.next(this.#queues([...reservation.queues]), reservation.count, ask);
-    return { fetch, release: () => this.#capacity.release(reservation) };
-  }
-
-  /** Like `#planFetch`, for a worker with partitioned tasks. */
-  #planTurn(sources, free, signal) {
-    const turn = sources.begin(free, performance.now());
-    if (!turn) return undefined;
-    const [{ source }, counts, chunked] = [turn, { asked: 0, got: 0 }, new Set()];
-    const occupy = (queue) => {
-      if (this.#tasks.get(queue)?.chunking) chunked.add(queue);
-      return sources.occupy(source, queue, performance.now());
-    };
-    const ask = async (queues, count, mode) => {
-      counts.asked += count;
-      const jobs = await this.#fetch(queues, count, mode === 'block' ? turn.wait : 0, signal, occupy);
-      counts.got += jobs.length;
-      if (source.isPattern && !this.#stopping.signal.aborted) this.disque[POLICIES].checkPartitioned(source.queues[0]);
-      return jobs;
-    };
-    const fetch = () =>
-      source.isPattern
-        ? ask(['PATTERN', `${source.queues[0]}/*`], turn.count, 'block')
-        : this.#fetcher.next(this.#queues(source.queues), turn.count, ask, byTaskShare(source));
-    const release = () => {
-      sources.end(turn, counts, performance.now());
-      for (const task of chunked) if (!sources.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task, sources.placesHeld(task));
-    };
-    return { fetch, release };
-  }
-
-  /** Tasks can be added while the worker runs. An isolator fetches nothing, so it needs no sources. */
-  #currentSources() {
-    if (this.#partitioned.length === 0 || this.#supervisor?.isIsolator) return undefined;
-    if (this.#sources.handlers !== this.#handlers.size) {
-      const partitioned = this.#partitioned.filter(this.#isChosen);
-      // New sources would not know what the open fetches have reserved.
-      if (partitioned.length > 0 && this.#fetches.size > 0) return { begin: () => undefined, hasRoom: () => false };
-      const sources = partitioned.length > 0 ? new Sources(this.#served(), partitioned, (queue) => this.#capacity.placesOf(queue), this.concurrency) : undefined;
-      this.#sources = { sources, handlers: this.#handlers.size };
-    }
-    return this.#sources.sources;
   }
 
   /** Returns the queue under which a job's task or handler is registered. A job of a partition also gets its key. */
@@ -433,9 +387,11 @@ class Worker extends EventEmitter {
   }
 
   /** Never rejects. After an error it pauses, and keeps the reservation meanwhile. */
-  async #fetchReserved(fetch, signal, stopping) {
+  async #fetchReserved({ queues, count }, signal, stopping) {
+    const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? WAIT : 0, signal);
     try {
-      await fetch().finally(() => this.#isolation.screened());
+      await this.#fetcher.next([...queues], this.#fetcher.isUneven(this.#freeSlots) ? 1 : count, ask).finally(() => this.#isolation.screened());
+      for (const task of this.#partitioned) if (queues.has(task) && !stopping.aborted && !this.#supervisor?.isIsolator) this.disque[POLICIES].checkPartitioned(task);
       this.#fetchFailures = 0;
     } catch (error) {
       if (signal.aborted) return;
@@ -451,16 +407,12 @@ class Worker extends EventEmitter {
     return [...this.#handlers.keys()].filter(this.#isChosen);
   }
 
-  #queues(queues = this.#served()) {
-    return { handlers: queues.filter((queue) => !this.#tasks.has(queue)), tasks: queues.filter((queue) => this.#tasks.has(queue)) };
-  }
-
-  /** Fetches and starts up to `count` jobs, and resolves to them. `occupy` tells the `Sources` of each slot that they take. */
-  #fetch(queues, count, timeout, signal, occupy) {
-    return this.#receive(queues, count, timeout, signal, (jobs) => {
+  /** Fetches and starts up to `count` jobs, and resolves to them. */
+  #fetch(entries, count, timeout, signal) {
+    return this.#receive(entries, count, timeout, signal, (jobs) => {
       const members = [];
-      for (const job of jobs) this.#start(job, occupy, members);
-      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering.members, occupy, gathering);
+      for (const job of jobs) this.#start(job, members);
+      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering.members, gathering);
     });
   }
 
@@ -471,7 +423,7 @@ class Worker extends EventEmitter {
     const members = [];
     this.#gathering += count;
     try {
-      await this.#receive([queue], count, wait, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, undefined, members)));
+      await this.#receive([['QUEUE', queue]], count, wait, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, members)));
       return members;
     } catch {
       return undefined;
@@ -482,13 +434,13 @@ class Worker extends EventEmitter {
   }
 
   /** Resolves to the jobs of one GETJOB. `accept` gets those that are not given back at once. */
-  async #receive(queues, count, timeout, signal, accept) {
+  async #receive(entries, count, timeout, signal, accept) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const { keeper } = this.#context;
     const { blocks } = keeper;
     let jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(WAIT)
-      : this.#callers.run(() => this.disque.fetch(queues, { count, timeout, signal })).catch((error) => Promise.reject(withRules(error, queues))));
+      : this.#callers.run(() => fetchEntries(this.disque, entries, { count, timeout, signal })).catch((error) => Promise.reject(withRules(error, entries))));
     if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
@@ -512,19 +464,19 @@ class Worker extends EventEmitter {
   }
 
   /** Gives the job a slot, or adds it to `members` if its task has chunks. */
-  #start(job, occupy, members) {
+  #start(job, members) {
     if ((this.#slots.latest(job.id) ?? this.#members.get(job.id)?.delivery)?.absorb(job)) return;
     const queue = this.#identify(job);
     const task = this.#tasks.get(queue);
     const delivery = new Delivery(job, this.#context, task);
-    if (!task?.chunking) return this.#occupy(job, queue, delivery, occupy);
+    if (!task?.chunking) return this.#occupy(job, queue, delivery);
     const member = { job, body: job.body, delivery, fetchedAt: performance.now(), size: sizeFor(task.chunking, job) };
     this.#members.set(job.id, member);
     members.push(member);
   }
 
   /** Without a `gathering`, the jobs are one call that is ready to run. */
-  #startChunk(members, occupy, gathering) {
+  #startChunk(members, gathering) {
     const [{ job }] = members;
     const queue = this.#identify(job);
     const task = this.#tasks.get(queue);
@@ -533,7 +485,7 @@ class Worker extends EventEmitter {
       task,
       fill: gathering && (() => this.#gatherer.fill(gathering, queue, task.chunking)),
       onWaitingCalls: () => {
-        this.#withLaterCalls.push({ chunk, queue, occupy });
+        this.#withLaterCalls.push({ chunk, queue });
         this.#wake();
       },
       screen: (job) => (this.#supervisor?.isIsolator ? {} : screen(this.disque, job, task.options, this.#supervisor ? 'supervised' : 'standalone')),
@@ -547,23 +499,23 @@ class Worker extends EventEmitter {
         this.#isolation.release(member.job);
       },
     });
-    this.#occupy(job, queue, chunk, occupy);
+    this.#occupy(job, queue, chunk);
   }
 
-  #occupy(job, queue, delivery, occupy) {
-    this.#capacity.countRunning(queue, 1);
-    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, occupy?.(queue)));
+  #occupy(job, queue, delivery) {
+    const now = performance.now();
+    this.#shares.occupy(queue, queue !== job.queue, now);
+    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, now));
   }
 
-  async #work(job, queue, delivery, slot, release) {
+  async #work(job, queue, delivery, slot, beganAt) {
     const hasSucceeded = await delivery.run(() => this.#prepare(job, queue, delivery));
     this.#fetcher.record(queue, hasSucceeded);
     // Without backoff on the server, a job that always fails would spin.
     if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
     this.#slots.free(slot);
-    this.#capacity.countRunning(queue, -1);
+    this.#shares.release(queue, beganAt);
     this.#isolation.release(job);
-    release?.(performance.now());
     this.#wake();
   }
 
@@ -673,10 +625,9 @@ function chooseQueues(known, included, excluded) {
 }
 
 /** Adds to the refusal of a fetch which ACL rules it needs, since the server does not name the queue. */
-function withRules(error, words) {
+function withRules(error, entries) {
   if (!(error instanceof Refused && error.message.includes('access a key'))) return error;
-  const names = words.length === 2 && words[0] === 'PATTERN' ? [words[1]] : [...new Set(words)];
-  return new Refused(`${error.message}: the worker's ACL user needs ${names.map((name) => `~${name}`).join(' ')}`);
+  return new Refused(`${error.message}: the worker's ACL user needs ${entries.map(([, name]) => `~${name}`).join(' ')}`);
 }
 
 function checkHook(hook) {

@@ -10,6 +10,7 @@ import { promisify } from 'node:util';
 import { Refused, Unsupported, Worker } from '../src/index.js';
 import { eventually } from './servers.js';
 import { client, single } from './setup.js';
+import { serve } from './workers.js';
 
 const BESIDE_RC1 = [
   ['GLOBAL', 'GLOBAX'],
@@ -54,6 +55,17 @@ describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
     assert.deepEqual(await warnings(relay.address), [warning(relay.address, '0.9.0')]);
     relay.replacements = [['*2\r\n$5\r\nHELLO\r\n$1\r\n2', '*1\r\n$4\r\nQLEN']];
     assert.deepEqual(await warnings(relay.address), [warning(relay.address, '1.0-rc1')]);
+  });
+
+  test('serves partitions without a list in GETJOB', async (t) => {
+    const relay = await relayed(t, [[/WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)/g, 'WITHATTEMPT\r\n$4\r\nWHAT']]);
+    const worker = new Worker(relay.address);
+    const [a, plain, b] = ['a', 'plain', 'b'].map((name) =>
+      worker.task(name, () => 1, { partitioned: name !== 'plain' }),
+    );
+    serve(t, worker);
+    for (const [task, partition] of [[a], [plain], [b], [a, 1], [b, 1]])
+      assert.equal(await (await task.enqueue(null, partition && { partition })).result(), 1);
   });
 
   test('is none from 0.12.0 on', async (t) => {

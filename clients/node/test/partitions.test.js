@@ -5,7 +5,6 @@ import { test } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 
 import { GiveUp, TimedOut, Worker } from '../src/index.js';
-import { Sources } from '../src/sources.js';
 import { capture } from '../src/testing.js';
 import { cluster, eventually } from './servers.js';
 import { client, infoNumber, latch, single } from './setup.js';
@@ -88,114 +87,6 @@ test('a capture runs partitions, and keys count within each', async (t) => {
   assert.equal(handles[0].id, handles[2].id);
   assert.deepEqual(jobs.dataOf(sync).slice(0, 2), ['a', 'ü/x']);
   assert.deepEqual(jobs.dataOf(sync.queueOf('ü/x')), ['ü/x']);
-});
-
-/**
- * Counts the jobs and the fetches of each source in 20 simulated seconds.
- * The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second for each
- * of their `customers`. `lengths` has the sources whose jobs do not take `length`.
- */
-function simulate(slots, busy, length, options = {}) {
-  const { concurrency = Infinity, roundTrip = 1, rates = {}, customers = 1, lengths = {} } = options;
-  const running = { all: 0, plain: 0, sync: 0, mail: 0 };
-  const placesOf = (queue) => (queue === 'sync' ? concurrency - running.sync : Infinity);
-  const sources = new Sources(['plain', 'sync'], 'mail/*' in rates ? ['sync', 'mail'] : ['sync'], placesOf, slots);
-  const [jobs, fetches] = [0, 0].map(() => ({ plain: 0, sync: 0, 'sync/*': 0, 'mail/*': 0 }));
-  const allowedAt = Object.fromEntries(Object.keys(rates).map((name) => [name, Array(customers).fill(0)]));
-  const events = [];
-  for (let now = 0; now < 20_000;) {
-    for (let turn; (turn = sources.begin(slots - running.all, now));) {
-      const name = turn.source.queues[0] + (turn.source.isPattern ? '/*' : '');
-      let [got, at] = busy.includes(name) ? [turn.count, now + roundTrip] : [0, now + turn.wait];
-      if (name in rates && allowedAt[name][0] < at) {
-        [got, at] = [1, Math.max(now + roundTrip, allowedAt[name].shift())];
-        allowedAt[name].push(at + 1000 / rates[name]);
-      }
-      fetches[name]++;
-      jobs[name] += got;
-      events.push({ at, turn, got, name });
-    }
-    const { at, turn, got, name, releases } = events.sort((a, b) => b.at - a.at).pop();
-    now = at;
-    for (const each of ['all', turn.source.queues[0]]) running[each] += releases ? -got : got;
-    for (const release of releases ?? []) release(now);
-    if (releases) continue;
-    sources.end(turn, { asked: turn.count, got }, now);
-    const occupied = times(got).map(() => sources.occupy(turn.source, turn.source.queues[0], now));
-    if (got > 0) events.push({ at: now + (lengths[name] ?? length), turn, got, releases: occupied });
-  }
-  return { jobs, fetches };
-}
-
-test('an idle source takes little from a busy one, and is still asked', () => {
-  for (const [slots, concurrency] of [[1], [2], [3], [10], [10, 1], [10, 2]]) {
-    for (const length of [5, 20, 500]) {
-      for (const [busy, idle] of [
-        ['plain', 'sync/*'],
-        ['sync/*', 'plain'],
-      ]) {
-        const { jobs, fetches } = simulate(slots, [busy], length, { concurrency });
-        const places = (busy === 'sync/*' && concurrency) || slots;
-        const about = JSON.stringify({ slots, concurrency, length, jobs, fetches });
-        assert.ok(jobs[busy] > (0.75 * places * 20_000) / (length + 1) && fetches[idle] >= 15, about);
-      }
-    }
-  }
-});
-
-test('a source with a rate gets it beside a busy one', () => {
-  for (const rate of [0.5, 2, 20]) {
-    for (const [busy, limited] of [
-      ['plain', 'sync/*'],
-      ['sync/*', 'plain'],
-    ]) {
-      const [ten, one] = [10, 1].map((slots) => simulate(slots, [busy], 20, { rates: { [limited]: rate } }).jobs);
-      const about = JSON.stringify({ rate, ten, one });
-      assert.ok(ten[limited] > 0.9 * 20 * rate, about);
-      assert.ok(ten[busy] > (0.75 * 10 * 20_000) / 21 && one[busy] + one[limited] > (0.75 * 20_000) / 21, about);
-    }
-  }
-});
-
-test('customers get their rate beside long jobs', () => {
-  for (const rates of [{ 'sync/*': 1 }, { 'sync/*': 1, 'mail/*': 1 }]) {
-    const options = { rates, customers: 10, lengths: { plain: 3000 } };
-    const [ten, one] = [10, 1].map((slots) => simulate(slots, ['plain'], 1, options).jobs);
-    const about = JSON.stringify({ ten, one });
-    // With one slot, each customer has a job between two long ones.
-    for (const name in rates) assert.ok(ten[name] > 0.9 * 10 * 20 && one[name] >= 10 * (one.plain - 1), about);
-    assert.ok(ten.plain >= (0.8 * 10 * 20) / 3 && one.plain >= 6, about);
-  }
-});
-
-test('a slow fetch does not end the turn of the customers', () => {
-  const options = { roundTrip: 30, rates: { 'sync/*': 1 }, customers: 5, lengths: { plain: 3000 } };
-  const { jobs } = simulate(1, ['plain'], 1, options);
-  assert.ok(jobs['sync/*'] >= 5 * (jobs.plain - 1), JSON.stringify(jobs));
-});
-
-test('busy sources share the time of the slots, and not the jobs', () => {
-  for (const slots of [1, 2, 10]) {
-    for (const [slow, quick] of [
-      ['plain', 'sync/*'],
-      ['sync/*', 'plain'],
-    ]) {
-      const { jobs } = simulate(slots, [slow, quick], 20, { lengths: { [slow]: 2000 } });
-      assert.ok(Math.min(2000 * jobs[slow], 21 * jobs[quick]) > 0.35 * slots * 20_000, JSON.stringify({ slots, jobs }));
-    }
-  }
-});
-
-test('a distant server gives an idle source no more turns', () => {
-  assert.ok(simulate(1, ['plain'], 0, { roundTrip: 50 }).jobs.plain > (0.85 * 20_000) / 50);
-});
-
-test('busy sources share the slots, and idle ones with enough slots send one fetch a second', () => {
-  for (const slots of [1, 2, 10]) {
-    const { plain, 'sync/*': partitions } = simulate(slots, ['plain', 'sync/*'], 20).jobs;
-    assert.ok(Math.min(plain, partitions) > 0.25 * (plain + partitions), `${plain} and ${partitions}`);
-  }
-  assert.ok(Math.max(...Object.values(simulate(10, []).fetches)) <= 21);
 });
 
 test('keys arrive unchanged, also from a producer without the code, and the own queue is served', async (t) => {

@@ -44,6 +44,14 @@ class OldServer(Relayed):
             self.report_version(version)
             self.assertEqual(self.warnings(), [])
 
+    def test_partitions_are_served_without_a_list_in_getjob(self):
+        self.relay.replacements = {rb"WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)": b"WITHATTEMPT\r\n$4\r\nWHAT"}
+        self.worker = disque.Worker(self.relay.address)
+        tasks = [self.worker.task(queue=name, partitioned=name != "plain")(lambda: 1) for name in ("a", "plain", "b")]
+        self.start()
+        for task in (*tasks, tasks[0].using(partition=1), tasks[2].using(partition=1)):
+            self.assertEqual(task.enqueue().result(PATIENCE), 1)
+
     def test_a_refused_option_is_not_dropped(self):
         client, task = self.client(self.relay), disque.Worker(self.relay.address).task(queue="q")(lambda: None)
         id = client.add("other", "x")

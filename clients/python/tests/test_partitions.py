@@ -1,10 +1,6 @@
 """Tasks with a queue for each customer."""
 
-import collections
 import gc
-import heapq
-import itertools
-import math
 import re
 import tempfile
 import threading
@@ -16,7 +12,6 @@ from unittest import mock
 
 import disque
 from disque import asyncio as aio
-from disque._worker._sources import Limit, Sources
 from disque.sqlalchemy import Outbox
 from disque.testing import capture
 from servers import PATIENCE, eventually
@@ -107,101 +102,6 @@ class Declarations(unittest.TestCase):
         self.assertEqual(len(captured.calls(self.sync)), 4)
 
 
-def simulate(slots, busy, length, concurrency=None, round_trip=0.001, rates=None, customers=1, lengths=None):
-    """Count the jobs and the fetches of each source in 20 simulated seconds.
-
-    The `busy` sources have a backlog. Those in `rates` have one too, but deliver only so many jobs a second for each
-    of their `customers`. `lengths` has the sources whose jobs do not take `length`.
-    """
-    limits, rates = {"sync": [Limit("sync", concurrency)] if concurrency else []}, rates or {}
-    sources = Sources(
-        ["plain", "sync"],
-        ["sync", "mail"] if "mail/*" in rates else ["sync"],
-        lambda queue: limits.get(queue, []),
-        slots,
-    )
-    taken, jobs, fetches = collections.Counter(), collections.Counter(), collections.Counter()
-    events, now, allowed_at, order = [], 0.0, {name: [0.0] * customers for name in rates}, itertools.count()
-    while now < 20:
-        while turn := sources.next_turn(lambda limit: (limit.size if limit else slots) - taken[limit], now):
-            sources.begin(turn, now)
-            taken.update(dict.fromkeys(turn.source.limits, turn.count))
-            name = turn.source.queues[0] + "/*" * turn.source.is_pattern
-            got, at = (turn.count, now + round_trip) if name in busy else (0, now + turn.wait)
-            if name in rates and allowed_at[name][0] < at:
-                got, at = 1, max(now + round_trip, allowed_at[name][0])
-                heapq.heapreplace(allowed_at[name], at + 1 / rates[name])
-            fetches[name] += 1
-            jobs[name] += got
-            heapq.heappush(events, (at, next(order), turn, got, now, (lengths or {}).get(name, length)))
-        now, _, turn, got, began_at, seconds = heapq.heappop(events)
-        if began_at is None:
-            for _ in range(got):
-                sources.release(turn.source, turn.source.queues[0], seconds)
-        else:
-            sources.end(turn, got, began_at, now)
-            for _ in range(got):
-                sources.occupy(turn.source, turn.source.queues[0])
-            if got:
-                heapq.heappush(events, (now + seconds, next(order), turn, got, None, seconds))
-        taken.subtract(dict.fromkeys(turn.source.limits, got if began_at is None else turn.count - got))
-    return jobs, fetches
-
-
-class Turns(unittest.TestCase):
-    def test_an_idle_source_takes_little_from_a_busy_one_and_is_still_asked(self):
-        for slots, concurrency in ((1, None), (2, None), (3, None), (10, None), (10, 1), (10, 2)):
-            for length in (0.005, 0.02, 0.5):
-                for busy, idle in (("plain", "sync/*"), ("sync/*", "plain")):
-                    with self.subTest(slots=slots, concurrency=concurrency, length=length, busy=busy):
-                        jobs, fetches = simulate(slots, [busy], length, concurrency)
-                        places = concurrency if concurrency and busy == "sync/*" else slots
-                        self.assertGreater(jobs[busy], 0.75 * places * 20 / (length + 0.001))
-                        self.assertGreaterEqual(fetches[idle], 15)
-
-    def test_a_source_with_a_rate_gets_it_beside_a_busy_one(self):
-        for rate in (0.5, 2, 20):
-            for busy, limited in (("plain", "sync/*"), ("sync/*", "plain")):
-                with self.subTest(rate=rate, busy=busy):
-                    jobs, _ = simulate(10, [busy], 0.02, rates={limited: rate})
-                    self.assertGreater(jobs[limited], 0.9 * 20 * rate)
-                    self.assertGreater(jobs[busy], 0.75 * 10 * 20 / 0.021)
-                    jobs, _ = simulate(1, [busy], 0.02, rates={limited: rate})
-                    self.assertGreater(jobs.total(), 0.75 * 20 / 0.021)
-
-    def test_customers_get_their_rate_beside_long_jobs(self):
-        for limited in (["sync/*"], ["sync/*", "mail/*"]):
-            options = {"rates": dict.fromkeys(limited, 1), "customers": 10, "lengths": {"plain": 3}}
-            jobs, _ = simulate(10, ["plain"], 0.001, **options)
-            self.assertGreater(min(jobs[name] for name in limited), 0.9 * 10 * 20)
-            self.assertGreaterEqual(jobs["plain"], 0.8 * 10 * 20 / 3)
-            # With one slot, each customer has a job between two long ones.
-            jobs, _ = simulate(1, ["plain"], 0.001, **options)
-            self.assertGreaterEqual(min(jobs[name] for name in limited), 10 * (jobs["plain"] - 1))
-            self.assertGreaterEqual(jobs["plain"], 6)
-
-    def test_a_slow_fetch_does_not_end_the_turn_of_the_customers(self):
-        jobs, _ = simulate(1, ["plain"], 0.001, round_trip=0.03, rates={"sync/*": 1}, customers=5, lengths={"plain": 3})
-        self.assertGreaterEqual(jobs["sync/*"], 5 * (jobs["plain"] - 1))
-
-    def test_busy_sources_share_the_time_of_the_slots_and_not_the_jobs(self):
-        for slots in (1, 2, 10):
-            for slow, quick in (("plain", "sync/*"), ("sync/*", "plain")):
-                jobs, _ = simulate(slots, [slow, quick], 0.02, lengths={slow: 2})
-                self.assertGreater(min(2 * jobs[slow], 0.021 * jobs[quick]), 0.35 * slots * 20, (slots, jobs))
-
-    def test_a_distant_server_gives_an_idle_source_no_more_turns(self):
-        self.assertGreater(simulate(1, ["plain"], 0, round_trip=0.05)[0]["plain"], 0.85 * 20 / 0.05)
-
-    def test_busy_sources_share_the_slots(self):
-        for slots in (1, 2, 10):
-            jobs, _ = simulate(slots, ["plain", "sync/*"], 0.02)
-            self.assertGreater(min(jobs["plain"], jobs["sync/*"]), 0.25 * jobs.total())
-
-    def test_an_idle_worker_with_enough_slots_sends_one_fetch_a_second_for_each_source(self):
-        self.assertLessEqual(max(simulate(10, [], math.inf)[1].values()), 21)
-
-
 class Threads(WorkerTest):
     def task(self, function, queue="sync", **options):
         return self.worker.task(queue=queue, partitioned=True, **options)(function)
@@ -279,7 +179,7 @@ class Threads(WorkerTest):
             handle.result(PATIENCE)
         self.assertEqual(max(most), 2)
 
-    def test_select_covers_the_partitions_and_a_worker_without_any_sends_plain_fetches(self):
+    def test_select_covers_the_partitions(self):
         sync, plain = self.task(partition), self.worker.task(queue="plain")(partition)
         handle = sync.using(partition="a").enqueue()
         self.worker.select(exclude=["sync"])

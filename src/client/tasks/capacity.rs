@@ -7,10 +7,24 @@
 //! One count applies to all queues of a GETJOB, so the task with the fewest free slots limits it. If such a GETJOB
 //! comes back full, the next one leaves out the tasks that have limited it. That one does not block, so they miss only
 //! one turn.
+//!
+//! docs/internals/workers.md has the rules for the order of the tasks, which all packages follow.
 
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use super::lock;
+
+/// After a job that took longer than this, its task comes last for as long again, up to `LONGEST_REST`.
+const LONG_JOB: Duration = Duration::from_millis(100);
+const LONGEST_REST: Duration = Duration::from_secs(5);
+
+/// The slot that a job has taken.
+#[derive(Clone, Copy)]
+pub(super) struct Slot {
+    pub(super) task: usize,
+    pub(super) taken_at: Instant,
+}
 
 pub(super) struct Capacity {
     total: usize,
@@ -21,7 +35,8 @@ pub(super) struct Capacity {
 struct State {
     free: usize,
     tasks: Vec<TaskSlots>,
-    jobs_fetched: u64,
+    /// The task of each job in the last reply.
+    last_served: Vec<usize>,
     /// A task that probably has more jobs than the last GETJOB could ask for.
     backlog: Option<usize>,
     is_paused: bool,
@@ -32,13 +47,14 @@ struct TaskSlots {
     free: usize,
     /// How many open GETJOBs name the task.
     fetches: usize,
-    /// The value of `jobs_fetched` after its latest job.
-    last_turn: u64,
+    running: usize,
+    /// When its last job has begun, or its rest ends.
+    turn_at: Option<Instant>,
 }
 
 /// The slots of one GETJOB.
 pub(super) struct Reservation {
-    /// The task whose last turn is the longest ago comes first.
+    /// In order of preference.
     pub(super) tasks: Vec<usize>,
     pub(super) count: usize,
     /// False if a task with a free slot is left out.
@@ -47,11 +63,16 @@ pub(super) struct Reservation {
 
 impl Capacity {
     pub(super) fn new(total: usize, limits: impl Iterator<Item = Option<usize>>) -> Capacity {
-        let tasks = limits.map(|limit| TaskSlots { free: limit.unwrap_or(total), fetches: 0, last_turn: 0 });
+        let tasks = limits.map(|limit| TaskSlots {
+            free: limit.unwrap_or(total),
+            fetches: 0,
+            running: 0,
+            turn_at: None,
+        });
         let state = State {
             free: total,
             tasks: tasks.collect(),
-            jobs_fetched: 0,
+            last_served: Vec::new(),
             backlog: None,
             is_paused: false,
             is_closed: false,
@@ -68,10 +89,10 @@ impl Capacity {
             return None;
         }
         let mut tasks: Vec<_> = (0..state.tasks.len()).filter(|task| state.tasks[*task].free > 0).collect();
-        tasks.sort_by_key(|task| state.tasks[*task].last_turn);
-        let common = tasks.iter().map(|task| state.tasks[*task].free).fold(state.free, usize::min);
-        let count =
-            state.backlog.take().map_or(common, |task| state.tasks[task].free.clamp(common, state.free));
+        tasks.sort_by_key(|task| (state.tasks[*task].running, state.tasks[*task].turn_at));
+        let wanted = if state.is_uneven() { 1 } else { state.free };
+        let common = tasks.iter().map(|task| state.tasks[*task].free).fold(wanted, usize::min);
+        let count = state.backlog.take().map_or(common, |task| state.tasks[task].free.clamp(common, wanted));
         tasks.retain(|task| state.tasks[*task].free >= count);
         state.free -= count;
         for task in &tasks {
@@ -89,24 +110,32 @@ impl Capacity {
                 state.tasks[task].free += reservation.count;
                 state.tasks[task].fetches -= 1;
             }
+            state.last_served.clear();
             for (number, task) in (1..).zip(fetched) {
                 if number == reservation.count && reservation.may_block {
                     state.backlog = Some(task);
                 }
-                state.jobs_fetched += 1;
+                state.last_served.push(task);
                 state.free -= 1;
-                state.tasks[task].free -= 1;
-                state.tasks[task].last_turn = state.jobs_fetched;
+                let task = &mut state.tasks[task];
+                task.free -= 1;
+                task.running += 1;
+                task.turn_at = task.turn_at.max(Some(Instant::now()));
             }
         });
     }
 
-    /// Frees a slot of each of these tasks.
-    pub(super) fn release(&self, tasks: impl IntoIterator<Item = usize>) {
+    pub(super) fn release(&self, slots: impl IntoIterator<Item = Slot>) {
+        let now = Instant::now();
         self.change(|state| {
-            for task in tasks {
+            for slot in slots {
                 state.free += 1;
-                state.tasks[task].free += 1;
+                let (task, took) = (&mut state.tasks[slot.task], now - slot.taken_at);
+                task.free += 1;
+                task.running -= 1;
+                if took > LONG_JOB {
+                    task.turn_at = task.turn_at.max(Some(now + took.min(LONGEST_REST)));
+                }
             }
         });
     }
@@ -143,6 +172,12 @@ impl Capacity {
 }
 
 impl State {
+    /// Whether a task holds as many slots as one of the last reply would with all the free ones.
+    fn is_uneven(&self) -> bool {
+        let most = self.last_served.iter().map(|task| self.tasks[*task].running + self.free).min();
+        most.is_some_and(|most| self.tasks.iter().any(|task| task.running >= most))
+    }
+
     fn needs_fetch(&self) -> bool {
         !self.is_paused && self.free > 0 && self.tasks.iter().any(|task| task.free > 0 && task.fetches == 0)
     }

@@ -2,7 +2,7 @@
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::Instrument as _;
 
@@ -13,7 +13,7 @@ use super::{Job, attempt, callbacks, lock, settling};
 use crate::client::jobs::{jobs, unexpected};
 use crate::client::lease::Lease;
 use crate::client::peers::Peer;
-use crate::client::worker::{BACKOFF_MAX, BACKOFF_MIN, FETCH_TIMEOUT};
+use crate::client::worker::{BACKOFF_MAX, BACKOFF_MIN, FETCH_TIMEOUT, as_names};
 use crate::client::{self, Aborted, Client, Config, Error, Reply, Resend, words};
 
 /// The most jobs that one GETJOB asks for.
@@ -59,13 +59,8 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     let mut command = words(&[b"GETJOB", b"TIMEOUT", timeout.as_bytes(), b"COUNT", count.as_bytes()]);
     command.extend((!reservation.may_block).then(|| b"NOHANG".to_vec()));
     command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT", b"FROM"]));
-    command.extend(reservation.tasks.iter().map(|task| run.tasks[*task].queue.clone().into_bytes()));
-    // The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
-    if let [first, second] = reservation.tasks[..]
-        && run.tasks[first].queue.eq_ignore_ascii_case("pattern")
-    {
-        command.push(run.tasks[second].queue.clone().into_bytes());
-    }
+    let queues = reservation.tasks.iter().map(|task| run.tasks[*task].queue.as_bytes());
+    command.extend(as_names(queues.collect()).into_iter().map(<[u8]>::to_vec));
     client.compare_nodes_if_due();
     let reply = client.run(&command, Resend::Safe, FETCH_TIMEOUT)?;
     let node = client.current.as_ref().expect("it has just answered").peer();
@@ -122,7 +117,7 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
     lease.preferred = served.declared.lease.filter(|lease| !lease.is_zero() && !job.has_own_options());
     let input =
         content.data.map(|data| attempt::Input { task, data, node: lease.node.clone(), has_lost_lease });
-    (Leased { job, task, lease }, input)
+    (Leased { job, task, lease, fetched_at: Instant::now() }, input)
 }
 
 /// Adds a job to the running ones. Returns false if it is already running, as after a lost lease. The running attempt
@@ -139,9 +134,9 @@ fn register(run: &Run, leased: Leased) -> bool {
             let first = &mut entry.get_mut().leased;
             run.renewal.forget(&leased.job.id());
             run.renewal.hold([leased.lease.clone()].into_iter());
+            run.capacity.release([leased.slot()]);
             first.lease = leased.lease;
             lock(&first.job.0.execution.aborted).take_if(|reason| *reason == Aborted::LeaseLost);
-            run.capacity.release([leased.task]);
             false
         }
     }

@@ -105,7 +105,7 @@ pub(super) fn risk(client: &mut Client, run: &Run, job: (&Job, usize), node: &Pe
 
 /// Returns what the NACK of a failed attempt says.
 pub(super) fn judge(client: &mut Client, run: &Run, leased: &Leased, mut failure: Failure) -> Failure {
-    let Leased { job, task, lease } = leased;
+    let Leased { job, task, lease, .. } = leased;
     // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
     failure.for_good |= !job.id().is_at_least_once();
     let is_open = failure.counts && !failure.for_good;
@@ -148,7 +148,7 @@ fn has_generated_key(shown: &Fields) -> bool {
 /// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only
 /// new workers understand.
 pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Leased, why: &str) -> Failure {
-    let Leased { job, task, lease } = leased;
+    let Leased { job, task, lease, .. } = leased;
     let (now, record) = (SystemTime::now(), Record::read(client, run, (job, *task), &lease.node));
     let recorded = record.as_ref().and_then(|record| {
         let last_error = record.shown.text("last-error")?;

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::capacity::Capacity;
+use super::capacity::{Capacity, Slot};
 use super::isolation::Risk;
 use super::json::Decoded;
 use super::options::Declared;
@@ -56,6 +56,13 @@ pub(super) struct Leased {
     /// The index of its task.
     pub(super) task: usize,
     pub(super) lease: Lease,
+    pub(super) fetched_at: Instant,
+}
+
+impl Leased {
+    pub(super) fn slot(&self) -> Slot {
+        Slot { task: self.task, taken_at: self.fetched_at }
+    }
 }
 
 pub(super) struct Running {

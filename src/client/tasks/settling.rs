@@ -31,16 +31,16 @@ pub(super) fn ack_thread(config: &Config) -> Threads<Ack> {
 /// Hands a running job to the threads that settle it, unless that has happened before. Does not block.
 pub(super) fn finish(run: &Arc<Run>, job: &Job, ending: Ending) {
     let Some(leased) = run.take(job) else { return };
-    let (task, shared) = (leased.task, Arc::clone(run));
+    let (slot, shared) = (leased.slot(), Arc::clone(run));
     let handed = match ending {
         Ending::Succeeded(result) => run.acks.push(Ack { run: shared, leased, result }),
         ending => run.calls.push(Box::new(move |client| {
             leased.job.0.span.in_scope(|| give_back(client, &shared, &leased, ending));
-            shared.capacity.release([task]);
+            shared.capacity.release([slot]);
         })),
     };
     if let Err(error) = handed {
-        run.capacity.release([task]);
+        run.capacity.release([slot]);
         run.fail(error);
     }
 }
@@ -54,7 +54,7 @@ fn acknowledge(client: &mut Client, acks: Vec<Ack>) -> Vec<Ack> {
         }
     }
     if let Some(first) = acks.first() {
-        first.run.capacity.release(acks.iter().map(|ack| ack.leased.task));
+        first.run.capacity.release(acks.iter().map(|ack| ack.leased.slot()));
     }
     Vec::new()
 }
@@ -99,7 +99,7 @@ impl Ack {
 }
 
 fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
-    let Leased { job, task, lease } = leased;
+    let Leased { job, task, lease, .. } = leased;
     let failure = match ending {
         Ending::Failed(failure) => failure,
         Ending::Misfit(why) => limits::leave_to_newer_worker(client, run, leased, &why),

@@ -296,3 +296,23 @@ fn failing_queues_do_not_starve_another() -> Result<(), Error> {
     assert!(!client.get_jobs(&["bad0"], GetOptions::new())?.is_empty());
     Ok(())
 }
+
+#[test]
+fn a_queue_named_pattern_is_served_beside_one_other() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    for (named, served) in
+        [(["pattern", "other"], ["pattern", "other"]), (["PATTERN", "n.*"], ["n.a", "n.b"])]
+    {
+        for queue in served {
+            client(&server).add_many(queue, &["x"], &AddOptions::new())?;
+        }
+        let (ran, runs) = mpsc::channel();
+        let worker = Worker::new(config(&[&server]), named);
+        let running = Running::start(worker, move |job, _| Ok(ran.send(job.queue.clone())?));
+        for queue in served {
+            assert_eq!(runs.recv_timeout(PATIENCE).expect("a job runs"), queue.as_bytes());
+        }
+        running.stop();
+    }
+    Ok(())
+}

@@ -165,7 +165,7 @@ class Core:
         return _text((yield from self.command(["ADDJOB", queue, body, milliseconds(timeout), *options], patience=timeout, repeatable=has_key)))
 
     def fetch(
-        self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None
+        self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None, keyword: Sequence[str] = ("FROM",)
     ) -> Call[list[Job]]:
         if not queues:
             raise ValueError("name at least one queue")
@@ -178,7 +178,7 @@ class Core:
             words += ["TIMEOUT", milliseconds(wait)] if wait > 0 else ["NOHANG"]
             words += ["COUNT", count, "WITHCOUNTERS", "WITHTOKEN", "WITHATTRS", "WITHATTEMPT"]
             words += ["LEASE", duration(lease)] if lease is not None else []
-            rows = yield from self.command([*words, "FROM", *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
+            rows = yield from self.command([*words, *keyword, *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
             # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
             if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
                 return [to_job(row) for row in rows or []]

@@ -26,7 +26,7 @@ def python(worker_class, *features):
     return Kind(
         [PYTHON, "python_app.py"],
         worker,
-        {*SUPERVISED, "python", "standalone", "results", "keys", "one-client", *features},
+        {*SUPERVISED, "python", "standalone", "results", "keys", "one-client", "partitions", *features},
         {"SCENARIO_WORKER": worker_class},
     )
 
@@ -42,12 +42,25 @@ KINDS = {
         [PYTHON, "django_worker.py"],
         {*SUPERVISED, "python"},
         {"DJANGO_SETTINGS_MODULE": "django_app.settings"},
-        {"one-client": "the backend records failures on a connection of its own, so a retry waits for room"},
+        {
+            "partitions": "its tasks have no partitions",
+            "one-client": "the backend records failures on a connection of its own, so a retry waits for room",
+        },
     ),
     "node": Kind(
         ["node", "node_app.mjs", "produce"],
         ["node", NODE_PACKAGE / "src/processes/cli.js", "node_app.mjs"],
-        {*SUPERVISED, "prepared", "standalone", "results", "keys", "one-client", "event-loop", "inspector"},
+        {
+            *SUPERVISED,
+            "prepared",
+            "standalone",
+            "results",
+            "keys",
+            "one-client",
+            "event-loop",
+            "inspector",
+            "partitions",
+        },
         {"DISQUE_NODE_PACKAGE": str(NODE_PACKAGE)},
     ),
     "rust": Kind(
@@ -57,13 +70,14 @@ KINDS = {
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
+            "partitions": "its worker serves no partitions",
             "gil": "Rust has no global interpreter lock",
         },
     ),
     "go": Kind(
         [GO_PROGRAMS / "scenarios", "produce"],
         [GO_PROGRAMS / "scenarios"],
-        {"results", "sentinel", "in-place", "final-hook", "schedules"},
+        {"results", "sentinel", "in-place", "final-hook", "schedules", "partitions"},
         {},
         {
             "supervisor": "signals, subprocesses and health are the application's",

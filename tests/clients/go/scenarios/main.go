@@ -76,6 +76,8 @@ func task(name string) *disque.Task[order, any] {
 			options = append(options, disque.Lease(seconds(number)))
 		case "max_attempts":
 			options = append(options, disque.MaxAttempts(int(number)))
+		case "partitioned":
+			options = append(options, disque.Partitioned())
 		case "time_limit":
 			options = append(options, disque.TimeLimit(seconds(number)))
 		case "retry_on", "give_up_on":

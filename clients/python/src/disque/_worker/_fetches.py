@@ -2,50 +2,44 @@
 
 It leases no job that it cannot start: an open fetch reserves its slots, and its places within the limits of its queues.
 One fetch is open at a time, and the slots that become free meanwhile share the next. A second one opens only for queues
-that the first has left out. A worker with partitioned tasks needs several fetches, which `_sources` plans.
+that the first has left out.
 """
 
 import time
 from collections import Counter
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NamedTuple
 
-from .._work import WAIT
 from ..jobs import Job
 from ._delivery import Delivery
+from ._entries import Entry
 from ._registry import Functions
-from ._sources import LARGEST_BATCH, Limit, Source, Sources, Turn
+from ._shares import Shares
+
+#: The most jobs of one GETJOB. If the process dies before it has read the reply, they wait for their leases to end.
+LARGEST_BATCH = 16
+
+
+class Limit(NamedTuple):
+    """How many jobs may run at once: of one task or queue, or with `None`, of all tasks that need a thread."""
+
+    queue: str | None
+    size: int
 
 
 @dataclass(eq=False)
 class Fetch:
-    queues: list[str]
+    entries: list[Entry]
     count: int
-    limits: set[Limit]
-    #: The queues for which no other fetch is needed while this one is open.
-    covered: list[str]
+    limits: set[Limit] = field(default_factory=set)
+    #: The queues for which no other fetch is needed while this one is open, and whether those are all.
+    covered: list[str] = field(default_factory=list)
+    covers_all: bool = False
+    #: Its slots are among those that `Shares` keeps.
+    is_for_kept: bool = False
     #: In an isolator, the suspect that takes the place of the GETJOB.
     jobs: list[Job] = field(default_factory=list)
     began_at: float = field(default_factory=time.monotonic)
-    #: In a worker with partitioned tasks, the turn that it stands for.
-    turn: Turn | None = None
-
-    @property
-    def wait(self) -> float:
-        """The seconds for which it blocks."""
-        return self.turn.wait if self.turn else WAIT
-
-    @property
-    def names(self) -> list[str]:
-        """Its queues, or its pattern."""
-        return self.queues[1:] if self.turn and self.turn.source.is_pattern else self.queues
-
-    @property
-    def words(self) -> list[str]:
-        """What follows FROM. The server reads `pattern NAME` as a pattern, unless a third word follows."""
-        is_ambiguous = len(self.queues) == 2 and str(self.queues[0]).lower() == "pattern"
-        is_pattern = self.turn and self.turn.source.is_pattern
-        return [*self.queues, self.queues[1]] if is_ambiguous and not is_pattern else self.queues
 
 
 class Fetches:
@@ -63,10 +57,9 @@ class Fetches:
         self._taken: Counter[Limit] = Counter()
         #: It grows only while there is a backlog, so that a few jobs spread over all processes.
         self._batch = 1
-        #: The sources of a worker with partitioned tasks, and the queues and `threads` that they were made for.
-        self._sources: Sources | None = None
-        self._sources_made_for: object = None
-        self._source_of: dict[Delivery, Source] = {}
+        self._shares = Shares(functions)
+        #: The tasks that had jobs in the last reply.
+        self._last_served: set[str] = set()
 
     @property
     def reserved(self) -> int:
@@ -74,29 +67,26 @@ class Fetches:
 
     def plan(self, most: float) -> Fetch | None:
         """A fetch for at most so many jobs, if one could start that no open fetch would get."""
-        if self._functions._partitioned and (sources := self._current_sources()):
-            return self._plan_turn(sources, most)
-        has_limits = self.threads or self._functions._concurrency
-        if self.open and not has_limits:
+        if any(fetch.covers_all for fetch in self.open):
             return None
-        if (wanted := int(min(self._batch, self.slots - len(self._holders) - self.reserved, most))) < 1:
+        free = self.slots - len(self._holders) - self.reserved
+        if (wanted := int(min(self._batch, free, most))) < 1:
             return None
-        queues = self._functions._fetch_order()
-        if not has_limits:
-            return Fetch(queues, wanted, set(), queues)
-        by_queue = {queue: self._limits_of(queue) for queue in queues}
-        queues = [queue for queue in queues if all(self._room(limit) > 0 for limit in by_queue[queue])]
+        queues = served = self._shares.order(self._functions._queues())
+        kept = self._shares.kept(self.slots) - sum(fetch.count for fetch in self.open if fetch.is_for_kept)
+        if free <= kept:
+            queues = [queue for queue in queues if self._shares.lack(queue, self.slots)]
+        else:
+            wanted = min(wanted, free - kept)
+        if any(self._shares.is_outnumbered(task, free) for task in self._last_served):
+            wanted = 1
+        queues, limits, count, covered = self._within_limits(queues, wanted)
         if not set(queues).difference(*(fetch.covered for fetch in self.open)):
             return None
-        limits = {limit for queue in queues for limit in by_queue[queue]}
-        count = min([wanted, *map(self._room, limits)])
-        # A small limit must not slow down the other queues, so they get another fetch.
-        return Fetch(queues, count, limits, [queue for queue in queues if count == wanted or by_queue[queue]])
+        return Fetch(self._shares.entries(queues), count, limits, covered, len(covered) == len(served), free <= kept)
 
     def begin(self, fetch: Fetch) -> None:
         self.open.add(fetch)
-        if fetch.turn and self._sources:
-            self._sources.begin(fetch.turn, fetch.began_at)
         for limit in fetch.limits:
             self._taken[limit] += fetch.count
 
@@ -106,18 +96,9 @@ class Fetches:
         for limit in fetch.limits:
             self._taken[limit] -= fetch.count
         for delivery in deliveries:
-            self._holders[delivery] = self._limits_of(delivery.job._task_queue) if fetch.limits else []
-            for limit in self._holders[delivery]:
-                self._taken[limit] += 1
-        if fetch.turn and self._sources:
-            self._sources.end(fetch.turn, jobs, fetch.began_at, time.monotonic())
-            for delivery in deliveries:
-                self._source_of[delivery] = fetch.turn.source
-                self._sources.occupy(fetch.turn.source, delivery.job._task_queue)
-        elif jobs < fetch.count:
-            self._batch = 1
-        else:
-            self._batch = min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
+            self.occupy(delivery)
+        self._last_served = {delivery.job._task_queue for delivery in deliveries}
+        self._batch = 1 if jobs < fetch.count else min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
 
     def has_room(self, task: str) -> bool:
         """Whether a job of the task could start in a place that no fetch has reserved."""
@@ -127,48 +108,37 @@ class Fetches:
     def places_held(self, task: str) -> int:
         return sum(delivery.job._task_queue == task for delivery in self._holders)
 
-    def add_beside(self, chunk: Delivery, call: Delivery) -> None:
-        """Give a free slot to a call that has waited in the slot of a chunk."""
-        task = call.job._task_queue
-        self._holders[call] = self._limits_of(task)
-        self._taken.update(self._holders[call])
-        if self._sources and (source := self._source_of.get(chunk)):
-            self._source_of[call] = source
-            self._sources.occupy(source, task)
+    def occupy(self, delivery: Delivery) -> None:
+        task = delivery.job._task_queue
+        self._holders[delivery] = self._limits_of(task)
+        for limit in self._holders[delivery]:
+            self._taken[limit] += 1
+        self._shares.occupy(task, is_partition=task != delivery.job.queue)
 
     def pass_on(self, delivery: Delivery, successor: Delivery) -> None:
         """Give the slot of a chunk's call to its next call."""
-        self._holders[successor] = self._holders.pop(delivery, [])
-        if source := self._source_of.pop(delivery, None):
-            self._source_of[successor] = source
+        if delivery in self._holders:
+            self._holders[successor] = self._holders.pop(delivery)
+        else:
+            self.occupy(successor)
 
     def release(self, delivery: Delivery) -> None:
         """Free the job's slot, if it still has one."""
-        for limit in self._holders.pop(delivery, ()):
-            self._taken[limit] -= 1
-        if self._sources and (source := self._source_of.pop(delivery, None)):
-            self._sources.release(source, delivery.job._task_queue, time.monotonic() - delivery.fetched_at)
+        if (limits := self._holders.pop(delivery, None)) is not None:
+            for limit in limits:
+                self._taken[limit] -= 1
+            self._shares.release(delivery.job._task_queue, delivery.fetched_at)
 
-    def _current_sources(self) -> Sources | None:
-        """`None` if no partitioned task is served. Tasks can be added while the worker runs."""
-        queues = self._functions._queues()
-        if (queues, self.threads) != self._sources_made_for:
-            partitioned = [queue for queue in queues if queue in self._functions._partitioned]
-            self._sources = Sources(queues, partitioned, self._limits_of, self.slots) if partitioned else None
-            self._sources_made_for = queues, self.threads
-        return self._sources
-
-    def _plan_turn(self, sources: Sources, most: float) -> Fetch | None:
-        if (free := int(min(self.slots - len(self._holders) - self.reserved, most))) < 1:
-            return None
-        if not (turn := sources.next_turn(lambda limit: self._room(limit) if limit else free, time.monotonic())):
-            return None
-        source = turn.source
-        if source.is_pattern:
-            queues = ["PATTERN", f"{source.queues[0]}/*"]
-        else:
-            queues = self._functions._fetch_order(source.queues, source.rank)
-        return Fetch(queues, turn.count, {limit for limit in source.limits if limit}, queues, turn=turn)
+    def _within_limits(self, queues: list[str], wanted: int) -> tuple[list[str], set[Limit], int, list[str]]:
+        """Return the queues that have room, their limits, the count that those allow, and the queues that it covers."""
+        if not (self.threads or self._functions._concurrency):
+            return queues, set(), wanted, queues
+        by_queue = {queue: self._limits_of(queue) for queue in queues}
+        queues = [queue for queue in queues if all(self._room(limit) > 0 for limit in by_queue[queue])]
+        limits = {limit for queue in queues for limit in by_queue[queue]}
+        count = min([wanted, *map(self._room, limits)])
+        # A small limit must not slow down the other queues, so they get another fetch.
+        return queues, limits, count, [queue for queue in queues if count == wanted or by_queue[queue]]
 
     def _room(self, limit: Limit) -> int:
         return limit.size - self._taken[limit]

@@ -20,10 +20,11 @@ from .._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, _current_job, log, n
 from ..cancellation import JobAborted
 from ..errors import AccessDenied, DisqueError, WorkerStuck
 from ..jobs import Job
-from . import _background, _child, _orphans, _procfs
+from . import _background, _child, _entries, _orphans, _procfs
 from ._child import Isolation, Message, StopRequests
 from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
+from ._entries import Entry
 from ._fetches import Fetch, Fetches
 from ._gathering import Gatherer
 from ._job_table import Key, Record
@@ -109,11 +110,11 @@ class WorkerProcess:
         """
         jobs = None
         try:
-            jobs = fetch.jobs or (yield from core.fetch(fetch.words, fetch.count, fetch.wait, None))
+            jobs = fetch.jobs or (yield from _entries.fetch(core, fetch.entries, fetch.count, WAIT))
         except AccessDenied as error:
             if "access a key" not in str(error):
                 raise
-            rules = " ".join(f"~{name}" for name in fetch.names)
+            rules = " ".join(f"~{entry.name}" for entry in fetch.entries)
             raise AccessDenied(f"{error}: the worker's ACL user needs {rules}", error.code) from None
         except DisqueError as error:
             if time.monotonic() >= self._next_fetch_warning:
@@ -140,7 +141,7 @@ class WorkerProcess:
         """A later call of a chunk, if there is a free slot for it. Begin the fetches first, or other tasks starve."""
         with self._lock:
             if (chunk := self._chunk_to_relieve()) and (call := chunk.waiting_call()):
-                self._fetches.add_beside(chunk, call)
+                self._fetches.occupy(call)
                 return call
             return None
 
@@ -274,9 +275,9 @@ class WorkerProcess:
             if count < 1 or self._requests.stop or self._is_isolator or not self._may_fetch():
                 return None
             self.gathering += count
-        fetch, jobs = Fetch([queue], count, set(), []), []
+        fetch, jobs = Fetch([Entry("QUEUE", queue)], count), []
         try:
-            jobs = yield from core.fetch(fetch.words, count, wait, None)
+            jobs = yield from _entries.fetch(core, fetch.entries, count, wait)
             return self._sort_out(jobs, fetch)[1]
         except DisqueError:
             return None
@@ -307,7 +308,6 @@ class WorkerProcess:
 
     def _accept[D: Delivery](self, delivery: D, fetch: Fetch) -> D:
         self.reporter.add(delivery)
-        self._functions._record_turn(delivery.job._task_queue)
         delivery.may_have_expired = delivery.fetched_at > fetch.began_at + WAIT + IDLE_POLL
         if fetch.jobs:
             self.reporter.send("received", key=delivery.key)
@@ -317,7 +317,7 @@ class WorkerProcess:
         self.reporter.report_connection(is_connected=not has_failed)
         with self._lock:
             self._fetches.end(fetch, deliveries, jobs)
-            if fetch.turn:
+            if self._functions._partitioned:
                 for task in {each.job._task_queue for each in deliveries if isinstance(each, Chunk)}:
                     if not self._fetches.has_room(task):
                         self._gatherer.hurry(task, self._fetches.places_held(task))

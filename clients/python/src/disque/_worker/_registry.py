@@ -82,8 +82,8 @@ class Functions[F: Callable[[Job], Any]]:
         self._start_hooks: list[Callable[[], object]] = []
         self._stop_hooks: list[Callable[[], object]] = []
         self._outbox_senders = Senders()
-        #: The queues that take turns, each with the time of its last turn.
-        self._turns: dict[str, float] = {}
+        #: The queues of tasks, which have no order of preference.
+        self._taking_turns: set[str] = set()
         #: By the queues of typed tasks and of Django's.
         self._rules: dict[str, TaskRules] = {}
         self._tasks: dict[str, Task[..., Any]] = {}
@@ -200,7 +200,7 @@ class Functions[F: Callable[[Job], Any]]:
             self.on(task.queue, time_limit=None if time_limit is None else seconds(time_limit))(
                 cast(F, task._run_async if self._is_async else task._run)
             )
-            self._turns[task.queue] = 0
+            self._taking_turns.add(task.queue)
             if concurrency:
                 self._concurrency[task.queue] = concurrency
             self._rules[task.queue] = TaskRules(task._declared, retry_rule)
@@ -321,16 +321,6 @@ class Functions[F: Callable[[Job], Any]]:
             yield
         finally:
             self._final_hooks_deadline = math.inf
-
-    def _fetch_order(self, queues: Sequence[str] = (), rank: Callable[[str], Any] | None = None) -> list[str]:
-        """Handlers have their order. Tasks follow by `rank`, and then the one whose last turn is longest ago leads."""
-        turns = self._turns.copy()
-        order = sorted(queues or self._queues(), key=lambda queue: turns.get(queue, -1))
-        return sorted(order, key=lambda queue: rank(queue) if queue in turns else ()) if rank else order
-
-    def _record_turn(self, queue: str) -> None:
-        if queue in self._turns:
-            self._turns[queue] = time.monotonic()
 
     def _time_limit(self, job: Job) -> float | None:
         own = rules.time_limit(job) if (rules := self._rules.get(job._task_queue)) else None

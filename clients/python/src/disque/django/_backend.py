@@ -136,7 +136,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker._concurrency[settings.queue_prefix + name] = limit
         self._runner.limited_queues = worker._concurrency
         if not queues:
-            worker._turns.update(dict.fromkeys(prefixed, 0))  # QUEUES has no order, so they take turns.
+            worker._taking_turns.update(prefixed)  # QUEUES has no order, so they take turns.
         return worker
 
     def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: ResultBatch | None) -> TaskResult:

@@ -23,6 +23,7 @@ const OPTIONS = {
   grace: ['grace', milliseconds],
   lease: ['lease', milliseconds],
   max_attempts: ['maxAttempts', Number],
+  partitioned: ['partitioned', Boolean],
   queue_prefix: ['queuePrefix', String],
   retry_on: ['retryOn', errors],
   slots: ['concurrency', Number],
