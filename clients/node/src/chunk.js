@@ -20,12 +20,13 @@ const UNCONFIRMED = 50;
  * @typedef {object} Host What a chunk needs of its worker.
  * @property {import('./delivery.js').Context} context
  * @property {import('./tasks/runner.js').TaskRunner} task
- * @property {() => Promise<void>} [fill] Missing for the jobs of `takeWaitingCall`, which are ready to run.
+ * @property {() => Promise<void>} [fill] Missing for jobs that are ready to run, or to be given back.
  * @property {() => void} onWaitingCalls
  * @property {(job: Job) => import('./tasks/limits.js').Verdict | Promise<import('./tasks/limits.js').Verdict>} screen
  * @property {(member: Member) => Promise<'elsewhere' | 'alone' | 'beside-others'>} place Where a call of one job runs.
  * @property {(call: ChunkCall) => import('./delivery.js').Attempt} attempt
  * @property {(member: Member) => void} onEnd Called before the job is settled.
+ * @property {(member: Member) => void} onSettled
  */
 
 class Chunk {
@@ -100,9 +101,9 @@ class Chunk {
       if (verdict.finalError) throw new NoAttemptLeft(verdict.finalError);
       if (!(await this.#host.task.open(job))) return void this.#end(member, { failed: false, result: 'null' });
       // A crash counts no failure, so it halves the size by itself.
-      if (verdict.wasInCrash) member.size = Math.max(1, Math.floor(member.size / 2 ** job.additionalDeliveries));
+      if (verdict.crashes) member.size = Math.max(1, Math.floor(member.size / 2 ** verdict.crashes));
       if (verdict.isMarked || (verdict.isLastChance && job.failures > 0)) member.size = 1;
-      Object.assign(member, { wasInCrash: verdict.wasInCrash, isSuspect: verdict.isSuspect && member.size === 1 });
+      Object.assign(member, { wasInCrash: Boolean(verdict.crashes), isSuspect: verdict.isSuspect && member.size === 1 });
     } catch (error) {
       this.#end(member, { failed: true, error });
     }
@@ -143,7 +144,7 @@ class Chunk {
     if (member.hasEnded) return;
     member.hasEnded = true;
     this.#host.onEnd(member);
-    const settled = member.delivery.settle(outcome);
+    const settled = member.delivery.settle(outcome).finally(() => this.#host.onSettled(member));
     this.#settlements.push(settled);
     return settled;
   }

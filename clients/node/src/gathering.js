@@ -1,23 +1,22 @@
 // Fills the chunks of a worker.
 //
-// The worker's own fetches reserve a slot for each job. The jobs of one reply with the same queue and size then share one
-// of those slots.
-//
-// The chunks for the same queue and size form a line. Only the first fetches, and it takes over the jobs of the others.
-// So the jobs that the worker's own fetches bring meanwhile do not end up in small calls.
+// The worker's own fetches reserve a slot for each job. The jobs of one reply with the same queue and size share one of
+// those slots, where they form a *gathering*. That takes over the jobs that have waited for it, and fetches those that
+// the server has ready. If it is then neither full nor due, its jobs are *parked*, and the slot is free again. Parked
+// jobs join the next gathering, or get a slot of their own when they are due.
 
 'use strict';
 
 const { POLICIES } = require('./internal.js');
 const { warnOnce } = require('./options.js');
 
-/** The longest time for which a chunk's fetch blocks. In between, it notices a shutdown and the jobs behind it. */
-const LONGEST_FETCH = 100;
-/** How long the chunks of a task do not wait, after its partitions have run out of places. */
-const HURRY = 2000;
-/** How many gatherings of a task are remembered, to count its active partitions. */
-const REMEMBERED = 2000;
-/** The time between two checks of a task's `in-flight`. */
+/** How many jobs may be parked, unless a full chunk for each slot is more. Beyond that, chunks start early. */
+const MOST_PARKED = 2000;
+/** The longest time for which a chunk waits for the calls that hold the rest of its queue's `in-flight`. */
+const LONGEST_HOLD = 30_000;
+/** How long it waits after those calls, since the jobs that they have made room for may come in several replies. */
+const AFTER_HOLD = 100;
+/** The time between two checks of a task's `in-flight` for the warning. */
 const POLICY_INTERVAL = 60_000;
 
 /**
@@ -25,126 +24,195 @@ const POLICY_INTERVAL = 60_000;
  * @property {import('./client.js').Job} job
  * @property {Buffer} body As it was fetched.
  * @property {import('./delivery.js').Delivery} delivery
+ * @property {string} task
  * @property {number} fetchedAt
+ * @property {number} startsAt When a chunk that begins with it starts, although that is not full.
  * @property {number} size The most jobs that its call may have.
+ * @property {boolean} [isInCall]
  * @property {boolean} [isSuspect]
  * @property {boolean} [wasInCrash]
  * @property {boolean} [hasEnded]
  *
- * @typedef {{ members: Member[], queue: string, size: number, task?: string, wake?: () => void }} Gathering The jobs that one slot holds.
- * @typedef {(queue: string, count: number, wait: number) => Promise<Member[] | undefined>} FetchMore
- *   Resolves to nothing if the worker may fetch no more. Never rejects.
+ * @typedef {{ members: Member[], key: string, queue: string, size: number }} Gathering Its jobs are oldest first.
+ *
+ * @typedef {object} Host What the gatherer needs of its worker.
+ * @property {(queue: string, count: number) => Promise<Member[] | undefined>} fetchMore
+ *   Does not block. Resolves to nothing if the worker may fetch no more. Never rejects.
+ * @property {() => boolean} mayWait
+ * @property {() => number} slots
  */
 
 class Gatherer {
   #disque;
-  #fetchMore;
-  /** @type {Map<string, Gathering[]>} */
-  #lines = new Map();
+  #host;
+  /** @type {Map<string, Gathering>} By key. */
+  #parked = new Map();
+  #parkedJobs = 0;
+  /** No parked jobs are due before this time. */
+  nextDue = Infinity;
+  /** @type {Map<string, number>} By key, how many gatherings have a slot. */
+  #filling = new Map();
+  /** @type {Map<string, number>} By queue, how many jobs are in calls. */
+  #calling = new Map();
+  /** @type {Map<string, Member>} By queue, the first of the jobs that wait for the end of those calls. */
+  #behindCalls = new Map();
   /** @type {Map<string, number>} By task. */
   #nextPolicyCheck = new Map();
-  /** @type {Map<string, string[]>} By task, the queues of its latest gatherings. */
-  #latest = new Map();
-  /** @type {Map<string, number>} By task. */
-  #hurryUntil = new Map();
 
   /**
    * @param {import('./client.js').Disque} disque
-   * @param {FetchMore} fetchMore
+   * @param {Host} host
    */
-  constructor(disque, fetchMore) {
+  constructor(disque, host) {
     this.#disque = disque;
-    this.#fetchMore = fetchMore;
+    this.#host = host;
+  }
+
+  get hasParked() {
+    return this.#parked.size > 0;
   }
 
   /** Puts the jobs of one fetch into as few gatherings as possible. Each must then be filled. @param {Member[]} fetched */
   open(fetched) {
     return split(fetched).map((members) => {
-      /** @type {Gathering} */
-      const gathering = { members, queue: members[0].job.queue, size: members[0].size };
-      const key = keyOf(members[0]);
-      this.#lines.set(key, [...(this.#lines.get(key) ?? []), gathering]);
-      return gathering;
+      const [key, { job, size }] = [keyOf(members[0]), members[0]];
+      count(this.#filling, key, 1);
+      return { members, key, queue: job.queue, size };
     });
   }
 
   /**
-   * Makes the chunks of a task start early, if its partitions compete.
+   * Returns parked jobs that are to get a slot now. They must then be filled.
    *
-   * Fewer partitions than places can each wait in one. If they started early, their small calls would keep all places
-   * taken, and the chunks would never grow again.
-   *
-   * @param {string} task It has no free place.
-   * @param {number} places How many it holds.
+   * @param {(task: string) => boolean} hasRoom
    */
-  hurry(task, places) {
-    const active = new Set(this.#latest.get(task)?.slice(-2 * Math.max(1, places)));
-    for (const [first] of this.#lines.values()) if (first.task === task) active.add(first.queue);
-    if (active.size >= Math.max(2, places)) this.#hurryUntil.set(task, performance.now() + HURRY);
+  takeDue(hasRoom) {
+    const now = this.#host.mayWait() ? performance.now() : Infinity;
+    if (now < this.nextDue) return undefined;
+    const waiting = [...this.#parked.values()].filter(({ key }) => !this.#filling.has(key));
+    waiting.sort((a, b) => a.members[0].startsAt - b.members[0].startsAt);
+    this.nextDue = waiting[0]?.members[0].startsAt ?? Infinity;
+    const due = waiting.find(({ members: [first] }) => first.startsAt <= now && hasRoom(first.task));
+    if (due) count(this.#filling, due.key, 1);
+    return due && { ...due, members: this.#unpark(due.key, due.size) };
+  }
+
+  /** Returns all parked jobs, to give them back. */
+  takeAll() {
+    return [...this.#parked.values()].map(({ key, size }) => this.#unpark(key, size));
   }
 
   /**
-   * Resolves when it is full or due, or when an earlier one has taken its jobs.
+   * Resolves when its jobs are to run, or are parked.
    *
    * @param {Gathering} gathering
-   * @param {string} task
    * @param {import('./tasks/chunks.js').Chunking} chunking
    */
-  async fill(gathering, task, chunking) {
-    const { members, queue, size } = gathering;
-    const key = `${size} ${queue}`;
-    const latest = this.#latest.get(task) ?? [];
-    if (latest.push(queue) > REMEMBERED) latest.shift();
-    this.#latest.set(task, latest);
-    gathering.task = task;
-    if (members.length > 0 && this.#lines.get(key)?.[0] !== gathering)
-      await new Promise((wake) => (gathering.wake = () => wake(undefined)));
-    if (members.length === 0) return;
-    const due = members[0].fetchedAt + chunking.wait;
+  async fill(gathering, chunking) {
+    const { members, key, queue, size } = gathering;
+    let mayWait = true;
     // It fetches once even if it is due, or a backlog would not fill it.
-    for (let isDue = false; this.#takeFromLine(key) < size && !isDue;) {
-      const isHurried = performance.now() < (this.#hurryUntil.get(task) ?? 0);
-      const wait = isHurried ? 0 : Math.min(Math.max(0, Math.ceil(due - performance.now())), LONGEST_FETCH);
-      const fetched = await this.#fetchMore(queue, size - members.length, wait);
+    while (this.#joinParked(gathering) < size) {
+      const fetched = await this.#host.fetchMore(queue, size - members.length);
       members.push(...(fetched ?? []));
-      isDue = !fetched || (isHurried && fetched.length === 0) || performance.now() >= due;
+      mayWait = fetched !== undefined;
+      if (!fetched?.length || members[0].startsAt <= performance.now()) break;
     }
-    const line = this.#lines.get(key) ?? [];
-    line.shift();
-    if (line.length > 0) line[0].wake?.();
-    else this.#lines.delete(key);
-    if (members.length < size) await this.#checkInFlight(task, queue, chunking.size);
+    const limit = members.length < size ? await this.#inFlight(members[0], chunking.size) : 0;
+    this.#joinParked(gathering);
+    count(this.#filling, key, -1);
+    if (mayWait) this.#park(gathering, limit);
+    this.nextDue = Math.min(this.nextDue, this.#parked.get(key)?.members[0].startsAt ?? Infinity);
+    for (const member of members) member.isInCall = true;
+    count(this.#calling, queue, members.length);
   }
 
-  /** Moves jobs to the first gathering of a line, and returns how many it then has. @param {string} key */
-  #takeFromLine(key) {
-    const line = /** @type {Gathering[]} */ (this.#lines.get(key));
-    const [{ members, size }] = line;
-    while (line.length > 1 && members.length < size) {
-      members.push(...line[1].members.splice(0, size - members.length));
-      if (line[1].members.length === 0) line.splice(1, 1)[0].wake?.();
-    }
-    return members.length;
+  /** @param {Member} member */
+  settled({ isInCall, job: { queue } }) {
+    if (!isInCall || count(this.#calling, queue, -1) > 0) return;
+    const first = this.#behindCalls.get(queue);
+    if (!first) return;
+    this.#behindCalls.delete(queue);
+    first.startsAt = Math.max(first.startsAt - LONGEST_HOLD, performance.now() + AFTER_HOLD);
+    this.nextDue = Math.min(this.nextDue, first.startsAt);
+  }
+
+  /** Returns how many jobs it then has. @param {Gathering} gathering */
+  #joinParked({ members, key, size }) {
+    members.unshift(...this.#unpark(key, size - members.length));
+    return members.sort((a, b) => a.fetchedAt - b.fetchedAt).length;
   }
 
   /**
-   * @param {string} task
-   * @param {string} queue
+   * @param {string} key
+   * @param {number} most
+   */
+  #unpark(key, most) {
+    const members = this.#parked.get(key)?.members ?? [];
+    if (members.length <= most) this.#parked.delete(key);
+    this.#parkedJobs -= Math.min(members.length, most);
+    return members.splice(0, most);
+  }
+
+  /**
+   * Takes its jobs, unless they are to run now.
+   *
+   * @param {Gathering} gathering
+   * @param {number} inFlight
+   */
+  #park(gathering, inFlight) {
+    const { members, key, queue, size } = gathering;
+    if (members.length >= size || !this.#host.mayWait()) return;
+    const [[first], calling] = [members, this.#calling.get(queue) ?? 0];
+    // Two short chunks that share the whole limit would take turns, and so stay short.
+    const isLimited = calling > 0 && inFlight > 0 && inFlight <= Math.min(size, calling + members.length);
+    if (isLimited && !this.#behindCalls.has(queue)) {
+      this.#behindCalls.set(queue, first);
+      first.startsAt += LONGEST_HOLD;
+    }
+    // Another gathering that is filling takes them over.
+    const isDue = first.startsAt <= performance.now() && !this.#filling.has(key);
+    if (isDue || this.#parkedJobs + members.length > mostParked(this.#host.slots(), size)) return;
+    this.#parkedJobs += members.length;
+    this.#parked.set(key, { ...gathering, members: members.splice(0) });
+  }
+
+  /**
+   * Resolves to the limit of the job's queue, if that matters now, and otherwise to 0.
+   *
+   * @param {Member} first
    * @param {number} size
    */
-  async #checkInFlight(task, queue, size) {
-    if (performance.now() < (this.#nextPolicyCheck.get(task) ?? 0)) return;
+  async #inFlight({ task, job: { queue } }, size) {
+    if (!this.#calling.has(queue) && performance.now() < (this.#nextPolicyCheck.get(task) ?? 0)) return 0;
     this.#nextPolicyCheck.set(task, performance.now() + POLICY_INTERVAL);
     const policy = await this.#disque[POLICIES].of(queue).catch(() => undefined);
     const limit = Number(policy?.['in-flight'] ?? 0);
-    if (limit === 0 || limit >= size) return;
     const text = `task ${task}: its chunks of ${size} never fill, since in-flight counts jobs, and is ${limit}`;
-    warnOnce('DISQUE_MISLEADING_OPTION', text, `in-flight ${task}`);
+    if (limit > 0 && limit < size) warnOnce('DISQUE_MISLEADING_OPTION', text, `in-flight ${task}`);
+    return limit;
   }
 }
 
+/** @type {(slots: number, size: number) => number} */
+const mostParked = (slots, size) => Math.max(MOST_PARKED, slots * size);
+
 /** @param {Member} member */
 const keyOf = ({ job, size }) => `${size} ${job.queue}`;
+
+/**
+ * Changes a counter, and returns its value. The map has none that is 0.
+ *
+ * @param {Map<string, number>} counters
+ * @param {string} key
+ * @param {number} change
+ */
+function count(counters, key, change) {
+  const value = (counters.get(key) ?? 0) + change;
+  if (value > 0) counters.set(key, value);
+  else counters.delete(key);
+  return value;
+}
 
 /**
  * Divides jobs into calls. Those of one call have the same queue and the same size limit.
@@ -168,4 +236,4 @@ function split(members) {
   return calls;
 }
 
-module.exports = { Gatherer, split };
+module.exports = { Gatherer, mostParked, split };

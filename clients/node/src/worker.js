@@ -16,7 +16,7 @@ const { fetchEntries } = require('./entries.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { logText } = require('./failure-text.js');
 const { Fetcher } = require('./fetcher.js');
-const { Gatherer } = require('./gathering.js');
+const { Gatherer, mostParked } = require('./gathering.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
@@ -48,6 +48,8 @@ const { queueName } = require('./words.js');
 const WAIT = 1000;
 /** How many jobs are fetched at a time at most. */
 const BATCH = 100;
+/** The shortest time for which a fetch blocks, however soon a chunk is due, and the time while one waits for a slot. */
+const [SHORTEST_FETCH, FETCH_BESIDE_DUE] = [5, 50];
 const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
@@ -115,7 +117,11 @@ class Worker extends EventEmitter {
     this.concurrency = positive('concurrency', concurrency);
     this.grace = grace;
     this.disque = new Disque(nodes, options);
-    this.#gatherer = new Gatherer(this.disque, (queue, count, wait) => this.#fetchMore(queue, count, wait));
+    this.#gatherer = new Gatherer(this.disque, {
+      fetchMore: (queue, count) => this.#fetchMore(queue, count),
+      mayWait: () => !(this.#stopping.signal.aborted || this.#supervisor?.quota === 0 || this.#supervisor?.isIsolator || this.#isolation.capacity === 0),
+      slots: () => this.concurrency,
+    });
     this.#connection = portableConnection(nodes, options);
     this.disque[CLUSTER].setName(CONNECTION_NAME);
     this.#timeLimit = checkTimeLimit(timeLimit);
@@ -273,7 +279,8 @@ class Worker extends EventEmitter {
 
   #startKeeper() {
     const { keeper } = this.#context;
-    keeper.reserve(this.concurrency * Math.max(0, ...this.#served().map((queue) => this.#tasks.get(queue)?.chunking?.size ?? 0)) || 0);
+    const size = Math.max(0, ...this.#served().map((queue) => this.#tasks.get(queue)?.chunking?.size ?? 0));
+    if (size > 0) keeper.reserve(this.concurrency * size + mostParked(this.concurrency, size));
     if (this.#supervisor) keeper.supervise({ threadFile: this.#supervisor.threadFile, grace: this.grace });
     const hasLimits = this.#served().some((queue) => this.#handlers.get(queue).timeLimit !== undefined);
     if (hasLimits && (this.#supervisor || this.#tasks.size > 0)) keeper.trackJobs();
@@ -334,7 +341,8 @@ class Worker extends EventEmitter {
   }
 
   async #drain(grace, hurry) {
-    await atMost(this.#slots.freed(), grace, hurry);
+    await atMost(this.#finishAll(), grace, hurry);
+    this.#giveBackParked();
     for (const delivery of this.#slots.deliveries()) delivery.abort('shutdown');
     await atMost(this.#slots.freed(), CLEANUP);
     for (const delivery of this.#slots.deliveries()) delivery.abandon('shutdown');
@@ -342,10 +350,17 @@ class Worker extends EventEmitter {
     await atMost(Promise.all([this.#slots.freed(), ...hung]), this.disque[CLUSTER].replyTimeout);
   }
 
+  /** Resolves when the running jobs and the parked ones have ended. */
+  async #finishAll() {
+    while (this.#gatherer.hasParked) if (!this.#startDueChunk()) await this.#nextChange();
+    await this.#slots.freed();
+  }
+
   async #loop(signal) {
     setMaxListeners(Infinity, signal);
     const stopping = this.#stopping.signal;
     while (!stopping.aborted) {
+      if (this.#startDueChunk()) continue;
       const quota = this.#supervisor?.quota ?? Infinity;
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       if (this.#withLaterCalls.length > 0) this.#withLaterCalls = this.#withLaterCalls.filter(({ chunk }) => chunk.hasWaitingCall);
@@ -353,18 +368,41 @@ class Worker extends EventEmitter {
       const most = Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota - this.#gathering, this.#isolation.capacity);
       const reservation = this.#capacity.reserve(this.#served(), this.#freeSlots, most);
       if (!reservation) {
-        if (!this.#startWaitingCall()) await new Promise((resolve) => (this.#wake = resolve));
+        if (!this.#startWaitingCall()) await this.#nextChange();
         continue;
       }
       const fetching = this.#fetchReserved(reservation, signal, stopping).then(() => {
         this.#capacity.release(reservation);
-        for (const task of this.#partitioned) if (!this.#capacity.hasRoom(task, this.#freeSlots)) this.#gatherer.hurry(task, this.#shares.of(task).running);
         this.#fetches.delete(fetching);
         this.#wake();
       });
       this.#fetches.add(fetching);
     }
     await Promise.all(this.#fetches);
+  }
+
+  /** Resolves when a slot or a fetch has ended, or a chunk may be due. */
+  #nextChange() {
+    const woken = new Promise((resolve) => (this.#wake = resolve));
+    return this.#gatherer.hasParked ? atMost(woken, this.#untilChunkIsDue) : woken;
+  }
+
+  /** At most `WAIT`. */
+  get #untilChunkIsDue() {
+    const left = this.#gatherer.hasParked ? Math.ceil(this.#gatherer.nextDue - performance.now()) : WAIT;
+    return left > 0 ? Math.min(left, WAIT) : FETCH_BESIDE_DUE;
+  }
+
+  /** Gives a free slot to parked jobs that are due. Returns whether it has. */
+  #startDueChunk() {
+    if (!this.#gatherer.hasParked || this.#isolation.capacity === 0) return false;
+    const gathering = this.#gatherer.takeDue((task) => this.#capacity.hasRoom(task, this.#freeSlots));
+    if (gathering) this.#startChunk(gathering.members, gathering);
+    return gathering !== undefined;
+  }
+
+  #giveBackParked() {
+    for (const members of this.#gatherer.takeAll()) this.#startChunk(members).abort('shutdown');
   }
 
   /** Gives a slot that no fetch wants to a later call of a chunk. Returns whether it has. */
@@ -388,7 +426,7 @@ class Worker extends EventEmitter {
 
   /** Never rejects. After an error it pauses, and keeps the reservation meanwhile. */
   async #fetchReserved({ queues, count }, signal, stopping) {
-    const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? WAIT : 0, signal);
+    const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? Math.max(this.#untilChunkIsDue, SHORTEST_FETCH) : 0, signal);
     try {
       await this.#fetcher.next([...queues], this.#fetcher.isUneven(this.#freeSlots) ? 1 : count, ask).finally(() => this.#isolation.screened());
       for (const task of this.#partitioned) if (queues.has(task) && !stopping.aborted && !this.#supervisor?.isIsolator) this.disque[POLICIES].checkPartitioned(task);
@@ -417,13 +455,13 @@ class Worker extends EventEmitter {
   }
 
   /** Fetches jobs for a chunk, which has its slot already. The worker's next own fetch reports an error. */
-  async #fetchMore(queue, wanted, wait) {
+  async #fetchMore(queue, wanted) {
     const count = Math.min(wanted, (this.#supervisor?.quota ?? Infinity) - this.#gathering);
     if (count < 1 || this.#stopping.signal.aborted || this.#supervisor?.isIsolator || this.#isolation.capacity === 0) return undefined;
     const members = [];
     this.#gathering += count;
     try {
-      await this.#receive([['QUEUE', queue]], count, wait, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, members)));
+      await this.#receive([['QUEUE', queue]], count, 0, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, members)));
       return members;
     } catch {
       return undefined;
@@ -453,7 +491,8 @@ class Worker extends EventEmitter {
   /** What the supervisor is told of a job. */
   #held({ id, queue, token }) {
     const taskQueue = taskOf(queue, this.#partitioned);
-    return { id, queue, token, isTask: this.#tasks.has(taskQueue), taskQueue: taskQueue === queue ? undefined : taskQueue };
+    const task = this.#tasks.get(taskQueue);
+    return { id, queue, token, isTask: task !== undefined, isChunked: task?.chunking && true, taskQueue: taskQueue === queue ? undefined : taskQueue };
   }
 
   /** A job that arrived while the event loop was blocked may be with another worker by now. */
@@ -470,7 +509,8 @@ class Worker extends EventEmitter {
     const task = this.#tasks.get(queue);
     const delivery = new Delivery(job, this.#context, task);
     if (!task?.chunking) return this.#occupy(job, queue, delivery);
-    const member = { job, body: job.body, delivery, fetchedAt: performance.now(), size: sizeFor(task.chunking, job) };
+    const fetchedAt = performance.now();
+    const member = { job, body: job.body, delivery, task: queue, fetchedAt, startsAt: fetchedAt + task.chunking.wait, size: sizeFor(task.chunking, job) };
     this.#members.set(job.id, member);
     members.push(member);
   }
@@ -483,7 +523,7 @@ class Worker extends EventEmitter {
     const chunk = new Chunk(members, {
       context: this.#context,
       task,
-      fill: gathering && (() => this.#gatherer.fill(gathering, queue, task.chunking)),
+      fill: gathering && (() => this.#gatherer.fill(gathering, task.chunking)),
       onWaitingCalls: () => {
         this.#withLaterCalls.push({ chunk, queue });
         this.#wake();
@@ -498,8 +538,10 @@ class Worker extends EventEmitter {
         if (this.#members.get(member.job.id) === member) this.#members.delete(member.job.id);
         this.#isolation.release(member.job);
       },
+      onSettled: (member) => this.#gatherer.settled(member),
     });
     this.#occupy(job, queue, chunk);
+    return chunk;
   }
 
   #occupy(job, queue, delivery) {
@@ -563,6 +605,7 @@ class Worker extends EventEmitter {
   /** Resolves to whether all other jobs have ended. */
   async #waitForOthers(delivery) {
     await Promise.all(this.#fetches);
+    this.#giveBackParked();
     await atMost(this.#slots.freed({ except: delivery }), LONGEST_SUSPECT_WAIT, this.#closing.signal);
     return this.#slots.size === 1;
   }

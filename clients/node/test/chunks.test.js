@@ -332,16 +332,75 @@ describe('a worker', { concurrency: 4 }, () => {
     assert.deepEqual(await results(await wide.enqueueMany(docs(3), { group: 'g' })), [0, 1, 2]);
   });
 
-  for (const [slots, concurrency] of [[3], [10, 2]]) {
-    test(`chunks stop waiting when other partitions need their places: ${slots} slots`, async (t) => {
-      const { worker, task } = await setUp(t, { concurrency: slots });
-      const [index, handles] = [task({ chunkWait: NEVER, partitioned: true, concurrency }), []];
-      for (const doc of docs(12)) handles.push(await index.enqueue(doc, { partition: doc.id }));
+  for (const [slots, concurrency] of [[10], [1], [10, 2]]) {
+    test(`more partitions than places fill their chunks beside idle tasks: ${slots}, ${concurrency}`, async (t) => {
+      const { disque, worker, task, sizes } = await setUp(t, { concurrency: slots });
+      const index = task({ chunkWait: NEVER, partitioned: true, concurrency });
+      for (const queue of 'abc') task({ partitioned: true }, ids, queue);
+      await disque.setPolicy('index/*', { rate: '10/s' });
+      const handles = await Promise.all(range(12).map((partition) => index.enqueueMany(docs(10), { partition })));
       serve(t, worker);
-      // The last ones may keep waiting, since nothing needs their places.
-      for (const id of range(6)) assert.equal(await handles[id].result({ timeout: 20_000 }), id);
+      for (const each of handles) await results(each);
+      assert.deepEqual(sizes(), Array(12).fill(10));
     });
   }
+
+  test('a chunk that is filling needs no slot, and gets one from a busy task when it is due', async (t) => {
+    const { worker, task, calls, gathered } = await setUp(t, { concurrency: 1 });
+    const [waiting, due] = [task({ chunkWait: NEVER }), task({ chunkWait: 300 }, ids, 'due')];
+    const busy = worker.task('busy', async () => void (await busy.enqueue()));
+    await waiting.enqueue({ id: 1 });
+    serve(t, worker);
+    await gathered();
+    await (await busy.enqueue()).result();
+    assert.deepEqual([await (await due.enqueue({ id: 2 })).result(), calls], [2, [[2]]]);
+    await worker.stop();
+  });
+
+  test('chunks start early if too many jobs wait', async (t) => {
+    const { worker, task, sizes } = await setUp(t, { concurrency: 1 });
+    const index = task({ chunk: 1000, chunkWait: NEVER, partitioned: true });
+    for (const partition of 'abc') await index.enqueueMany(docs(700), { partition });
+    serve(t, worker);
+    await eventually(() => sizes().length > 0, 'a chunk has started');
+    assert.deepEqual(sizes(), [700]);
+    await worker.stop();
+  });
+
+  test('chunks recover from a short one if in-flight equals their size', async (t) => {
+    const { disque, worker, task, sizes } = await setUp(t);
+    const mayEnd = latch();
+    await disque.setPolicy('index', { inFlight: 10 });
+    const index = task({ chunkWait: 200 }, async () => void (await mayEnd));
+    // Its chunk is due later than the one that waits.
+    const later = worker.task('later', ids, { chunk: 2, chunkWait: 500 });
+    const handles = await index.enqueueMany(docs(4));
+    serve(t, worker);
+    try {
+      await eventually(() => sizes().length > 0, 'the short call has begun');
+      handles.push(...(await index.enqueueMany(docs(10))));
+      await eventually(async () => (await disque.length('index')) === 4, 'the worker has what the limit allows');
+      await (await later.enqueue({ id: 0 })).result();
+    } finally {
+      mayEnd.resolve();
+    }
+    await results(handles);
+    assert.deepEqual(sizes(), [10, 4]);
+  });
+
+  test('a gathering chunk that gets no slot in the grace period returns uncounted', async (t) => {
+    const { disque, worker, task, calls, gathered } = await setUp(t, { concurrency: 1, grace: 0 });
+    const { id } = await task({ chunkWait: NEVER }).enqueue({ id: 0 });
+    const hasBegun = latch();
+    const busy = worker.task('busy', (_, { signal }) => (hasBegun.resolve(), sleep(NEVER, null, { signal })));
+    serve(t, worker);
+    await gathered();
+    await busy.enqueue();
+    await hasBegun;
+    await worker.stop();
+    const { state, nacks } = await disque.show(id);
+    assert.deepEqual([state, nacks, calls], ['queued', 0, []]);
+  });
 
   test('chunks keep waiting while there are more places than partitions', async (t) => {
     const { worker, task, calls, sizes, gathered } = await setUp(t, { concurrency: 10 });

@@ -434,15 +434,57 @@ class Threads(ChunkTest):
         self.assertEqual(results(handles), [[key, key] for key in keys])
         self.assertEqual(self.sizes(), [5] * 8)
 
-    def test_chunks_stop_waiting_when_other_partitions_need_their_places(self):
-        for slots, concurrency in ((3, None), (10, 2)):
+    def test_more_partitions_than_places_fill_their_chunks_beside_idle_tasks(self):
+        for slots, concurrency in ((10, None), (1, None), (10, 2)):
             self.with_slots(slots)
-            index = self.task(queue=f"q{slots}", chunk_wait=NEVER, partitioned=True, concurrency=concurrency)
-            handles = [index.using(partition=doc.id).enqueue(doc) for doc in docs(12)]
+            index = self.task(
+                queue=f"q{slots}-{concurrency}", chunk_wait=NEVER, partitioned=True, concurrency=concurrency
+            )
+            for queue in "abc":
+                self.task(queue=queue, partitioned=True)
+            self.disque.set_policy(f"{index.queue}/*", rate="10/s")
+            handles = [each for key in range(12) for each in index.using(partition=key).enqueue_many(docs(10))]
             stop = self.start()
-            # The last ones may keep waiting, since nothing needs their places.
-            self.assertEqual(results(handles[:6]), list(range(6)))
+            results(handles)
             stop()
+        self.assertEqual(self.sizes(), [10] * 36)
+
+    def test_a_chunk_that_is_filling_needs_no_slot_and_gets_one_from_a_busy_task_when_it_is_due(self):
+        self.with_slots(1)
+        waiting, due = self.task(chunk_wait=NEVER), self.task(queue="due", chunk_wait=0.3)
+        busy = self.worker.task(queue="busy")(lambda: busy.enqueue() and None)
+        waiting.enqueue(Doc(1))
+        self.start()
+        self.await_fetched()
+        busy.enqueue().result(PATIENCE)
+        self.assertEqual((due.enqueue(Doc(2)).result(PATIENCE), self.calls), (2, [[2]]))
+
+    def test_chunks_start_early_if_too_many_jobs_wait(self):
+        self.enter(mock.patch("disque._worker._gathering.MOST_PARKED", 12))
+        self.with_slots(1)
+        index = self.task(chunk_wait=NEVER, partitioned=True)
+        for key in range(4):
+            index.using(partition=key).enqueue_many(docs(4))
+        self.start()
+        eventually(lambda: self.calls, "a chunk has started")
+        self.assertEqual(self.sizes(), [4])
+
+    def test_chunks_recover_from_a_short_one_if_in_flight_equals_their_size(self):
+        may_end = threading.Event()
+        self.disque.set_policy("index", in_flight=10)
+        index = self.task(lambda docs: may_end.wait(PATIENCE) and ids(docs), chunk_wait=0.2)
+        # Its chunk is due later than the one that waits.
+        later = self.worker.task(queue="later", chunk=2, chunk_wait=0.5)(ids)
+        handles = index.enqueue_many(docs(4))
+        self.start()
+        self.addCleanup(may_end.set)
+        eventually(lambda: self.calls, "the short call has begun")
+        handles += index.enqueue_many(docs(10))
+        eventually(lambda: self.disque.length("index") == 4, "the worker has what the limit allows")
+        later.enqueue(Doc(0)).result(PATIENCE)
+        may_end.set()
+        results(handles)
+        self.assertEqual(self.sizes(), [10, 4])
 
     def test_chunks_keep_waiting_while_there_are_more_places_than_partitions(self):
         def outcomes(docs):
@@ -662,6 +704,20 @@ class Threads(ChunkTest):
         eventually(lambda: statistic(self.disque, "commandstats", "cmdstat_getjob") > before + 3, "it has waited")
         stop()
         self.assertEqual([handle.result(0) for handle in handles], [0, 1, 2])
+
+    def test_a_gathering_chunk_that_gets_no_slot_in_the_grace_period_returns_uncounted(self):
+        self.with_slots(1, grace=0)
+        [handle] = self.task(chunk_wait=NEVER).enqueue_many(docs(1))
+        has_begun, may_end = threading.Event(), threading.Event()
+        self.addCleanup(may_end.set)
+        busy = self.worker.task(queue="busy")(lambda: has_begun.set() or may_end.wait(PATIENCE))
+        stop = self.start()
+        self.await_fetched()
+        busy.enqueue()
+        has_begun.wait(PATIENCE)
+        stop()
+        shown = self.disque.show(handle.id)
+        self.assertEqual((shown["state"], shown["nacks"], self.calls), ("queued", 0, []))
 
     def test_after_the_grace_period_its_jobs_return_uncounted(self):
         def outcomes(docs):

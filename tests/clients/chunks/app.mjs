@@ -19,7 +19,7 @@ const insert = worker.task('insert', async (docs) => void (await pool.query(INSE
 async function trouble(docs, jobs) {
   note('call', docs.length);
   const texts = docs.map(({ text }) => text);
-  if (texts.includes('crash')) process.exit(1);
+  if (texts.includes('crash') || (texts.includes('crash once') && docs.length === 32)) process.exit(1);
   if (texts.includes('block') && docs.length > 1) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
   if (texts.includes('hang') && docs.length > 1) await new Promise(() => {});
   return jobs.map(({ failures }) => failures);

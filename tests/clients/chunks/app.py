@@ -49,7 +49,7 @@ async def ainsert(docs: list[Doc]) -> None:
 def trouble(docs: list[Doc]) -> list[int]:
     note("call", len(docs))
     texts = {doc.text for doc in docs}
-    if "crash" in texts:
+    if "crash" in texts or ("crash once" in texts and len(docs) == 32):
         os._exit(1)
     if "block" in texts and len(docs) > 1:
         ctypes.PyDLL(None).sleep(600)  # It holds the GIL.

@@ -87,6 +87,18 @@ def test_a_crash_halves_the_chunk_until_its_cause_is_alone(cleanup, tmp_path, wo
 
 
 @each_worker
+def test_snoozes_do_not_count_as_crashes(cleanup, tmp_path, worker):
+    app = Application(cleanup, tmp_path, worker, 1)
+    ids = app.add("crashes", ["crash once"] * 32)
+    for _ in range(6):
+        assert len(app.disque.fetch("crashes", count=32)) == 32
+        app.disque.command("NACK", *ids, "NOCOUNT", "DELAY", 0)
+    app.start()
+    assert app.ends(ids) == [b"0"] * 32
+    assert sorted(app.notes("call")) == [1, 15, 16, 32]
+
+
+@each_worker
 @pytest.mark.parametrize("trouble", ["hang", "block"])
 def test_a_call_that_ignores_its_time_limit_fails_each_job_once(cleanup, tmp_path, worker, trouble):
     app = Application(cleanup, tmp_path, worker, 1)

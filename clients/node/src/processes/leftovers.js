@@ -8,7 +8,7 @@ const { isAtLeastOnce } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const { isUnchanged, nackWithState } = require('../nack.js');
 const { fields, pairs } = require('../replies.js');
-const { PROCESS_DIED, RUN_ALONE, countFailures, logDeadLetter } = require('../tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE, countCrashes, countFailures, logDeadLetter } = require('../tasks/limits.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -42,11 +42,13 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
   const isCounted = Boolean(isHung || isOverdue || (isAlone && !isForShutdown));
   const message = `the process ${how}`;
   const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
-  const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${message}${mark}`;
+  const [row, lastError] = queue === '' ? [] : await readRow(disque, job);
+  const crashes = job.isChunked ? countCrashes(lastError ?? '') : 0;
+  const number = crashes > 0 ? `crash ${crashes + 1}: ` : '';
+  const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${number}${message}${mark}`;
   const failure = { token, reason, count: isCounted, dead };
   // A job that the process has not read has no token, which WITHSTATE needs. No hook has seen it either.
-  if (queue === '') return void (await disque.nack(id, failure).catch(ignoreOutdated));
-  const row = await readRow(disque, job);
+  if (!row) return void (await disque.nack(id, failure).catch(ignoreOutdated));
   const state = await nackWithState(disque[CLUSTER], id, failure).catch(ignoreOutdated);
   if (!state || isUnchanged(state)) return undefined;
   const isDead = state === 'dead';
@@ -65,16 +67,16 @@ async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
 }
 
 /**
- * Reads the job for the hooks of another process. If that is not permitted, they get it without its body.
+ * Reads the job for the hooks of another process, and its last error. If that is not permitted, they get it without its body.
  *
  * @param {Disque} disque
  * @param {Leftover} job
- * @returns {Promise<import('./link.js').Row>}
+ * @returns {Promise<[import('./link.js').Row, string?]>}
  */
 async function readRow(disque, { id, queue, token }) {
   const reply = await disque[CLUSTER].send(['SHOW', id, 'HISTORY'], { repeatable: true }).catch(() => null);
   const shown = fields(reply);
-  if (shown?.state !== 'active') return [queue, id, '', 'token', token];
+  if (shown?.state !== 'active') return [[queue, id, '', 'token', token]];
   const details = {
     token,
     nacks: shown.nacks,
@@ -82,7 +84,8 @@ async function readRow(disque, { id, queue, token }) {
     attributes: shown.attributes,
     attempt: countFailures(shown) + 1,
   };
-  return [queue, id, Buffer.from(pairs(reply).body ?? '').toString('base64'), ...Object.entries(details).flat()];
+  const body = Buffer.from(pairs(reply).body ?? '').toString('base64');
+  return [[queue, id, body, ...Object.entries(details).flat()], shown['last-error']];
 }
 
 module.exports = { giveBack };

@@ -19,7 +19,7 @@ const ISOLATION_PAUSES = [200, 5000];
 const RELEASE_DELAY = 20;
 
 /**
- * @typedef {{ id: string, queue: string, token: number, isTask: boolean, taskQueue?: string }} HeldJob A job of a partition has `taskQueue`.
+ * @typedef {{ id: string, queue: string, token: number, isTask: boolean, isChunked?: boolean, taskQueue?: string }} HeldJob A job of a partition has `taskQueue`.
  * @typedef {{ id: string, token: number, ending?: import('../delivery.js').Ending }} ReleasedJob
  * @typedef {[queue: string, id: string, body: string, ...details: unknown[]]} Row A job as GETJOB returns it, with its body in base64.
  * @typedef {{ id: string, token: number, row: Row, host: string, port: number }} Suspect

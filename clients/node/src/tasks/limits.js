@@ -24,7 +24,7 @@ const {
  * @property {string} [finalError] Set if no attempt is left.
  * @property {boolean} [isSuspect]
  * @property {boolean} [isMarked] It is a suspect even in a task with chunks, which would otherwise halve them first.
- * @property {boolean} [wasInCrash] Its last delivery may have ended with its process.
+ * @property {number} [crashes] How many of its last deliveries may have ended with their process.
  * @property {boolean} [isLastChance]
  */
 
@@ -144,7 +144,7 @@ async function screen(disque, job, task, mode) {
   if (!record) {
     return {
       isSuspect: mode === 'supervised' && 1 + job.additionalDeliveries >= FIRST_DELIVERY_ALONE,
-      wasInCrash: job.additionalDeliveries > 0,
+      crashes: job.additionalDeliveries,
       isLastChance: job.failures + 1 >= (Number(task?.maxDeliveries ?? DEFAULT_ATTEMPTS) || Infinity),
     };
   }
@@ -165,7 +165,16 @@ async function screen(disque, job, task, mode) {
     isMarked ||
     (wasInCrash && deliveryNumber(job) >= FIRST_DELIVERY_ALONE) ||
     (isTimeout && (isLastChance || job.failures + 1 >= FIRST_DELIVERY_ALONE));
-  return { isSuspect, isMarked, wasInCrash, isLastChance };
+  return { isSuspect, isMarked, crashes: countCrashes(lastError), isLastChance };
+}
+
+/**
+ * In how many crashes in a row a job of a chunk has been. The server does not tell those from snoozes.
+ *
+ * @param {string} lastError
+ */
+function countCrashes(lastError) {
+  return lastError.startsWith(PROCESS_DIED) ? Number(/^\S+ crash (\d{1,9}): /.exec(lastError)?.[1] ?? 1) : 0;
 }
 
 /**
@@ -182,6 +191,7 @@ module.exports = {
   PROCESS_DIED,
   RUN_ALONE,
   logDeadLetter,
+  countCrashes,
   countFailures,
   showJob,
   hasOwnOptions,

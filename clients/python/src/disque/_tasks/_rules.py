@@ -26,6 +26,7 @@ DEPLOY_PAUSES = (1.0, 30.0)
 ENDLESS_TTL = 2**30
 #: Ends the last error of a job that is a suspect whatever the number of its delivery.
 RUN_ALONE = "the job is to run alone"
+_CRASH_NUMBER = re.compile(rb"ProcessDied: crash (\d{1,9}): ")
 _WAITING_SINCE = re.compile(rb"NeedsNewerWorker: since (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)")
 
 
@@ -158,6 +159,13 @@ def expired_leases(shown: Shown) -> int:
 def has_lost_its_process(shown: Shown) -> bool:
     """Whether a supervisor has reported that the job's process died."""
     return bool(shown.get("last-error", b"").startswith(b"ProcessDied:"))
+
+
+def crashes(shown: Shown) -> int:
+    """In how many crashes in a row a job of a chunk has been. The server does not tell those from snoozes."""
+    if not has_lost_its_process(shown):
+        return 0
+    return int(match[1]) if (match := _CRASH_NUMBER.match(shown["last-error"])) else 1
 
 
 def is_marked_to_run_alone(shown: Shown) -> bool:

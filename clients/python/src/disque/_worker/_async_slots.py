@@ -86,6 +86,7 @@ class AsyncSlots:
         #: Jobs that have begun since the last `maintain`. Most end before their lease needs a task.
         self._unwatched: set[TaskDelivery] = set()
         self._is_closed = self._had_jobs = self._will_fetch = False
+        self._chunk_timer: asyncio.TimerHandle | None = None
         self.failure: BaseException | None = None
 
     def maintain(self, size: int, threads: int) -> None:
@@ -99,9 +100,11 @@ class AsyncSlots:
     def had_jobs(self) -> bool:
         """Whether there were jobs since the last call."""
         had_jobs, self._had_jobs = self._had_jobs, False
-        return had_jobs or bool(self._unsettled) or self._process.is_retiring
+        return had_jobs or bool(self._unsettled) or self._process.is_retiring or self._process.has_parked_jobs
 
     def is_idle(self) -> bool:
+        if self._process.has_parked_jobs:
+            return False
         return len(self._tasks) + len(self._unwatched) <= sum(map(self._process.is_hung, self._running.values()))
 
     async def close(self) -> None:
@@ -109,6 +112,7 @@ class AsyncSlots:
         self._stopping.set()
         self._is_closed = True
         self._watch_all()
+        self._start(self._run_chore(self._process.put_back_parked(self._core)))
         # Cancelling the fetch of a chunk could drop jobs on their way.
         until = time.monotonic() + WAIT
         while self._process.gathering and time.monotonic() < until:
@@ -142,10 +146,21 @@ class AsyncSlots:
 
     def _start_fetches(self) -> None:
         self._will_fetch = False
+        if self._is_closed:
+            return
+        while chunk := self._process.due_chunk(TaskChunk, is_ending=not self._is_fetching()):
+            self._begin(chunk)
+        self._wake_for_chunk()
         while self._is_fetching() and (fetch := self._process.begin_fetch()):
             self._start(self._fetch(fetch))
         while self._is_fetching() and isinstance(call := self._process.waiting_call(), TaskChunk):
             self._begin(call)
+
+    def _wake_for_chunk(self) -> None:
+        if self._chunk_timer:
+            self._chunk_timer.cancel()
+        delay, loop = self._process.until_chunk_is_due(), asyncio.get_running_loop()
+        self._chunk_timer = None if delay is None else loop.call_later(delay, self._start_fetches)
 
     def _fetch_soon(self) -> None:
         """The slots that become free in one iteration of the loop share a fetch."""

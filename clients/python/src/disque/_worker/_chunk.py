@@ -13,7 +13,7 @@ from .._tasks._failure_text import describe
 from .._work import POLL, log
 from ..cancellation import JobAborted
 from ._delivery import FIRST_RENEWAL, Delivery, Outcome
-from ._gathering import Gatherer, Gathering, split
+from ._gathering import Gatherer, Gathering, claim, renew, split
 from ._member import Member
 from ._together import together
 
@@ -22,6 +22,9 @@ _numbers = itertools.count()
 
 class Chunk(Delivery):
     """Gathers jobs in `inspect`, and divides them into calls. It is the first, and `next_call` makes the others."""
+
+    #: Its jobs were parked, so it starts even after a stop.
+    was_parked = False
 
     def hold(self, gatherer: Gatherer, gathering: Gathering) -> Self:
         """Call this first."""
@@ -136,16 +139,10 @@ class Chunk(Delivery):
         return sorted(calls, key=lambda call: (call[0].runs_alone, call[0].was_in_crash and random.random()))
 
     def _renew(self, core: Core, is_due: Callable[[Member], bool], members: list[Member]) -> Call[bool]:
-        """Return whether any was due. The flag keeps another chunk, which has taken a job over, from settling it."""
+        """Return whether any was due."""
         with self._gatherer.lock:
-            due = [each for each in members if not (self._gathering.is_closed or each.is_renewing) and is_due(each)]
-            for member in due:
-                member.is_renewing = True
-        try:
-            yield from together(core, [member.renew(core) for member in due])
-        finally:
-            for member in due:
-                member.is_renewing = False
+            due = [] if self._gathering.is_closed else claim(filter(is_due, members))
+        yield from renew(core, due)
         return bool(due)
 
     def _outcomes(self, outcome: Outcome) -> dict[Member, Outcome]:

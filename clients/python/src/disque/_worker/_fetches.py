@@ -105,9 +105,6 @@ class Fetches:
         is_free = len(self._holders) + self.reserved < self.slots
         return is_free and all(self._room(limit) > 0 for limit in self._limits_of(task))
 
-    def places_held(self, task: str) -> int:
-        return sum(delivery.job._task_queue == task for delivery in self._holders)
-
     def occupy(self, delivery: Delivery) -> None:
         task = delivery.job._task_queue
         self._holders[delivery] = self._limits_of(task)

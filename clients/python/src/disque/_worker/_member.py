@@ -19,7 +19,9 @@ class Member(Delivery):
         self.chunking = functions._chunking[self.job._task_queue]
         #: The most jobs that its call may have. `inspect` may lower it.
         self.size = self.chunking.size_for(job)
-        self.was_in_crash = self.is_renewing = False
+        self.was_in_crash = self.is_renewing = self.is_in_call = False
+        #: When a chunk that begins with it starts, although that is not full.
+        self.starts_at = self.fetched_at + self.chunking.wait
         #: The text of the error, if its call has raised that for several jobs.
         self._shared_error: str | None = None
 
@@ -50,8 +52,10 @@ class Member(Delivery):
 
     def _shrink(self, shown: _rules.Shown, attempts_left: int | None) -> int:
         # A crash counts no failure. Without SHOW, any uncounted delivery may have been one.
-        if self.job.additional_deliveries and (_rules.has_lost_its_process(shown) or not shown):
-            self.size, self.was_in_crash = max(1, self.size >> self.job.additional_deliveries), True
+        if self.job.additional_deliveries and (
+            crashes := _rules.crashes(shown) if shown else self.job.additional_deliveries
+        ):
+            self.size, self.was_in_crash = max(1, self.size >> crashes), True
         if self.job.failures and attempts_left is not None and attempts_left <= 1:
             self.size = 1
         return self.size

@@ -59,6 +59,8 @@ def give_back(
             return None
         attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
         delivery = Delivery(replace(job, body=shown.get("body", b""), attributes=attributes), functions)
+        if delivery.job._task_queue in functions._chunking and (crashes := _rules.crashes(shown)):
+            orphan = orphan._replace(death=f"crash {crashes + 1}: {orphan.death}")
         delivery.hung_at, delivery._has_logged = orphan.hung_at or "", is_logged
         yield from delivery.settle(core, Outcome(error=orphan.error), is_stopping)
     except DisqueError as failure:

@@ -26,7 +26,7 @@ from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._entries import Entry
 from ._fetches import Fetch, Fetches
-from ._gathering import Gatherer
+from ._gathering import Gatherer, renew
 from ._job_table import Key, Record
 from ._member import Member
 from ._orphans import Orphan
@@ -36,6 +36,8 @@ from ._reporter import Reporter
 from ._together import together
 
 FETCH_WARNING_INTERVAL = 10.0
+#: The fewest seconds for which a fetch blocks, however soon a chunk is due.
+SHORTEST_FETCH = 0.005
 #: Without an isolator, the seconds that a job which is to run alone waits for the others. Then it runs beside them.
 LONGEST_WAIT_TO_RUN_ALONE = 300.0
 #: Seconds after which a task without a time limit is logged, once for each queue.
@@ -54,7 +56,9 @@ class WorkerProcess:
         self._lock = threading.Lock()
         self._fetches = Fetches(functions)
         self._fetched = self._fetch_failures = 0
-        self._gatherer = Gatherer(self._fetch_more, self.reporter.remove)
+        self._gatherer = Gatherer(self._fetch_more, self._may_chunks_wait, self.reporter.remove)
+        #: Set once the slots fetch no more.
+        self._is_ending = False
         #: How many jobs the open fetches of chunks ask for.
         self.gathering = 0
         #: The chunks in whose slots further calls may wait.
@@ -89,11 +93,40 @@ class WorkerProcess:
 
     def set_capacity(self, slots: int, threads: int | None = None) -> None:
         """How many jobs may run at once, and how many of them may be plain functions in an asyncio worker."""
-        self._fetches.slots, self._fetches.threads = slots, threads
+        self._fetches.slots, self._fetches.threads, self._gatherer.slots = slots, threads, slots
 
     def has_use_for_slot(self) -> bool:
         with self._lock:
-            return self._plan_fetch() is not None or self._chunk_to_relieve() is not None
+            return bool(self._plan_fetch() or self._chunk_to_relieve() or self._due_key())
+
+    @property
+    def has_parked_jobs(self) -> bool:
+        return bool(self._gatherer.parked)
+
+    def until_chunk_is_due(self) -> float | None:
+        """The seconds after which to call `due_chunk` again, if jobs are parked. Due ones are waiting for a slot."""
+        if not self._gatherer.parked:
+            return None
+        left = self._gatherer.next_due - time.monotonic()
+        return min(left, WAIT) if left > 0 else POLL
+
+    def due_chunk[C: Chunk](self, kind: type[C], *, is_ending: bool) -> C | None:
+        """Parked jobs that are due, if there is a free slot for them. Call this before `begin_fetch`."""
+        self._is_ending |= is_ending
+        if not self._gatherer.parked:
+            return None
+        with self._lock:
+            if not ((key := self._due_key()) and (gathering := self._gatherer.resume(key))):
+                return None
+            chunk = kind(gathering.first, self._functions).hold(self._gatherer, gathering)
+            chunk.was_parked = True
+            self._fetches.occupy(chunk)
+            return chunk
+
+    def put_back_parked(self, core: Core) -> Call[None]:
+        """Call this when the worker closes."""
+        self._is_ending = True
+        return self._gatherer.put_back_parked(core)
 
     def begin_fetch(self) -> Fetch | None:
         """Return a fetch if one is to be sent now. Run `fetch` with it."""
@@ -108,9 +141,9 @@ class WorkerProcess:
 
         Raises `AccessDenied`.
         """
-        jobs = None
+        jobs, wait = None, max(self.until_chunk_is_due() or WAIT, SHORTEST_FETCH)
         try:
-            jobs = fetch.jobs or (yield from _entries.fetch(core, fetch.entries, fetch.count, WAIT))
+            jobs = fetch.jobs or (yield from _entries.fetch(core, fetch.entries, fetch.count, wait))
         except AccessDenied as error:
             if "access a key" not in str(error):
                 raise
@@ -164,7 +197,7 @@ class WorkerProcess:
             delivery.runs_alone = delivery.is_suspect = True
         elif delivery.runs_alone and self.is_supervised and (outcome := (yield from self._hand_over(delivery))):
             return outcome
-        if not (yield from self._await_turn(delivery)):
+        if not (yield from self._await_turn(core, delivery)):
             return Outcome(error=JobAborted("shutdown"))
         self.reporter.update(delivery)
         return None
@@ -213,6 +246,8 @@ class WorkerProcess:
         self.reporter.beat(self._polled_at, core.pool.topology, self._functions.grace, self._functions._partitioned)
         for delivery in self._find_hung():
             yield self._functions._report_to_hooks(delivery.job, JobAborted("time-limit"))
+        if self._gatherer.parked and (claimed := self._gatherer.claim_parked()):
+            yield renew(core, claimed)
         self._check_stuck(concurrency)
         self._warn_of_long_runs()
         for message in self.reporter.receive():
@@ -260,6 +295,13 @@ class WorkerProcess:
         chunks = self._with_later_calls = [each for each in self._with_later_calls if each.has_waiting_call]
         return next((each for each in chunks if not self._alone and self._fetches.has_room(each.job._task_queue)), None)
 
+    def _due_key(self) -> tuple[str, int] | None:
+        return self._gatherer.find_due(self._fetches.has_room) if self._gatherer.parked and not self._alone else None
+
+    def _may_chunks_wait(self) -> bool:
+        is_ending = self._is_ending or self._requests.stop or self.is_retiring
+        return not (is_ending or self._is_paused or self._is_isolator or self._alone)
+
     def _may_fetch(self) -> bool:
         return not (self._alone or self.is_retiring or self._is_paused or time.monotonic() < self._next_fetch)
 
@@ -268,7 +310,7 @@ class WorkerProcess:
         max_tasks = self._has_limits and self._functions.max_tasks
         return max_tasks - self._fetched - self._fetches.reserved - self.gathering if max_tasks else math.inf
 
-    def _fetch_more(self, core: Core, queue: str, count: int, wait: float) -> Call[list[Member] | None]:
+    def _fetch_more(self, core: Core, queue: str, count: int) -> Call[list[Member] | None]:
         """Fetch jobs for a chunk, which has its slot already. The worker's next own fetch reports an error."""
         with self._lock:
             count = int(min(count, self._quota()))
@@ -277,7 +319,7 @@ class WorkerProcess:
             self.gathering += count
         fetch, jobs = Fetch([Entry("QUEUE", queue)], count), []
         try:
-            jobs = yield from _entries.fetch(core, fetch.entries, count, wait)
+            jobs = yield from _entries.fetch(core, fetch.entries, count, 0)
             return self._sort_out(jobs, fetch)[1]
         except DisqueError:
             return None
@@ -317,10 +359,6 @@ class WorkerProcess:
         self.reporter.report_connection(is_connected=not has_failed)
         with self._lock:
             self._fetches.end(fetch, deliveries, jobs)
-            if self._functions._partitioned:
-                for task in {each.job._task_queue for each in deliveries if isinstance(each, Chunk)}:
-                    if not self._fetches.has_room(task):
-                        self._gatherer.hurry(task, self._fetches.places_held(task))
             self._fetched += jobs
             self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
@@ -366,7 +404,7 @@ class WorkerProcess:
         delay = _batches.pause(job._turn) * random.uniform(0.2, 1)
         return Outcome(error=Snooze(f"ProcessDied: {_rules.RUN_ALONE}", delay=delay))
 
-    def _await_turn(self, delivery: Delivery) -> Call[bool]:
+    def _await_turn(self, core: Core, delivery: Delivery) -> Call[bool]:
         """A job that may have killed its last process runs alone, so that it is known to be the cause or not."""
         until = time.monotonic() + LONGEST_WAIT_TO_RUN_ALONE
         if delivery.runs_alone:
@@ -375,6 +413,7 @@ class WorkerProcess:
             )
             with self._lock:
                 self._alone.append(delivery)
+            yield from self._gatherer.put_back_parked(core)
         while True:
             with self._lock:
                 if not self._alone or (self._alone[0] is delivery and (self._is_quiet() or time.monotonic() > until)):

@@ -115,6 +115,7 @@ class Slots:
     def rest(self, poll: float) -> None:
         """Wait until `maintain` is due: `poll` seconds, or longer if no job has come since the last call."""
         had_jobs = self._has_jobs.is_set() or self._running or self._process.is_retiring
+        had_jobs = had_jobs or self._process.has_parked_jobs
         self._has_jobs.clear()
         if not had_jobs and not self._has_jobs.wait(IDLE_POLL):
             return
@@ -137,6 +138,8 @@ class Slots:
         for delivery in running:
             if not self._process.leaves_to_supervisor(delivery):
                 self._abandon(delivery, "time-limit" if delivery.is_overdue else "shutdown")
+        if self._process.has_parked_jobs:
+            self._start("disque-give-back", partial(self._run_chore, self._process.put_back_parked(self._core)))
         # A thread may still be fetching or settling. If its node does not answer, the job's lease runs out.
         until = time.monotonic() + WAIT + 2 * self._core.pool.reply_timeout
         with self._functions._closing():
@@ -205,13 +208,15 @@ class Slots:
             while not self._arrived:
                 if self._may_acknowledge():
                     self._acknowledge_finished()
+                elif chunk := self._process.due_chunk(LockedChunk, is_ending=not self._is_fetching()):
+                    self._arrived.append(chunk)
                 elif self._is_fetching() and (fetch := self._process.begin_fetch()):
                     self._fetch(fetch)
                 elif self._is_fetching() and isinstance(call := self._process.waiting_call(), LockedChunk):
                     self._arrived.append(call)
                 elif self._is_fetching() or self._fetching:
                     self._waiting += 1
-                    self._free.wait()
+                    self._free.wait(self._process.until_chunk_is_due())
                     self._waiting, self._is_waking = self._waiting - 1, False
                 else:
                     self._free.notify_all()
@@ -281,8 +286,9 @@ class Slots:
             if running := self._running.get(delivery.name):
                 self._process.merge(running, delivery)
                 return True
-            # A job that cannot be given back gets the rest of the grace period.
-            if not (self._closed if is_at_most_once(job) else self._stopping).is_set():
+            # A job that cannot be given back, or has waited for its chunk, gets the rest of the grace period.
+            gets_grace = is_at_most_once(job) or (isinstance(delivery, Chunk) and delivery.was_parked)
+            if not (self._closed if gets_grace else self._stopping).is_set():
                 running = self._running[delivery.name] = delivery
         if running is None:
             self._disque._run(delivery.put_back(self._core))
