@@ -30,8 +30,9 @@ const CONNECT_TIMEOUT: Millis = Millis(3000);
 const SLOW_CONNECTION: Millis = Millis(500);
 /// The interval at which an unanswered MEET or PING is repeated on the link of a handshake.
 const GREETING_INTERVAL: Millis = Millis(1000);
-/// The backoff before a link is reopened: its initial and its maximum delay.
-const REDIAL: ExpBackoff = ExpBackoff::new(Millis(100), Millis(5000));
+/// The backoff before a link is reopened: its initial and its maximum delay. With two ticks for the attempt and the first
+/// ping, a node at a member's address is reached within five seconds.
+const REDIAL: ExpBackoff = ExpBackoff::new(Millis(100), Millis(4800));
 /// How many retries use the initial delay before the delay begins to double.
 const QUICK_RETRIES: u32 = 5;
 
