@@ -40,6 +40,11 @@ pub(crate) struct Pull {
 }
 
 impl Pull {
+    /// How many jobs will probably come. Few may have the priority.
+    pub(crate) fn likely_jobs(self) -> u32 {
+        if self.min_priority.is_some() { self.needed } else { self.jobs() }
+    }
+
     pub(crate) fn jobs(self) -> u32 {
         self.needed.saturating_add(self.extra)
     }
@@ -75,10 +80,16 @@ pub struct Supply {
     /// When its oldest job was created, and when its next one.
     pub(crate) oldest: Ctime,
     pub(crate) next_created: Ctime,
-    /// How many jobs are ready.
+    /// How many jobs are ready, or wait only for a limit.
     pub(crate) jobs: u32,
     /// Whether workers fetch from the queue at that node too.
     pub(crate) has_workers: bool,
+}
+
+impl Supply {
+    pub(crate) fn ready_jobs(self) -> u32 {
+        if self.availability == Availability::Ready { self.jobs } else { 0 }
+    }
 }
 
 /// The fields of PULL, with which 0.12.0 requests jobs of one queue and subscribes to its supply.

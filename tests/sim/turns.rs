@@ -85,3 +85,20 @@ fn a_limit_is_reached_although_busy_workers_at_all_nodes_compete_over_slow_links
         }
     }
 }
+
+#[test]
+fn many_queues_with_one_slot_each_keep_busy_workers_at_distant_nodes_busy() {
+    let nodes = [0, 1, 2, 3, 4];
+    let mut workload =
+        Workload { nodes: 5, latency: 20 * MS / 3, ..Workload::new(&nodes.repeat(4), 100 * MS) };
+    for number in 0..20 {
+        workload.sources.push(Source::new(&format!("c{number}"), Supply::PartOfBacklog(20), &nodes));
+    }
+    workload.sources.push(Source::new("low", Supply::Backlog, &nodes));
+    workload.policies = vec!["w.c* in-flight 1".to_owned()];
+    let comparison = compare(workload, None);
+    println!("{} jobs in ten seconds\n{}", comparison.cluster.delivered(), comparison.table());
+    assert!(comparison.violations().is_empty(), "{:#?}", comparison.violations());
+    // A round trip takes 10 ms on average.
+    assert!(comparison.cluster.delivered() >= 1700);
+}

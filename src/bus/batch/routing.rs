@@ -125,3 +125,59 @@ fn availability_of(byte: u8) -> Availability {
         _ => Availability::Ready,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::types::UnixMillis;
+
+    #[test]
+    fn requests_survive_the_wire_and_end_at_an_unknown_want() {
+        let bounded = Pull {
+            needed: 3,
+            extra: u32::MAX,
+            min_priority: Some(-7),
+            created_before: Some(Ctime(9)),
+            is_last: true,
+        };
+        let wants = [
+            Want::Reports,
+            Want::ReportsByPrefix,
+            Want::Jobs(Pull::default()),
+            Want::Jobs(bounded),
+            Want::Nothing { is_busy: false },
+            Want::Nothing { is_busy: true },
+        ];
+        let (rows, mut bytes) =
+            (wants.map(|want| Request { name: (*b"q").into(), want }).to_vec(), Vec::new());
+        put_number(5, &mut bytes);
+        rows.iter().for_each(|row| put_request(row, &mut bytes));
+        put_name(b"later", &mut bytes);
+        bytes.extend([99, 1, 2]);
+        let decoded = Input { rest: &bytes, now: UnixMillis(0) }.want_jobs();
+        assert_eq!(decoded.ok(), Some(Message::WantJobs { request_id: 5, rows }));
+    }
+
+    #[test]
+    fn a_report_survives_the_wire_and_a_cut_one_is_refused() {
+        let supply = Supply {
+            availability: Availability::Held,
+            priority: -2,
+            oldest: Ctime(3),
+            next_created: Ctime(4),
+            jobs: 5,
+            has_workers: true,
+        };
+        let (row, mut bytes) =
+            (Report { queue: (*b"q").into(), supply, missing: 6, is_offer: true }, Vec::new());
+        put_number(7, &mut bytes);
+        bytes.push(1);
+        put_supply_report(&row, &mut bytes);
+        let decode = |rest| Input { rest, now: UnixMillis(0) }.have_jobs().ok();
+        assert_eq!(
+            decode(&bytes),
+            Some(Message::HaveJobs { request_id: 7, follows_loss: true, rows: vec![row] })
+        );
+        assert_eq!(decode(&bytes[..bytes.len() - 1]), None);
+    }
+}

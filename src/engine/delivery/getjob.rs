@@ -57,8 +57,11 @@ pub(super) struct Fetch {
     deadline: UnixMillis,
     /// How often it has asked since it began, or was last blocked.
     rounds: u8,
-    /// Whether it has got all that it has asked for.
+    /// Whether one of those rounds was for jobs, and whether the last has brought them all.
+    has_claimed: bool,
     is_answered: bool,
+    /// Whether it was blocked in its last round, and may still await the other answers of that round.
+    was_blocked: bool,
     /// The first request for reports that it has sent. When that is answered, it knows all jobs that existed when it began.
     first_request: Option<u64>,
 }
@@ -121,7 +124,9 @@ impl Delivery {
             wait,
             deadline,
             rounds: 0,
+            has_claimed: false,
             is_answered: false,
+            was_blocked: false,
             first_request: None,
         }
     }

@@ -16,7 +16,6 @@ fn with_backlog(queue: &str, jobs: usize, replicate: usize) -> Net {
     net
 }
 
-/// The names of the queues choose different coordinators.
 #[test]
 fn a_worker_gets_its_count_from_another_node() {
     for queue in ["a", "b", "c", "d", "e", "f"] {

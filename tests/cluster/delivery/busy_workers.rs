@@ -241,7 +241,7 @@ fn a_worker_that_hangs_up_while_it_waits_leaves_its_jobs_and_permits_to_others()
 
 #[test]
 fn backlogs_beside_their_workers_cost_few_messages_and_none_after_the_workers_have_left() {
-    let routing = ["PULL", "SUPPLY", "NEEDJOBS", "YOURJOBS"];
+    let routing = ["WANTJOBS", "HAVEJOBS", "YOURJOBS"];
     each(["FROM w.urgent w.bulk", "FROM w.bulk", "FROM PATTERN w.*"], |from| {
         let mut net = cluster(3);
         net.nodes.iter_mut().for_each(|node| node.is_audited = false);

@@ -284,7 +284,7 @@ fn a_ten_minute_wait_causes_no_burst_of_requests() {
     net.send(1, "GETJOB FROM q");
     net.run(Millis(600_000));
     assert!(!net.delivered.contains_key("NEEDJOBS"), "nobody here is old");
-    assert!(net.delivered.get("MATCH").is_none_or(|count| *count < 50), "{:?}", net.delivered);
+    assert!(net.delivered["WANTJOBS"] <= 61, "{:?}", net.delivered);
 }
 
 #[test]

@@ -283,7 +283,7 @@ fn an_idle_node_takes_its_share_from_a_busy_one() {
 }
 
 #[test]
-fn the_offers_of_limited_queues_outlast_the_directory() {
+fn a_poll_finds_the_limited_jobs_that_have_waited_long_at_another_node() {
     let mut net = cluster(3, "rate 1/h");
     fill(&mut net, 12, 1, &[0]);
     net.run(Millis(200_000));

@@ -61,13 +61,15 @@ fn no_job_goes_to_a_node_that_does_not_know_the_sender_yet() {
 #[test]
 fn a_poll_is_answered_when_nobody_has_a_job() {
     let mut net = Net::cluster(10);
+    net.run(Millis(1000));
+    let before = matching(&net).0;
     for queues in ["q", "q1 q2 q3"] {
         let begin = net.now;
         assert!(net.call(4, &format!("GETJOB NOHANG FROM {queues}")).ends_with("-1"));
         assert!(net.now.since(begin) <= Millis(6), "{:?}", net.now.since(begin));
     }
     net.run(Millis(1000));
-    assert!(matching(&net).0 <= 8, "a request and an answer per queue: {:?}", matching(&net));
+    assert_eq!(matching(&net).0 - before, 2 * 9 * 2, "a request and an answer per poll and peer");
 }
 
 #[test]
@@ -117,8 +119,7 @@ fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
 }
 
 #[test]
-fn a_lost_queue_coordinator_is_replaced_at_once() {
-    // One of them is that of the queue, or one of those where job and worker are.
+fn the_loss_of_a_third_node_delays_no_job() {
     for gone in 2..6 {
         let mut net = Net::cluster(6);
         let client = net.send(1, "GETJOB FROM q");
@@ -135,7 +136,7 @@ fn a_lost_queue_coordinator_is_replaced_at_once() {
 
 /// Job and worker can reach each other, but each of them another half of the others.
 #[test]
-fn jobs_reach_workers_when_nodes_disagree_on_the_coordinator() {
+fn jobs_reach_workers_when_their_nodes_reach_different_others() {
     for half in sample(vec![[2, 3], [4, 5], [2, 5]]) {
         let mut net = Net::cluster(6);
         for other in 2..6 {
@@ -227,7 +228,7 @@ fn a_poll_gets_a_job_whose_copy_its_node_has_lost() {
 }
 
 #[test]
-fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
+fn other_nodes_learn_the_workers_of_a_rejoined_node_at_once() {
     let mut net = Net::cluster(3);
     let seeker = net.nodes[1].engine.me();
     net.forget(0, seeker);
@@ -241,7 +242,7 @@ fn a_coordinator_learns_the_workers_of_a_rejoined_node_at_once() {
     }
 }
 
-/// The coordinator still lists the workers of a node that has left or died, and must not call jobs for them.
+/// The watches of a node that has left or died are still in force.
 #[test]
 fn workers_of_a_node_that_is_gone_do_not_hold_up_other_workers() {
     for dies in [false, true] {

@@ -19,8 +19,6 @@ const FETCHES: [&str; 7] = [
 const QUEUES: usize = 15;
 /// Within this time, all nodes notice a partial partition or its end.
 const NOTICE_TIME: Millis = Millis(5000);
-/// A worker polls up to 50 times a second, and a poll of the coordinator has one answer.
-const MAX_COST_OF_POLLS: usize = 2 * 50 * QUEUES;
 
 fn cut_between(net: &mut Net, left: &[NodeNumber], right: &[NodeNumber]) {
     for (one, other) in pairs(left, right) {
@@ -113,50 +111,6 @@ fn idle_workers_get_new_jobs_long_after_a_node_has_failed_for_the_majority() {
         add_to_each_queue(&mut net, producer);
         assert_all_delivered(&mut net, &mut crew, QUEUES);
     });
-}
-
-/// Returns the routing messages that polls of empty queues cause in a second.
-fn cost_of_polls(net: &mut Net, crew: &mut Crew) -> usize {
-    net.delivered.clear();
-    crew.run(net, Millis(1000));
-    net.delivered.get("MATCH").copied().unwrap_or(0)
-}
-
-#[test]
-fn polls_ask_only_the_coordinator_unless_a_link_is_broken() {
-    each(["healed", "crash", "freeze", "two sides"], |fault| {
-        let mut net = cluster(5);
-        let mut crew = workers(4, "GETJOB NOHANG FROM #");
-        assert!(cost_of_polls(&mut net, &mut crew) <= MAX_COST_OF_POLLS);
-        crew.dismiss(&mut net);
-        match fault {
-            "crash" => net.kill(0),
-            "freeze" => net.freeze(0),
-            "two sides" => cut_between(&mut net, &[0, 1], &[2, 3, 4]),
-            _ => {
-                cut_between(&mut net, &[0], &[1]);
-                net.run(Millis(20_000));
-                net.heal();
-                net.run(Millis(10_000));
-            }
-        }
-        for _ in 0..5 {
-            net.run(NOTICE_TIME);
-            let mut crew = workers(4, "GETJOB NOHANG FROM #");
-            assert!(cost_of_polls(&mut net, &mut crew) <= MAX_COST_OF_POLLS);
-            crew.dismiss(&mut net);
-        }
-    });
-}
-
-/// A heartbeat names only ten failed members.
-#[test]
-fn many_failed_nodes_are_no_partial_partition() {
-    let mut net = cluster(29);
-    (5..19).for_each(|place| net.kill(place));
-    net.run(Millis(40_000));
-    let mut crew = workers(4, "GETJOB NOHANG FROM #");
-    assert!(cost_of_polls(&mut net, &mut crew) <= MAX_COST_OF_POLLS);
 }
 
 #[test]

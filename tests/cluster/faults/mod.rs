@@ -7,5 +7,5 @@ mod interruptions;
 mod mild_faults;
 pub mod networks;
 mod reclaiming;
-mod stalled_coordinators;
+mod stalled_peers;
 mod throttling;

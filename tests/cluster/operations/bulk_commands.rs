@@ -52,6 +52,7 @@ fn listed_jobs_are_handled_on_all_nodes_if_they_are_in_the_state() {
     let command = format!("CANCEL IN q STATE delayed IDS {},{}", ids.join(","), ids[0]);
     assert_eq!(net.call(1, &command), ":3");
     assert_eq!(net.call(1, "ENQUEUE IN q STATE delayed"), ":3", "the jobs that were not listed");
+    net.run(Millis(100));
     net.turn_rc1(2, true);
     net.run(Millis(3000));
     assert!(net.call(1, &command).starts_with('-'), "an RC1 member would skip its jobs");

@@ -69,8 +69,10 @@ fn a_late_transfer_neither_revives_nor_loses_its_job() {
         let job = net.add_job(0, "ADDJOB q x 0 REPLICATE 2");
         net.set_short_of_memory(2, false);
         net.run(Millis(2000));
-        net.buffer(0, 2);
         let worker = net.send(2, "GETJOB FROM q");
+        // The worker's node has the report by then, and has sent its pull.
+        net.run(Millis(2));
+        net.buffer(0, 2);
         net.run(Millis(500));
         assert_eq!(net.states(&job), ["active", "active", "-"], "the transfer is under way");
         if is_acknowledged {

@@ -37,10 +37,8 @@ pub fn main(args: &[String]) -> ExitCode {
 fn replay(seed: u64, trace_from: Option<u64>) -> bool {
     let comparison = compare(Workload::draw(seed), trace_from);
     print!("{}{}", comparison.workload, comparison.table());
-    let Record { messages, moves, gained_replicas, longest_fetch: (longest, _), .. } = comparison.cluster;
-    println!(
-        "{messages} messages, {moves} moves, {gained_replicas} gained replicas, longest fetch {longest} µs"
-    );
+    let Record { messages, moves, gained_replicas, .. } = comparison.cluster;
+    println!("{messages} messages, {moves} moves, {gained_replicas} gained replicas");
     let violations = comparison.violations();
     violations.iter().for_each(|violation| println!("{}: {}", violation.kind, violation.text));
     violations.is_empty()

@@ -15,6 +15,7 @@ use super::plan::{Claim, Plan};
 use super::rules::{self, Outlook};
 use super::{Fetch, Sources};
 use crate::engine::api::Effects;
+use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::note_worker_left;
 use crate::engine::delivery::routing::Peers;
@@ -75,6 +76,9 @@ pub(super) struct Request {
     /// Say that a worker acknowledges a job of a queue with `in-flight 1`, and fetches again at once. An earlier
     /// refusal must not send it to another queue, because its acknowledgement has just freed the permit.
     finished_permits: u64,
+    /// The total of requested permits, and the token of the last motion. The claim waits for no later request.
+    requested_permits: u64,
+    last_motion: u64,
 }
 
 /// The answers that a claim still lacks.
@@ -103,9 +107,11 @@ impl Delivery {
         let awaited = self.request_round(local, fetch, (sources, queues), &mut plan, out);
         self.asking.plan = plan;
         let Some(awaited) = awaited else { return false };
-        let (rounds, until) =
-            (fetch.rounds.saturating_add(1), local.store.now + local.nodes.answer_timeout());
-        let key = self.suspend(local, Fetch { rounds, ..*fetch }, sources, until);
+        let is_new_round = !(std::mem::take(&mut fetch.was_blocked) && awaited.requests().is_empty());
+        fetch.rounds = fetch.rounds.saturating_add(is_new_round.into());
+        fetch.has_claimed |= !awaited.requests().is_empty();
+        let until = local.store.now + local.nodes.answer_timeout();
+        let key = self.suspend(local, *fetch, sources, until);
         self.asking.askers.insert(key, awaited);
         true
     }
@@ -144,6 +150,10 @@ impl Delivery {
         loop {
             self.plan(local, fetch, (sources, queues), &mut peers, plan);
             if plan.claims.is_empty() {
+                if fetch.wait == Wait::Moment && self.routing.has_pulled_from_late_node() {
+                    // Those jobs come before the answer to this request.
+                    fetch.first_request = Some(self.routing.request_answers());
+                }
                 return None;
             }
             let reports =
@@ -187,6 +197,7 @@ impl Delivery {
             let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
             let lacks_permit = queue.limiter().is_some_and(|limiter| limiter.permits() == 0);
+            let requested_permits = queue.limiter().map_or(0, Limiter::requested);
             let goes_on = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
             if goes_on && queue.has_groups() && queue.voted_count() < queue.claimed() {
                 // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
@@ -195,7 +206,13 @@ impl Delivery {
             }
             let pulled =
                 goes_on.then(|| self.routing.pull_for(local, (queue_id, claim.jobs), &mut unfilled, peers));
-            Request { claim, pulled: pulled.flatten(), finished_permits }
+            Request {
+                claim,
+                pulled: pulled.flatten(),
+                finished_permits,
+                requested_permits,
+                last_motion: self.grouping.last_motion(),
+            }
         };
         plan.claims.iter().map(request).collect()
     }
@@ -215,10 +232,14 @@ impl Delivery {
         let may_vote = self.asking.skips_votes_until <= local.store.now;
         Lacks {
             jobs: request.pulled.is_some_and(|pulled| pulled.is_awaited(queue, jobs)),
-            vote: may_vote && queue.open_votes() > 0 && queue.voted_count() < jobs,
-            permit: queue
-                .limiter()
-                .is_some_and(|limiter| limiter.permits() < jobs.min(queue.obtainable_count())),
+            vote: may_vote
+                && queue.open_votes() > 0
+                && queue.voted_count() < jobs
+                && self.grouping.awaits_ballots(local, request.last_motion),
+            permit: queue.limiter().is_some_and(|limiter| {
+                limiter.permits() < jobs.min(queue.obtainable_count())
+                    && limiter.received() < request.requested_permits
+            }),
         }
     }
 

@@ -84,11 +84,14 @@ impl Delivery {
         out: &mut Effects,
     ) -> Result<(), Refusal> {
         let (mut lines, reservation) = reserve_lines(&mut local.store, sources())?;
+        let rounds = fetch.rounds.saturating_add(fetch.first_request.is_none().into());
         // NOHANG waits only until the other nodes have reported what they have now.
         let request = (fetch.wait == Wait::Moment)
             .then(|| fetch.first_request.unwrap_or_else(|| self.routing.request_answers()));
         (fetch.wanted, fetch.is_answered, fetch.first_request) = (fetch.count, false, request);
-        fetch.rounds = if request.is_some() { fetch.rounds + 1 } else { 0 };
+        (fetch.rounds, fetch.has_claimed) =
+            if request.is_some() { (rounds, fetch.has_claimed) } else { (0, false) };
+        fetch.was_blocked = request.is_some();
         let store = &mut local.store;
         let key = self.waiters.insert(|key| {
             lines.retain(|queue_id| store.queues.open(*queue_id, store.now).line.join(key));
@@ -107,6 +110,10 @@ impl Delivery {
         }
         if !local.nodes.is_alone() {
             self.watch_for_blocked(local, key.slot, out);
+            if request.is_none() && self.routing.request_in_outbox().is_some() {
+                let fetch = self.waiters.fetch_mut(key.slot);
+                (fetch.rounds, fetch.was_blocked) = (1, true);
+            }
         }
         Ok(())
     }
@@ -371,8 +378,10 @@ fn share_of_blocked(store: &Store, queue_id: QueueId) -> u64 {
             || queue.traffic.as_ref().is_some_and(|traffic| traffic.is_importing(store.now))
     };
     let Some(queue) = store.queues.queue(queue_id).filter(is_remote) else { return 1 };
-    let clients = store.queues.blocked(queue_id, queue, &store.jobs).max(1);
-    queue.obtainable_count().saturating_sub(queue.claimed()).div_ceil(clients).max(1).into()
+    match store.queues.blocked(queue_id, queue, &store.jobs) {
+        ..=1 => u64::MAX,
+        clients => queue.obtainable_count().saturating_sub(queue.claimed()).div_ceil(clients).max(1).into(),
+    }
 }
 
 /// Whether a source has a job whose permit another node may grant at once.

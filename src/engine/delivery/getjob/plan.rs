@@ -5,7 +5,7 @@
 //! trip covers all queues, however many refuse.
 
 use super::rules::{self, Facts, Outlook, Permits};
-use super::{Fetch, Sources};
+use super::{Fetch, MAX_ROUNDS, Sources};
 use crate::engine::api::request::Source;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::routing::Peers;
@@ -40,6 +40,8 @@ pub(super) struct Plan {
     pub(super) sources: usize,
     /// How many of the wanted jobs no claim covers.
     pub(super) unfilled: u32,
+    /// How many more queues are doubtful if nothing is known of their permits.
+    doubts_left: usize,
     jobs: Vec<u32>,
 }
 
@@ -61,16 +63,18 @@ impl Delivery {
         peers: &mut Peers,
         plan: &mut Plan,
     ) {
-        let (count, is_retry) = (fetch.wanted.min(MAX_CLAIMED_JOBS) as u32, fetch.rounds > 0);
+        let count = fetch.wanted.min(MAX_CLAIMED_JOBS) as u32;
+        plan.doubts_left = rules::doubts(fetch.has_claimed, fetch.rounds + 1 >= MAX_ROUNDS);
         let mut tally = Tally::default();
         plan.claims.clear();
         for (at, (source, queue_id)) in sources().zip(queues).enumerate() {
             let first = plan.claims.len();
             plan.sources = at + 1;
             if let Some(prefix) = source.prefix() {
-                self.plan_pattern(local, (prefix, at), (count, is_retry), peers, &mut plan.claims);
+                self.plan_pattern(local, (prefix, at), count, peers, plan);
             } else if let (Source::Queue(_), Some(queue_id)) = (source, queue_id) {
-                plan.claims.extend(self.claim_on(local, (*queue_id, at), is_retry, peers));
+                let claim = self.claim_on(local, (*queue_id, at), &mut plan.doubts_left, peers);
+                plan.claims.extend(claim);
             }
             let claims = &mut plan.claims[first..];
             claims.iter_mut().for_each(|claim| claim.is_fallback |= tally.claimed >= count);
@@ -88,9 +92,9 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         (prefix, source): (&[u8], usize),
-        (count, is_retry): (u32, bool),
+        count: u32,
         peers: &mut Peers,
-        claims: &mut Vec<Claim>,
+        plan: &mut Plan,
     ) {
         let (mut tally, mut position, mut late) = (Tally::default(), None, 0);
         while tally.sure < count
@@ -99,8 +103,8 @@ impl Delivery {
                 local.store.queues.next_by_age(prefix, position, &local.store.jobs)
         {
             position = Some(next);
-            if let Some(claim) = self.claim_on(local, (queue_id, source), is_retry, peers) {
-                claims.push(Claim { is_fallback: tally.claimed >= count, ..claim });
+            if let Some(claim) = self.claim_on(local, (queue_id, source), &mut plan.doubts_left, peers) {
+                plan.claims.push(Claim { is_fallback: tally.claimed >= count, ..claim });
                 tally =
                     Tally { claimed: tally.claimed + 1, sure: tally.sure + u32::from(!claim.is_doubtful) };
             } else if peers.has_late_supplier(local, queue_id) {
@@ -117,17 +121,18 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         (queue_id, source): (QueueId, usize),
-        is_retry: bool,
+        doubts_left: &mut usize,
         peers: &mut Peers,
     ) -> Option<Claim> {
         self.routing.review_suppliers(local, queue_id, peers);
         let queue = local.store.queues.queue(queue_id)?;
         let (jobs, is_doubtful) =
-            match rules::outlook(self.facts_of(local, (queue_id, queue), *peers), is_retry) {
+            match rules::outlook(self.facts_of(local, (queue_id, queue), *peers), *doubts_left > 0) {
                 Outlook::Nothing => return None,
                 Outlook::Jobs(jobs) => (jobs, false),
                 Outlook::Doubtful(jobs) => (jobs, true),
             };
+        *doubts_left = doubts_left.saturating_sub(is_doubtful.into());
         Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, source })
     }
 
@@ -137,12 +142,19 @@ impl Delivery {
         (queue_id, queue): (QueueId, &Queue),
         peers: Peers,
     ) -> Facts {
-        let now = local.store.now;
+        let (now, leases) = (local.store.now, local.store.queues.in_flight(queue_id));
         let can_vote = !queue.has_groups() || self.may_await_votes(local, peers);
-        let permits = queue.limiter().map(|limiter| Permits {
-            held: limiter.permits(),
-            possible: limiter.likely_permits(now),
-            prospect: (local.coordinator(queue_id) != Some(local.nodes.me())).then(|| limiter.prospect(now)),
+        let permits = queue.limiter().map(|limiter| {
+            // A queue without room is still asked once, since only the refusal parks it. The earlier claims may be refused
+            // because they have asked before a permit was freed.
+            let room = limiter.room(leases).max(limiter.permits()).max(1);
+            let room = room.saturating_add(if limiter.has_just_freed(now) { queue.claimed() } else { 0 });
+            Permits {
+                held: limiter.permits(),
+                possible: limiter.likely_permits(now).min(room),
+                prospect: (local.coordinator(queue_id) != Some(local.nodes.me()))
+                    .then(|| limiter.prospect(leases, now)),
+            }
         });
         Facts {
             local: (if can_vote { queue.candidate_count() } else { queue.voted_count() })

@@ -44,14 +44,24 @@ pub(super) fn unclaimed(facts: Facts) -> u32 {
     facts.local.saturating_add(facts.remote).min(possible).saturating_sub(facts.claimed)
 }
 
-/// Decides what a fetch can expect of a queue. `is_retry` says that it has asked before, and so has fewer rounds left.
-pub(super) fn outlook(facts: Facts, is_retry: bool) -> Outlook {
+/// Returns how many queues a fetch doubts although nothing is known of their permits. At first it hopes for the best, since
+/// every needless permit must be returned. After a refusal it doubts a few, and in its last round all.
+pub(super) fn doubts(was_refused: bool, is_last_round: bool) -> usize {
+    match (was_refused, is_last_round) {
+        (false, _) => 0,
+        (true, false) => 3,
+        (true, true) => usize::MAX,
+    }
+}
+
+/// Decides what a fetch can expect of a queue.
+pub(super) fn outlook(facts: Facts, doubts_unknown: bool) -> Outlook {
     let lacks_permit =
         facts.permits.filter(|permits| permits.held <= facts.claimed && facts.deliverable == 0);
     match (unclaimed(facts).max(facts.deliverable), lacks_permit.and_then(|permits| permits.prospect)) {
         (0, _) => Outlook::Nothing,
         (jobs, Some(Prospect::Contested)) => Outlook::Doubtful(jobs),
-        (jobs, Some(Prospect::Unknown)) if is_retry => Outlook::Doubtful(jobs),
+        (jobs, Some(Prospect::Unknown)) if doubts_unknown => Outlook::Doubtful(jobs),
         (jobs, _) => Outlook::Jobs(jobs),
     }
 }
@@ -86,7 +96,7 @@ mod tests {
             permits: Some(Permits { held, possible, prospect }),
             ..plain(0, 9, 0)
         };
-        // The facts, and the outlook in the first round and in a later one.
+        // The facts, and the outlook without and with doubts.
         let table = [
             (plain(0, 0, 0), Nothing, Nothing),
             (plain(2, 3, 1), Jobs(4), Jobs(4)),

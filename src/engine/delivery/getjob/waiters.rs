@@ -71,6 +71,10 @@ impl Waiters {
         self.slots.get(slot as usize)?.waiter.as_ref()
     }
 
+    pub(super) fn fetch_mut(&mut self, slot: u32) -> &mut Fetch {
+        &mut self.slots[slot as usize].waiter.as_mut().expect("the client waits").fetch
+    }
+
     /// Whether the client with this key still waits.
     pub(super) fn is_live(&self, key: WaiterKey) -> bool {
         let slot = &self.slots[key.slot as usize];

@@ -35,6 +35,8 @@ mod vote_table;
 mod voter;
 mod votes;
 
+use std::collections::BTreeMap;
+
 use super::Delivery;
 use crate::bus::GroupWord;
 use crate::engine::api::Effects;
@@ -52,11 +54,27 @@ pub(crate) struct Grouping {
     votes: vote_table::VoteTable,
     blocked: voter::BlockedVotes,
     lease_checks: voter::LeaseChecks,
+    /// The token of the last motion that was sent, and of the last ballot of each voter.
+    last_motion: u64,
+    last_ballots: BTreeMap<NodeIndex, u64>,
 }
 
 impl Grouping {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         self.votes.next_deadline().into_iter().chain(self.lease_checks.first().map(|(at, _)| *at)).min()
+    }
+
+    pub(super) fn last_motion(&self) -> u64 {
+        self.last_motion
+    }
+
+    /// Whether a voter has yet to answer the motion with this token. Each answers in the order of the motions.
+    pub(super) fn awaits_ballots(&self, local: &Local, token: u64) -> bool {
+        local
+            .nodes
+            .voters()
+            .iter()
+            .any(|voter| self.last_ballots.get(&voter).is_none_or(|last| *last < token))
     }
 
     /// Lifts the rate limit on the next retry of each blocked vote, because an ASKAGAIN may have been lost.
@@ -107,7 +125,10 @@ impl Delivery {
                 let ballot = self.vote_on(local, sender, &motion, out);
                 quorum::send_group_message(local, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
             }
-            GroupWord::Turn(ballot) => self.count_ballot(local, sender, ballot, out),
+            GroupWord::Turn(ballot) => {
+                self.grouping.last_ballots.insert(sender, ballot.token);
+                self.count_ballot(local, sender, ballot, out)
+            }
             GroupWord::AskAgain { token } => self.drop_vote(&mut local.store, token),
         }
     }

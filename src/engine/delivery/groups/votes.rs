@@ -145,6 +145,7 @@ impl Delivery {
         let own_ballot = self.vote_on(local, NodeIndex::MYSELF, &motion, out);
         self.count_ballot(local, NodeIndex::MYSELF, own_ballot, out);
         if as_head(&local.store, index).is_some_and(|head| !matches!(head.stage, Stage::Refused(_))) {
+            self.grouping.last_motion = token;
             send_motion(local, motion, out);
         }
     }
@@ -162,7 +163,8 @@ impl Delivery {
         local.nodes.note_answer(voter);
         let Some((mut vote, head)) = self.take_vote(&mut local.store, token) else { return };
         if head.stage != Stage::Asked(token) {
-            // The vote is already granted or refused. Put it back unchanged.
+            // The vote is already granted or refused. Put it back unchanged. A fetch may have waited for this ballot.
+            local.store.signal(head.entry.group.queue);
             let due = vote.due;
             return self.keep_vote(local, token, vote, due);
         }

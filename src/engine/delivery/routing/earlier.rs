@@ -121,7 +121,7 @@ impl Delivery {
                 };
                 let is_known = |name: &[u8]| {
                     local.store.queues.find_queue(name).is_some_and(|(_, queue)| {
-                        queue.suppliers().iter().any(|it| it.node == sender && it.supply.jobs > 0)
+                        queue.suppliers().iter().any(|it| it.node == sender && it.supply.ready_jobs() > 0)
                     })
                 };
                 let rows = names
@@ -174,7 +174,7 @@ impl Delivery {
 
     /// Offers a queue's jobs to its coordinator, unless the last offer still stands.
     pub(super) fn offer_to_coordinator(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let (jobs, now) = (supply_of(local, queue_id).jobs, local.store.now);
+        let (jobs, now) = (supply_of(local, queue_id).ready_jobs(), local.store.now);
         let Some(coordinator) = local.coordinator(queue_id).filter(|_| jobs > 0) else { return };
         let due = &mut watchers_mut(&mut local.store, queue_id).coordinator_offer_due;
         let is_due = *due <= now;

@@ -118,6 +118,11 @@ impl Routing {
         self.outbox.is_for_all.then(|| self.outbox.next_request_id())
     }
 
+    /// Whether this step has sent a pull to a late node, for which no claim waits.
+    pub(in crate::engine::delivery) fn has_pulled_from_late_node(&self) -> bool {
+        !self.outbox.to_answer.is_empty()
+    }
+
     /// Whether a prompt peer has yet to answer a request to all peers.
     pub(in crate::engine::delivery) fn awaits_prompt_peers(&self, local: &Local, request_id: u64) -> bool {
         self.awaits(local, self.peers(local).prompt, request_id)
@@ -144,7 +149,7 @@ impl Routing {
     pub(super) fn announce_loss(&mut self, local: &mut Local, nodes: NodeSet, out: &mut Effects) {
         self.send(
             local,
-            nodes,
+            nodes.intersection(self.reporting.watchers),
             &Message::HaveJobs { request_id: 0, follows_loss: true, rows: Vec::new() },
             out,
         );
@@ -196,7 +201,8 @@ impl Routing {
     }
 
     fn send_requests(&mut self, local: &mut Local, out: &mut Effects) {
-        let (peers, outbox) = (local.coordinators.peers(), &mut self.outbox);
+        let (peers, outbox) =
+            (local.coordinators.peers().intersection(local.nodes.request_recipients()), &mut self.outbox);
         let (watches, mut requests) =
             (std::mem::take(&mut outbox.watches), std::mem::take(&mut outbox.requests));
         let mut to_answer = std::mem::take(&mut outbox.to_answer);

@@ -9,6 +9,7 @@ use crate::bus::routing::{Availability, Pull, Request, Want};
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::limiter::Prospect;
 use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME};
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
@@ -17,6 +18,8 @@ use crate::types::{NodeIndex, NodeSet};
 /// The most jobs of one queue that are prefetched, and the most queues of a pattern.
 const MAX_PREFETCHED_JOBS: u32 = 1000;
 const MAX_PREFETCHED_QUEUES: u32 = 32;
+/// Prefetched jobs take at most this fraction of a `max-length`.
+const PREFETCH_DIVISOR: u32 = 10;
 /// How many jobs are pulled from a late node. They must last until its next answer.
 const JOBS_FROM_LATE_NODE: u32 = 16;
 
@@ -76,7 +79,7 @@ impl Routing {
         };
         let node = suppliers_among(queue, peers.idle_late).find(is_wanted).map(|supplier| supplier.node);
         if let Some(node) = node {
-            let extra = if may_prefetch(&local.store, queue) { JOBS_FROM_LATE_NODE - 1 } else { 0 };
+            let extra = max_prefetch(&local.store, queue).min(JOBS_FROM_LATE_NODE - 1);
             self.pull(&mut local.store, queue_id, node, Pull { needed: 1, extra, ..Pull::default() }, *peers);
             local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.settle(node, 1 + extra);
             self.outbox.expect_answer(node);
@@ -108,11 +111,7 @@ impl Routing {
         let store = &mut local.store;
         let queue = store.queues.queue(queue_id)?;
         let (claimed, here, incoming) = (queue.claimed(), queue.candidate_count(), queue.incoming());
-        let ahead = if may_prefetch(store, queue) {
-            peers.jobs_ahead(queue, store.now).min(MAX_PREFETCHED_JOBS)
-        } else {
-            0
-        };
+        let ahead = peers.jobs_ahead(queue, store.now).min(max_prefetch(store, queue));
         let mut extra = if incoming == 0 { ahead } else { 0 };
         let takes_any = here < claimed;
         if takes_any {
@@ -149,9 +148,9 @@ impl Routing {
         let is_last = queue
             .suppliers()
             .iter()
-            .any(|supplier| supplier.node == node && supplier.supply.jobs == pull.jobs());
+            .any(|supplier| supplier.node == node && supplier.supply.jobs == pull.likely_jobs());
         let (counts, traffic) = ((queue.acknowledged(), queue.jobs_out()), queue.traffic_mut(now));
-        traffic.suppliers.note_pull(node, pull.jobs(), counts, now);
+        traffic.suppliers.note_pull(node, pull, counts, now);
         if pull.extra > 0 {
             traffic.watchers.keeps_until = now + peers.pull_period;
         }
@@ -161,7 +160,7 @@ impl Routing {
 }
 
 impl Delivery {
-    /// Pulls a job for each of the next queues of a pattern that has none here, if its workers are quick.
+    /// Pulls the jobs of a pattern's next queues that have none here, if its workers are quick.
     pub(in crate::engine::delivery) fn prefetch_by_pattern(
         &mut self,
         local: &mut Local,
@@ -169,34 +168,39 @@ impl Delivery {
         peers: Peers,
     ) {
         let store = &mut local.store;
-        let ahead =
-            self.patterns.get(prefix).taken.within(peers.pull_period, store.now).min(MAX_PREFETCHED_QUEUES);
+        let mut ahead = self.patterns.get(prefix).taken.within(peers.pull_period, store.now);
+        let considered = ahead.min(MAX_PREFETCHED_QUEUES) as usize;
         let is_remote = |queue_id: &QueueId| {
             store.queues.queue(*queue_id).is_some_and(|queue| {
                 queue.is_empty()
                     && queue.incoming() == 0
-                    && queue.limiter().is_none()
-                    && may_prefetch(store, queue)
+                    && queue
+                        .limiter()
+                        .is_none_or(|limiter| limiter.prospect(0, store.now) != Prospect::Contested)
+                    && !store.is_short_of_memory()
             })
         };
-        for queue_id in Vec::from_iter(store.queues.with_jobs(prefix).take(ahead as usize).filter(is_remote))
-        {
-            if let Some(supplier) = best_supplier(store, queue_id, peers) {
-                self.routing.pull(
-                    store,
-                    queue_id,
-                    supplier.node,
-                    Pull { extra: 1, ..Pull::default() },
-                    peers,
-                );
-            }
+        for queue_id in Vec::from_iter(store.queues.with_jobs(prefix).take(considered).filter(is_remote)) {
+            let Some(supplier) = best_supplier(store, queue_id, peers).filter(|_| ahead > 0) else {
+                continue;
+            };
+            let queue = store.queues.queue(queue_id).expect("it has a supplier");
+            let extra = supplier.supply.jobs.min(ahead).min(max_prefetch(store, queue)).max(1);
+            ahead -= extra;
+            self.routing.pull(store, queue_id, supplier.node, Pull { extra, ..Pull::default() }, peers);
         }
     }
 }
 
-/// Whether this node may import jobs that no worker waits for. They are never refused, so they could overfill the queue.
-fn may_prefetch(store: &Store, queue: &Queue) -> bool {
-    !queue.policy().has_length_limit() && !store.is_short_of_memory()
+/// Returns how many jobs this node may import that no worker waits for. They are never refused, and must leave a queue with a
+/// length limit room for its producers.
+fn max_prefetch(store: &Store, queue: &Queue) -> u32 {
+    match queue.policy() {
+        _ if store.is_short_of_memory() => 0,
+        policy if policy.max_bytes.0 > 0 => 0,
+        policy if policy.max_length > 0 => (policy.max_length / PREFETCH_DIVISOR).min(MAX_PREFETCHED_JOBS),
+        _ => MAX_PREFETCHED_JOBS,
+    }
 }
 
 /// Returns the prompt node that has the next job of a queue.

@@ -34,6 +34,8 @@ pub(super) struct Reporting {
     unreported: BTreeSet<QueueId>,
     /// The watched prefixes whose queues do not fit into one message.
     listings: VecDeque<Listing>,
+    /// The nodes that have ever watched a queue here.
+    pub(super) watchers: NodeSet,
     /// The nodes without an idle worker, and the node that got the last offer.
     busy: NodeSet,
     last_offer: Option<NodeIndex>,
@@ -58,6 +60,7 @@ impl Reporting {
 
     pub(super) fn forget_node(&mut self, node: NodeIndex) {
         self.busy.remove(node);
+        self.watchers.remove(node);
         self.listings.retain(|listing| listing.node != node);
     }
 
@@ -121,7 +124,7 @@ impl Routing {
     fn offer(&mut self, local: &mut Local, queue_id: QueueId, supply: Supply, uninformed: NodeSet) {
         let mut candidates =
             uninformed.without(self.reporting.busy).without(local.coordinators.earlier_peers());
-        while watchers_mut(&mut local.store, queue_id).offered_to.len() < supply.jobs {
+        while watchers_mut(&mut local.store, queue_id).offered_to.len() < supply.ready_jobs() {
             let next = candidates.iter().find(|node| Some(*node) > self.reporting.last_offer);
             let Some(node) = next.or(candidates.iter().next()) else { return };
             candidates.remove(node);
@@ -166,6 +169,10 @@ impl Delivery {
             return;
         }
         let are_ages_due = watchers.ages_due.take_if(|at| *at <= now).is_some();
+        let since_ages = now.since(watchers.ages_reported_at);
+        if are_ages_due {
+            watchers.ages_reported_at = now;
+        }
         let Timing { report_at, may_offer, is_idle } = timing_of(local, queue_id);
         let (supply, mut waiting, mut uninformed) = (supply_of(local, queue_id), false, NodeSet::EMPTY);
         let promised =
@@ -175,13 +182,13 @@ impl Delivery {
             let (told, supply) =
                 (watchers.told(node), if nodes.contains(node) { supply } else { Supply::default() });
             uninformed.set(node, nodes.contains(node) && told.availability != Availability::Ready);
-            match rules::urgency(told, supply, is_idle) {
+            match rules::urgency(told, supply, is_idle, since_ages) {
                 Urgency::Never => continue,
                 // The node may be about to pull the promised job.
                 Urgency::Now if promised.is_some() && watchers.offered_to.contains(node) => continue,
                 Urgency::Soon if now < report_at && !at_once.contains(node) => waiting = true,
                 Urgency::Later if !are_ages_due => {
-                    _ = watchers.ages_due.get_or_insert(rules::next_age_report(now))
+                    watchers.ages_due = Some(UnixMillis((now.0 + 1).next_multiple_of(rules::AGE_INTERVAL.0)));
                 }
                 _ => {
                     uninformed.remove(node);
@@ -213,6 +220,7 @@ impl Delivery {
         rows: Vec<Request>,
         out: &mut Effects,
     ) {
+        self.routing.reporting.watchers.insert(sender);
         if request_id != 0 || rows.is_empty() {
             self.routing.reporting.busy.remove(sender);
         }

@@ -4,16 +4,16 @@ use std::cmp::Reverse;
 
 use crate::bus::MAX_JOBS;
 use crate::bus::routing::{Availability, Pull, Supply};
-use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME, Watch};
+use crate::engine::store::queue::suppliers::{MAX_LEAD, Supplier, WATCH_LIFETIME, Watch};
 use crate::engine::timeouts::ROUND_TRIP;
 use crate::types::{Ctime, Millis, UnixMillis};
 
-/// How far the jobs of two nodes that both have workers may differ in age, besides a tenth of their wait. Without that margin,
-/// nodes that work off one backlog side by side would keep exchanging jobs.
-const MAX_LEAD: Millis = Millis(500);
+/// [`MAX_LEAD`] grows by this fraction of a job's wait.
 const LEAD_DIVISOR: u64 = 10;
-/// The age of a queue changes with each job, so it is reported only this often, and for all queues at once.
-const AGE_INTERVAL: Millis = Millis(MAX_LEAD.0 / 2);
+/// The age of a queue changes with each job, so it is reported only this often, and for all queues at once. A change by less than
+/// this time is reported only if the last report is [`STALE_REPORT`] old.
+pub(super) const AGE_INTERVAL: Millis = Millis(MAX_LEAD.0 / 2);
+const STALE_REPORT: Millis = Millis(12 * AGE_INTERVAL.0);
 /// Where nodes take turns, a node with few jobs has its turn after at most so many local ones.
 const MAX_JOBS_PER_TURN: u32 = 8;
 
@@ -61,7 +61,7 @@ pub(super) enum Urgency {
 }
 
 /// Decides when a watcher that was `told` one supply is told another. `is_idle` says that no local worker takes the jobs.
-pub(super) fn urgency(told: Supply, supply: Supply, is_idle: bool) -> Urgency {
+pub(super) fn urgency(told: Supply, supply: Supply, is_idle: bool, since_ages: Millis) -> Urgency {
     let has_aged = |told: Ctime, now: Ctime| told.millis().0.abs_diff(now.millis().0) > AGE_INTERVAL.0;
     match (told.availability, supply.availability) {
         // A worker would wait for a pull in vain.
@@ -69,17 +69,14 @@ pub(super) fn urgency(told: Supply, supply: Supply, is_idle: bool) -> Urgency {
         // Otherwise each job of a group would wait for the head start.
         (Availability::Held, Availability::Ready) if is_idle => Urgency::Now,
         (before, after) if after > before => Urgency::Soon,
-        (_, Availability::NoJobs | Availability::Held) => Urgency::Never,
+        _ if supply.jobs == 0 => Urgency::Never,
         _ if supply.priority != told.priority || supply.jobs / 2 >= told.jobs => Urgency::Soon,
         _ if has_aged(told.oldest, supply.oldest) || has_aged(told.next_created, supply.next_created) => {
             Urgency::Later
         }
+        _ if told.oldest != supply.oldest && since_ages >= STALE_REPORT => Urgency::Later,
         _ => Urgency::Never,
     }
-}
-
-pub(super) fn next_age_report(now: UnixMillis) -> UnixMillis {
-    UnixMillis((now.0 + 1).next_multiple_of(AGE_INTERVAL.0))
 }
 
 /// The next local job of a queue, as compared with that of a supplier.
@@ -117,7 +114,7 @@ pub(super) fn precedence(head: Head, supplier: &Supplier, now: UnixMillis) -> Pr
         && supplier.pulled_at_job.is_none_or(|at| at + u64::from(jobs_per_turn) <= head.jobs_out);
     match supply.availability {
         // Otherwise every fetch after an acknowledgement would wait for a pull in vain.
-        Availability::NoJobs | Availability::Held => Precedence::Later,
+        Availability::NoJobs | Availability::Held if supply.jobs == 0 => Precedence::Later,
         _ if head.is_outranked && supplier.yields_until <= now => Precedence::Priority,
         _ if supply.priority < head.priority && !head.has_aging => Precedence::Later,
         _ if head.goes_by_age && supply.next_created < created_before => {
@@ -152,4 +149,66 @@ pub(super) fn answer_size(pull: Pull, spare: u32, has_workers: bool) -> u32 {
 pub(super) fn rc1_transfer_size(requested: u32, available: usize) -> usize {
     let requested = requested.clamp(1, MAX_JOBS) as usize;
     if available >= 2 * requested { requested } else { (available / 2).max(1) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ready(jobs: u32, created: u64) -> Supply {
+        let created = Ctime::at(UnixMillis(created));
+        Supply {
+            availability: Availability::Ready,
+            jobs,
+            oldest: created,
+            next_created: created,
+            ..Supply::default()
+        }
+    }
+
+    #[test]
+    fn a_watcher_is_told_at_once_only_what_would_make_a_worker_wait() {
+        let (none, held) =
+            (Supply::default(), Supply { availability: Availability::Held, ..Supply::default() });
+        let told = ready(4, 1000);
+        // What was told, the supply, and the urgency beside local workers and after a recent report of ages.
+        let table = [
+            (told, none, Urgency::Now),
+            (told, held, Urgency::Now),
+            (none, told, Urgency::Soon),
+            (held, told, Urgency::Soon),
+            (held, held, Urgency::Never),
+            (told, Supply { priority: 1, ..told }, Urgency::Soon),
+            (told, ready(8, 1000), Urgency::Soon),
+            (told, ready(7, 1000), Urgency::Never),
+            (told, ready(4, 1251), Urgency::Later),
+            (told, ready(4, 1250), Urgency::Never),
+        ];
+        for (told, supply, expected) in table {
+            assert_eq!(urgency(told, supply, false, Millis(0)), expected, "{told:?} {supply:?}");
+        }
+        assert_eq!(urgency(held, told, true, Millis(0)), Urgency::Now);
+        assert_eq!(urgency(told, ready(4, 1001), false, STALE_REPORT), Urgency::Later);
+    }
+
+    #[test]
+    fn a_node_with_workers_keeps_half_of_the_jobs_that_nobody_waits_for() {
+        let pull = Pull { needed: 2, extra: 100, ..Pull::default() };
+        for (spare, with_workers, without) in [(0, 0, 0), (1, 1, 1), (3, 2, 3), (12, 7, 12), (500, 102, 102)]
+        {
+            assert_eq!(
+                (answer_size(pull, spare, true), answer_size(pull, spare, false)),
+                (with_workers, without)
+            );
+        }
+    }
+
+    #[test]
+    fn an_rc1_node_gets_at_most_half_of_the_jobs_but_at_least_one() {
+        for (requested, available, expected) in
+            [(0, 1, 1), (10, 1, 1), (10, 19, 9), (10, 20, 10), (999, 9999, 100)]
+        {
+            assert_eq!(rc1_transfer_size(requested, available), expected);
+        }
+    }
 }

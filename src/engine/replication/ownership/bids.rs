@@ -13,6 +13,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::super::{Replicator, handoff, rc1, repair};
+use super::merge::note_arrival;
 use super::reports::{live_job, report_back};
 use super::resume::{NewDue, Resume, WonJob, resume};
 use super::rules::{self, Answer, Rank, ReceivedBid};
@@ -22,7 +23,7 @@ use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::images::{ownership_of, report_of};
 use crate::engine::runtime::{Event, JobIndex};
-use crate::engine::store::{Phase, Store, Todo};
+use crate::engine::store::{Phase, Queue, Store, Todo};
 use crate::engine::timeouts::{BID_TIMEOUT, COMMAND_TIMEOUT, DELAY_AFTER_CONSENT, HAND_OFF_GRACE};
 use crate::types::extras::{FAN_OUT_DEFERRED, KEY, NO_FAN_OUT, TARGETS};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -370,8 +371,18 @@ impl Replicator {
         if counts.delivery {
             local.store.clear_progress(index);
         }
+        let job = &local.store.jobs[index];
+        let is_transfer = job.owner() == Some(NodeIndex::MYSELF) && job.step() == 0;
         local.store.assume_ownership(index, term, stage);
         local.store.announce(index, counts);
+        let job = &local.store.jobs[index];
+        // A transfer that needed a bid has arrived only now.
+        if is_transfer
+            && job.phase == Phase::Queued
+            && let Some(from) = local.store.queues.queue(job.queue).and_then(Queue::awaited_supplier)
+        {
+            note_arrival(&mut local.store, from, index);
+        }
         repair::check_replicas(local, index);
         if local.store.jobs.extras_at(index).get(KEY).is_some() {
             local.store.emit(Event::KeyedJobTakenOver(id));

@@ -141,11 +141,6 @@ impl Replicator {
                 if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
             Merge::Follow => {
                 follow(local, index, received);
-                if record.version.owner == me && record.version.step == 0 && record.stage == Stage::Waiting {
-                    // This transfer needs a bid first, but the queue's coordinator has already counted it against this
-                    // node's demand.
-                    note_arrival(&mut local.store, sender, index);
-                }
                 self.record_changed(local, sender, index);
             }
             Merge::Assume => {
@@ -242,7 +237,7 @@ fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
 }
 
 /// Reports to routing that a job has arrived from another node's queue.
-fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
+pub(super) fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) {
     let job = &store.jobs[index];
     store.emit(Event::JobArrived { queue: job.queue, from });
 }

@@ -19,7 +19,7 @@ pub(crate) const AHEAD_MILLIS: u64 = 100;
 const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
 const NANOS_PER_MS: u64 = 1_000_000;
 /// How long a permit must be free before refused nodes are notified. The worker that has freed it often asks for it at once.
-const NOTICE_DELAY: Millis = Millis(2);
+pub(super) const NOTICE_DELAY: Millis = Millis(2);
 /// The maximum number of permits that one request can ask for. A node asks again when it has received them.
 const MAX_WANTED: u32 = 10_000;
 /// No node receives this many permits in one round. A larger number is an error, and could overflow the counters.

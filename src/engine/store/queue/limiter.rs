@@ -4,7 +4,7 @@
 //! Messages can be lost, so requests and grants carry running totals. The totals count from the start of a *round*,
 //! which begins whenever the coordinator changes or may have lost its state.
 
-use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given};
+use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given, NOTICE_DELAY};
 use super::parking::{Action, Event, Parking};
 use crate::engine::api::Policy;
 use crate::engine::api::policy::values::Rate;
@@ -77,9 +77,11 @@ pub(crate) struct Limiter {
     used: u32,
     /// How many permits this node has received in the current round.
     received: u64,
-    /// Whether the coordinator has refused a permit since it last granted one at once.
+    /// Whether the coordinator has refused a permit since it last granted one.
     is_contested: bool,
     granted_at: UnixMillis,
+    /// When a job that counted against `in-flight` has last ended here.
+    freed_at: UnixMillis,
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
     parking: Parking,
@@ -97,7 +99,7 @@ pub(crate) struct Limiter {
 pub(crate) enum Prospect {
     Likely,
     Unknown,
-    /// Other nodes compete for the permits.
+    /// The limit was reached lately.
     Contested,
 }
 
@@ -192,9 +194,28 @@ impl Limiter {
         self.parking.is_parked()
     }
 
-    /// Returns what the last answers of the coordinator suggest about the next.
-    pub(crate) fn prospect(&self, now: UnixMillis) -> Prospect {
-        match self.is_contested {
+    /// Returns how many more jobs `in-flight` allows at most, beside the `leases` of this node.
+    pub(crate) fn room(&self, leases: u32) -> u32 {
+        self.limits.in_flight.map_or(u32::MAX, |limit| limit.saturating_sub(leases))
+    }
+
+    /// Whether a worker may be asking for the permit that it has just freed.
+    pub(crate) fn has_just_freed(&self, now: UnixMillis) -> bool {
+        now.since(self.freed_at) <= NOTICE_DELAY
+    }
+
+    /// How many permits this node has requested in the current round, and how many it has received.
+    pub(crate) fn requested(&self) -> u64 {
+        self.last_request.received.saturating_add(self.last_request.wanted.into())
+    }
+
+    pub(crate) fn received(&self) -> u64 {
+        self.received
+    }
+
+    /// Returns what the last answers of the coordinator, and the `leases` of this node, suggest about its next answer.
+    pub(crate) fn prospect(&self, leases: u32, now: UnixMillis) -> Prospect {
+        match self.is_contested || self.room(leases) == 0 {
             true => Prospect::Contested,
             false if now.since(self.granted_at) < ASK_AGAIN => Prospect::Likely,
             false => Prospect::Unknown,
@@ -262,9 +283,8 @@ impl Limiter {
 
     /// Returns how many requested permits have not come, unless the queue has a permit or rests.
     fn unmet_request(&self, now: UnixMillis) -> Option<u32> {
-        let total = self.last_request.received.saturating_add(self.last_request.wanted.into());
         (self.permits == 0 && self.rests_until(now).is_none())
-            .then_some(total.saturating_sub(self.received) as u32)
+            .then_some(self.requested().saturating_sub(self.received) as u32)
     }
 
     /// Parks a queue with `jobs` jobs if it rests, and wakes it afterwards. Returns when the rest ends. The queue must be
@@ -345,6 +365,7 @@ impl Limiter {
         }
         if self.limits.limits_in_flight() && used < self.last_request.used {
             self.handle(Event::LeaseEnded);
+            self.freed_at = now;
         }
         (self.last_request, self.last_request_at, self.is_confirmed) = (ask, now, false);
         Some(ask)
@@ -380,7 +401,7 @@ impl Limiter {
             self.permits = self.permits.saturating_add(new_permits);
             self.received = given.total;
             self.handle(Event::Granted);
-            (self.is_contested, self.granted_at) = (self.parking == Parking::Woken, now);
+            (self.is_contested, self.granted_at) = (false, now);
         } else {
             self.handle(Event::Notified);
         }

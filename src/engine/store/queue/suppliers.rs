@@ -1,11 +1,14 @@
 //! What this node knows of the jobs that other nodes have in one queue, and which of those it has pulled
 //! (`delivery/routing`).
 
-use crate::bus::routing::{Availability, Supply};
-use crate::types::{Ctime, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::bus::routing::{Availability, Pull, Supply};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a watch lasts, and with it a report.
 pub(crate) const WATCH_LIFETIME: Millis = Millis(30_000);
+/// How far the jobs of two nodes that both have workers may differ in age. Without that margin, nodes that work off one backlog
+/// side by side would keep exchanging jobs.
+pub(crate) const MAX_LEAD: Millis = Millis(500);
 
 /// This node's subscription to the supply of a queue or a prefix, at all other nodes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -73,12 +76,6 @@ impl Suppliers {
         u32::try_from(self.pulled - self.settled).unwrap_or(u32::MAX)
     }
 
-    /// Returns when the oldest job that is worth a pull was created.
-    pub(crate) fn oldest(&self, acknowledged: u64) -> Option<Ctime> {
-        let useful = self.known.iter().filter(|supplier| supplier.jobs(acknowledged) > 0);
-        useful.map(|supplier| supplier.supply.oldest).min()
-    }
-
     /// Records a node's report. Returns the supplier, unless it has no jobs.
     pub(crate) fn record(
         &mut self,
@@ -101,10 +98,10 @@ impl Suppliers {
         (supply.availability != Availability::NoJobs).then(|| self.known.push_mut(supplier))
     }
 
-    /// Records a pull of `jobs` jobs. `counts` are the queue's acknowledged jobs, and those that have left it.
-    pub(crate) fn note_pull(&mut self, node: NodeIndex, jobs: u32, counts: (u64, u64), now: UnixMillis) {
+    /// Records a pull. `counts` are the queue's acknowledged jobs, and those that have left it.
+    pub(crate) fn note_pull(&mut self, node: NodeIndex, pull: Pull, counts: (u64, u64), now: UnixMillis) {
         for supplier in self.known.iter_mut().filter(|supplier| supplier.node == node) {
-            supplier.supply.jobs = supplier.supply.jobs.saturating_sub(jobs);
+            supplier.supply.jobs = supplier.supply.jobs.saturating_sub(pull.likely_jobs());
             (supplier.acknowledged, supplier.pulled_at_job) = (counts.0, Some(counts.1));
         }
         self.known.retain(|supplier| {
@@ -112,7 +109,7 @@ impl Suppliers {
         });
         self.offers.remove(node);
         self.pulled_from.insert(node);
-        (self.pulled, self.pulled_at) = (self.pulled + u64::from(jobs), now);
+        (self.pulled, self.pulled_at) = (self.pulled + u64::from(pull.jobs()), now);
     }
 
     /// Records that so many jobs of `node` have arrived, or will not.

@@ -15,12 +15,12 @@
 use super::Queue;
 use super::limiter::Limiter;
 use super::rules::priority_of;
-use super::suppliers::Supplier;
+use super::suppliers::{MAX_LEAD, Supplier};
 use crate::bus::routing::{Availability, Supply};
 use crate::engine::api::policy::values::QueueOrder;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
-use crate::types::Ctime;
+use crate::types::{Ctime, NodeIndex};
 
 impl Queue {
     /// How many jobs a worker could get, at the latest after a vote and a permit.
@@ -65,10 +65,15 @@ impl Queue {
         self.traffic.as_ref().map_or(0, |traffic| traffic.suppliers.incoming())
     }
 
+    /// Returns a node from which those jobs were pulled.
+    pub(crate) fn awaited_supplier(&self) -> Option<NodeIndex> {
+        self.traffic.as_ref()?.suppliers.pulled_from.iter().next()
+    }
+
     /// How many jobs a permit could be used for, on any node.
     pub(crate) fn obtainable_count(&self) -> u32 {
         let remote = self.suppliers().iter().map(|supplier| supplier.jobs(self.acknowledged));
-        remote.chain([self.incoming()]).fold(self.transferable_count() as u32, u32::saturating_add)
+        remote.chain([self.incoming()]).fold(self.candidate_count(), u32::saturating_add)
     }
 
     /// How many jobs no waiting client of this node is about to take.
@@ -86,7 +91,7 @@ impl Queue {
             _ if self.policy.pause.output || self.is_empty() => return Supply::default(),
             spare @ 1.. if !is_kept => (Availability::Ready, spare),
             0 if self.len() as u32 <= self.candidate_count() && !is_kept => return Supply::default(),
-            _ => (Availability::Held, 0),
+            spare => (Availability::Held, spare),
         };
         let (next, created) = (self.likely_next(jobs), |job: JobIndex| jobs[job].ctime);
         Supply {
@@ -116,9 +121,17 @@ impl Queue {
         self.policy.order == QueueOrder::Fifo && !takes_turns
     }
 
-    /// Returns when the oldest job of another node was created that a worker could get.
-    pub(crate) fn oldest_elsewhere(&self) -> Option<Ctime> {
-        self.traffic.as_ref().filter(|_| !self.policy.pause.output)?.suppliers.oldest(self.acknowledged)
+    /// Returns when the oldest job of another node was created that a worker would pull.
+    pub(crate) fn oldest_elsewhere(&self, jobs: &JobTable) -> Option<Ctime> {
+        let local = || {
+            self.oldest(jobs).filter(|_| self.transferable_count() > 0).map(|job| jobs[job].ctime.millis())
+        };
+        let is_left_there = |supply: Supply| {
+            supply.has_workers && local().is_some_and(|at| at <= supply.oldest.millis() + MAX_LEAD)
+        };
+        let useful =
+            self.suppliers().iter().filter(|it| it.jobs(self.acknowledged) > 0 && !is_left_there(it.supply));
+        useful.map(|supplier| supplier.supply.oldest).min()
     }
 
     /// Records when a pattern worker has last served this fair queue.

@@ -14,8 +14,9 @@ pub(crate) struct Watchers {
     pub(crate) offered_to: NodeSet,
     /// Since when the supply is better than some watcher knows.
     pub(crate) unreported_since: Option<UnixMillis>,
-    /// When changes of the jobs' age are next reported.
+    /// When changes of the jobs' age are next reported, and when they last were.
     pub(crate) ages_due: Option<UnixMillis>,
+    pub(crate) ages_reported_at: UnixMillis,
     /// Until this time new supply is not reported, because this node has pulled those jobs for its own workers.
     pub(crate) keeps_until: UnixMillis,
     /// A new job that is offered while it waits for its replicas, and the pull that waits for it.

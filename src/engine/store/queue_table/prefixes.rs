@@ -226,7 +226,7 @@ impl QueueTable {
     /// Returns how many clients wait for a queue: those in its line, and those whose pattern matches it.
     #[inline]
     pub(crate) fn blocked(&self, id: QueueId, queue: &Queue, jobs: &JobTable) -> u32 {
-        if !queue.line.matches_pattern {
+        if self.prefixes.indexes.is_empty() {
             return queue.line.len();
         }
         let name = self.name(id);
@@ -282,7 +282,7 @@ impl QueueTable {
 /// Returns what the workers of a prefix can get of a queue, on any node. Another node reports no hidden job to them.
 fn head_for(prefix: &[u8], name: &[u8], queue: &Queue, jobs: &JobTable) -> Head {
     let is_open = || !queue.is_parked() && (queue.is_empty() || !is_hidden_from(prefix, name, queue, jobs));
-    let remote = queue.oldest_elsewhere().filter(|_| is_open());
+    let remote = queue.oldest_elsewhere(jobs).filter(|_| is_open());
     remote
         .map_or(Head::Nothing, |oldest| Head::Job(queue.turn_for(oldest)))
         .min(local_head_for(prefix, name, queue, jobs))

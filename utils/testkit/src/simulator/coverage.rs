@@ -8,7 +8,7 @@ use disque::engine::JobState;
 use super::plan::Kind;
 
 /// All messages of the bus, by name.
-pub const MESSAGES: [&str; 23] = [
+pub const MESSAGES: [&str; 25] = [
     "PING",
     "PONG",
     "MEET",
@@ -23,6 +23,8 @@ pub const MESSAGES: [&str; 23] = [
     "PAUSE",
     "HOLDERS",
     "MATCH",
+    "WANTJOBS",
+    "HAVEJOBS",
     "GOTJOB",
     "ENQUEUE",
     "QUEUED",

@@ -1,8 +1,7 @@
 //! Checks that an idle cluster sends few messages. Each run ends with an idle interval, whose messages are counted.
 //!
 //! The operator (`recovery.rs`) calls `has_rested` in each round of the recovery phase. The check estimates the usual
-//! traffic, and reports more than twice that. A queue's *coordinator* is the node that matches the *demand* of
-//! waiting workers with the *offers* of nodes that have jobs.
+//! traffic, and reports more than twice that.
 
 use super::plan::MS;
 use super::world::World;
@@ -33,16 +32,15 @@ impl World {
         // Each pair of nodes also exchanges a ping once per interval, and the pings above count for that. The interval is
         // a second, and "beyond eight nodes, that second grows by 125 ms per node" (docs/internals/protocol/bus.md).
         let pings_for_pairs = others * span / (2 * (125 * nodes).max(1000) * MS);
-        // A node reports each worker's demand for each of its queues, and repeats that while the worker waits.
+        // A node watches each queue of its workers, and renews that while they wait.
         let queues =
             self.plan.queues + super::workloads::of(&self.plan).map_or(0, |play| play.queues().len() as u64);
         // The workers of the recovery phase also wait for dead letters, and for keyed and scheduled jobs.
         let further_queues = self.plan.queues + super::unique_keys::QUEUES.len() as u64;
-        // An offer that was repeated to another node than the coordinator causes one needless CALL.
-        let stale_offers = nodes * others.saturating_sub(1);
+
         let usual_others = nodes * pings
             + further_queues * nodes
-            + queues * (nodes * others + stale_offers + 2 * (said.requests - before.requests));
+            + queues * (nodes * others + 2 * (said.requests - before.requests));
         let sums = [
             ("heartbeats", said.heartbeats - before.heartbeats, 2 * nodes * pings.max(pings_for_pairs)),
             ("other messages", said.others - before.others, usual_others),

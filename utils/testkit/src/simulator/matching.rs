@@ -13,8 +13,8 @@ const WORKER: ClientId = ClientId(u64::MAX - 1);
 const QUEUE: &[u8] = b"rare";
 /// The time limit. It equals the interval at which the operator checks.
 const BOUND: u64 = 5 * SECOND;
-/// The time limit if only a repeated request can help. Disque 1.0-rc1 asks for jobs every 30 seconds. Current nodes repeat
-/// their demand as often, which a coordinator needs after it has forgotten them.
+/// The time limit if only a repeated request can help. Disque 1.0-rc1 asks for jobs every 30 seconds. The watch of a
+/// current node lasts as long.
 const BOUND_BY_REPETITION: u64 = 60 * SECOND;
 
 /// The stage of this check.

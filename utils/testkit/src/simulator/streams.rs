@@ -70,6 +70,7 @@ impl World {
 
     fn put(&mut self, conn: u64, way: usize, chunk: Chunk) {
         let at = chunk.at;
+        self.slowest_transit = self.slowest_transit.max(at.saturating_sub(self.now));
         let pipe = &mut self.conns.get_mut(&conn).expect("it is there").pipes[way];
         pipe.last_at = at;
         pipe.chunks.push_back(chunk);

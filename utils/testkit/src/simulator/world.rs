@@ -124,6 +124,8 @@ pub struct World {
     /// How often the operator has changed a queue policy.
     pub policy_changes: u64,
     pub messages: u64,
+    /// The longest travel time of a segment since a reader has reset this.
+    pub slowest_transit: u64,
     pub requests: u64,
     pub bodies_read: u64,
     pub faults_done: u64,
@@ -187,6 +189,7 @@ impl World {
             broadcast_pauses: BTreeSet::new(),
             policy_changes: 0,
             messages: 0,
+            slowest_transit: 0,
             requests: 0,
             bodies_read: 0,
             faults_done: 0,

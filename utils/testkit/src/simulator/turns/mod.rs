@@ -101,15 +101,13 @@ impl Comparison {
 
     /// Bounds a fetch that has no reason to wait for a job by its round trips, and any other by its TIMEOUT.
     fn check_fetch_time(&self) -> Option<Violation> {
-        let (workload, (took, from)) = (&self.workload, self.cluster.longest_fetch);
-        let by_round_trips = (workload.fetch.nohang.is_some() || workload.always_has_a_job())
-            .then_some(ROUND_TRIPS * workload.round_trip());
-        let by_timeout = workload.fetch.timeout.map(|timeout| timeout + workload.round_trip());
+        let needs_no_wait = self.workload.fetch.nohang.is_some() || self.workload.always_has_a_job();
+        let beyond_round_trips = if needs_no_wait { self.cluster.beyond_round_trips } else { (0, 0) };
+        let (excess, from) = beyond_round_trips.max(self.cluster.beyond_timeout);
         // Timers count in milliseconds.
-        let allowed = by_round_trips.into_iter().chain(by_timeout).min()? + 2 * MS;
-        (took > allowed).then(|| Violation {
+        (excess > 2 * MS).then(|| Violation {
             kind: "fetch time",
-            text: format!("{took} µs from {} ms on; {allowed} µs are allowed", from / MS),
+            text: format!("the fetch from {} ms on takes {excess} µs too long", from / MS),
         })
     }
 

@@ -11,6 +11,7 @@ use super::super::resp::{self, Value};
 use super::super::rng::Rng;
 use super::super::trace::Talk;
 use super::super::world::World;
+use super::ROUND_TRIPS;
 use super::workload::{PREFIX, START, Source, Supply, Workload};
 
 /// When the policies are set, and when the backlogs are added.
@@ -66,8 +67,10 @@ pub struct Record {
     pub moves: u64,
     /// How many replicas the unfinished jobs have at the end, beyond those that they were added with.
     pub gained_replicas: u64,
-    /// The longest fetch, and when it began.
-    pub longest_fetch: (u64, u64),
+    /// By how much a fetch has exceeded its round trips at most, and its TIMEOUT and one round trip. Each with the time at which
+    /// that fetch began. A round trip is twice the slowest transit during the fetch.
+    pub beyond_round_trips: (u64, u64),
+    pub beyond_timeout: (u64, u64),
     /// Errors, failed audits, and jobs that were delivered twice or before an earlier one of their group.
     pub failures: Vec<String>,
 }
@@ -123,6 +126,7 @@ struct WorkerState {
     fetches: usize,
     open_fetch: Option<ClientId>,
     fetched_at: u64,
+    slowest_transit: u64,
 }
 
 struct Run<'a> {
@@ -213,6 +217,10 @@ impl Run<'_> {
                     None => return,
                 }
             }
+            let transit = std::mem::take(&mut self.world.slowest_transit);
+            self.workers
+                .iter_mut()
+                .for_each(|worker| worker.slowest_transit = worker.slowest_transit.max(transit));
             while !self.world.local_replies.is_empty() {
                 std::mem::take(&mut self.world.local_replies)
                     .into_iter()
@@ -293,7 +301,8 @@ impl Run<'_> {
         if fetch.rotates {
             with_jobs.rotate_left((worker + state.fetches) % with_jobs.len());
         }
-        (state.fetches, state.fetched_at) = (state.fetches + 1, self.world.now);
+        (state.fetches, state.fetched_at, state.slowest_transit) =
+            (state.fetches + 1, self.world.now, self.workload.latency);
         let from = if fetch.is_pattern { format!("PATTERN {PREFIX}*") } else { queues.join(" ") };
         let nohang = if fetch.nohang.is_some() { "NOHANG" } else { "" };
         let timeout = fetch.timeout.unwrap_or(0) / MS;
@@ -309,9 +318,7 @@ impl Run<'_> {
         match self.requests[(client.0 - FIRST_LOCAL_CLIENT) as usize] {
             Purpose::Add { job } => self.jobs[job].confirmed_at = Some(now),
             Purpose::Fetch { worker } => {
-                let WorkerState { open_fetch, fetched_at, .. } = &mut self.workers[worker];
-                *open_fetch = None;
-                self.record.longest_fetch = self.record.longest_fetch.max((now - *fetched_at, *fetched_at));
+                self.note_reply(worker);
                 for row in reply.items() {
                     let text =
                         |at: usize| String::from_utf8_lossy(row.items()[at].bytes().unwrap_or_default());
@@ -325,6 +332,18 @@ impl Run<'_> {
                 self.agenda.push(Reverse((now + pause, Action::Continue { worker })));
             }
             Purpose::Other => {}
+        }
+    }
+
+    /// Records how long a worker's fetch has taken.
+    fn note_reply(&mut self, worker: usize) {
+        let WorkerState { open_fetch, fetched_at, slowest_transit, .. } = &mut self.workers[worker];
+        *open_fetch = None;
+        let beyond = |allowed| ((self.world.now - *fetched_at).saturating_sub(allowed), *fetched_at);
+        let (record, round_trip) = (&mut self.record, 2 * *slowest_transit);
+        record.beyond_round_trips = record.beyond_round_trips.max(beyond(ROUND_TRIPS * round_trip));
+        if let Some(timeout) = self.workload.fetch.timeout {
+            record.beyond_timeout = record.beyond_timeout.max(beyond(timeout + round_trip));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Jobs keep reaching the workers at other nodes while their queue's coordinator stalls.
+//! Jobs keep reaching the workers at other nodes while a third node stalls.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use crate::clients::job_in;
 use crate::net::{Net, NodeNumber};
 use crate::support::{each, pairs};
 
-/// Runs `test` with each node in turn as the first of three roles, so that one run has the coordinator there.
+/// Runs `test` with each node in turn as the first of three roles.
 fn with_each_node_first(nodes: usize, test: impl Fn(&mut Net, [NodeNumber; 3])) {
     each(0..nodes, |first| test(&mut Net::cluster(nodes), [0, 1, 2].map(|role| (first + role) % nodes)));
 }
@@ -92,7 +92,7 @@ fn a_poll_gets_the_job_of_a_node_that_stalls_briefly() {
 }
 
 #[test]
-fn a_poll_that_waits_for_a_stalled_coordinator_keeps_no_other_from_a_job() {
+fn a_poll_that_waits_for_a_stalled_node_keeps_no_other_from_a_job() {
     with_each_node_first(3, |net, [stalled, worker, producer]| {
         let job = net.add_job(producer, "ADDJOB second x 0");
         net.run(Millis(200));
@@ -108,7 +108,7 @@ fn a_poll_that_waits_for_a_stalled_coordinator_keeps_no_other_from_a_job() {
 }
 
 #[test]
-fn polls_of_an_empty_queue_stop_waiting_for_a_coordinator_that_stays_frozen() {
+fn polls_of_an_empty_queue_stop_waiting_for_a_node_that_stays_frozen() {
     with_each_node_first(3, |net, [stalled, worker, _]| {
         net.stall(stalled);
         let until = net.now + Millis(1200);
