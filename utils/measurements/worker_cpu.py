@@ -7,19 +7,24 @@ time, and all else is the default. Needs Linux.
 
 import argparse
 import os
+import re
 import statistics
 import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
 import redis
 
-#: The part of the backlog that a worker uses to warm up.
-WARM_UP = 0.1
-IDLE_SECONDS = 5.0
+#: The tasks that count as cold, and those after which a worker is warm. V8 compiles for that long.
+COLD, WARM_UP = range(1000, 5000), 15_000
+#: Seconds before the idle worker is measured. Dramatiq polls less often by then, and V8 has collected its garbage.
+SETTLING = 30.0
+IDLE_SECONDS = 10.0
 
 DISQUE = """
 import os, sys, {package}
@@ -102,40 +107,50 @@ SETUPS = {
 }
 
 
-def cpu_time(pid: int) -> float:
-    """The seconds that the threads of a process and of its descendants have run."""
-    total = 0.0
+def threads_of(pid: int) -> Iterator[Path]:
+    """The threads of a process and of its descendants."""
     for thread in Path(f"/proc/{pid}/task").iterdir():
-        try:
-            total += int((thread / "schedstat").read_text().split()[0]) / 1e9
-            total += sum(cpu_time(int(child)) for child in (thread / "children").read_text().split())
-        except OSError:  # It has just ended.
-            continue
-    return total
+        yield thread
+        for child in (thread / "children").read_text().split():
+            yield from threads_of(int(child))
 
 
-def measure(setup: Setup, tasks: int, directory: str) -> tuple[float, float]:
-    """Return the microseconds per task of a backlog, and then the idle worker's percentage of a core."""
+def usage(pid: int) -> tuple[float, int]:
+    """The seconds that those threads have run, and how often they have gone to sleep."""
+    while True:
+        with suppress(OSError):  # One has just ended.
+            texts = [(each / "schedstat").read_text() + (each / "status").read_text() for each in threads_of(pid)]
+            sleeps = re.findall(r"^voluntary_ctxt_switches:\s*(\d+)", "".join(texts), re.MULTILINE)
+            return sum(int(text.split()[0]) for text in texts) / 1e9, sum(map(int, sleeps))
+        os.kill(pid, 0)
+
+
+def measure(setup: Setup, tasks: int, directory: str) -> tuple[float, ...]:
+    """Return the microseconds per warm and per cold task, and the idle worker's percentage of a core and wake-ups."""
     Path(directory, setup.file).write_text(setup.source)
     subprocess.run([*setup.producer, str(tasks)], cwd=directory, check=True)
     server = redis.Redis("127.0.0.1", int(os.environ[setup.port]), protocol=2)
 
-    def await_length(most: float) -> int:
-        while (length := int(server.execute_command(*setup.length))) > most:  # type: ignore[no-untyped-call]
+    def after(count: int) -> tuple[int, float]:
+        """Wait until so many tasks are fetched. Return how many are, and the CPU time."""
+        while (done := tasks - int(server.execute_command(*setup.length))) < count:  # type: ignore[no-untyped-call]
             if worker.poll() is not None:
                 sys.exit(f"{' '.join(setup.worker)} has ended")
-            time.sleep(0.05)
-        return length
+            time.sleep(0.02)
+        return done, usage(worker.pid)[0]
+
+    def per_task(first: int, last: int) -> float:
+        (begun, before), (done, now) = after(first), after(last)
+        return (now - before) / (done - begun) * 1e6
 
     with server, subprocess.Popen(setup.worker, cwd=directory, stderr=subprocess.DEVNULL) as worker:
         try:
-            measured, before = await_length(tasks * (1 - WARM_UP)), cpu_time(worker.pid)
-            await_length(0)
-            per_task = (cpu_time(worker.pid) - before) / measured
-            time.sleep(IDLE_SECONDS)  # Dramatiq polls less often after a while.
-            before = cpu_time(worker.pid)
+            cold, warm = per_task(COLD.start, COLD.stop), per_task(WARM_UP, tasks)
+            time.sleep(SETTLING)
+            before = usage(worker.pid)
             time.sleep(IDLE_SECONDS)
-            return per_task * 1e6, (cpu_time(worker.pid) - before) / IDLE_SECONDS * 100
+            seconds, sleeps = ((now - then) / IDLE_SECONDS for now, then in zip(usage(worker.pid), before, strict=True))
+            return warm, cold, 100 * seconds, sleeps
         finally:
             worker.terminate()
 
@@ -143,18 +158,20 @@ def measure(setup: Setup, tasks: int, directory: str) -> tuple[float, float]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--tasks", type=int, default=10_000)
+    parser.add_argument("--tasks", type=int, default=45_000, help=f"more than {WARM_UP}")
     parser.add_argument("--only", action="append", choices=SETUPS)
     options = parser.parse_args()
-    results: dict[str, list[tuple[float, float]]] = {name: [] for name in options.only or SETUPS}
+    if options.tasks <= WARM_UP:
+        parser.error(f"--tasks must be more than {WARM_UP}")
+    results: dict[str, list[tuple[float, ...]]] = {name: [] for name in options.only or SETUPS}
     for _ in range(options.rounds):
         for name, rounds in results.items():
             with tempfile.TemporaryDirectory(dir=".") as directory:
                 rounds.append(measure(SETUPS[name], options.tasks, directory))
-    print(f"{'median CPU time':<28} {'µs per task':>12} {'idle, %':>8}")
+    print(f"{'median CPU time':<28} {'µs per task':>12} {'cold':>6} {'idle, %':>8} {'wake-ups/s':>11}")
     for name, rounds in results.items():
-        per_task, idle = (statistics.median(column) for column in zip(*rounds, strict=True))
-        print(f"{name:<28} {per_task:>12.0f} {idle:>8.2f}")
+        warm, cold, idle, wakeups = (statistics.median(column) for column in zip(*rounds, strict=True))
+        print(f"{name:<28} {warm:>12.0f} {cold:>6.0f} {idle:>8.2f} {wakeups:>11.1f}")
 
 
 if __name__ == "__main__":

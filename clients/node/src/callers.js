@@ -13,9 +13,15 @@ class Callers {
   /**
    * Calls and awaits the application's code, under a name that shows in its stack traces.
    *
-   * @type {<T>(call: () => T) => Promise<T>}
+   * @type {<T>(call: () => T, check?: (result: unknown) => void) => Promise<T>}
    */
-  run = { [this.#name]: async (/** @type {() => any} */ call) => await call() }[this.#name];
+  run = {
+    async [this.#name](/** @type {() => any} */ call, /** @type {((result: unknown) => void) | undefined} */ check) {
+      const result = await call();
+      check?.(result);
+      return result;
+    },
+  }[this.#name];
 
   isAwaited() {
     const limit = Error.stackTraceLimit;

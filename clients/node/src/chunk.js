@@ -52,8 +52,8 @@ class Chunk {
     this.#host = host;
   }
 
-  /** Resolves to whether no call has thrown. Never rejects. */
-  async run() {
+  /** Never rejects. @param {(hasSucceeded: boolean) => void} freeSlot Learns whether no call has thrown. */
+  async run(freeSlot) {
     if (this.#host.fill) {
       await this.#host.fill();
       await Promise.all(this.#members.map((member) => this.#inspect(member)));
@@ -66,7 +66,7 @@ class Chunk {
     if (this.#later.length > 1) this.#host.onWaitingCalls();
     for (let call; (call = this.#later.shift());) await this.#runCall(call);
     await Promise.all(this.#settlements);
-    return this.#hasSucceeded;
+    freeSlot(this.#hasSucceeded);
   }
 
   /** Whether a later call could run in another slot. A suspect must run alone, so it would gain nothing. */
@@ -103,7 +103,10 @@ class Chunk {
       // A crash counts no failure, so it halves the size by itself.
       if (verdict.crashes) member.size = Math.max(1, Math.floor(member.size / 2 ** verdict.crashes));
       if (verdict.isMarked || (verdict.isLastChance && job.failures > 0)) member.size = 1;
-      Object.assign(member, { wasInCrash: Boolean(verdict.crashes), isSuspect: verdict.isSuspect && member.size === 1 });
+      Object.assign(member, {
+        wasInCrash: Boolean(verdict.crashes),
+        isSuspect: verdict.isSuspect && member.size === 1,
+      });
     } catch (error) {
       this.#end(member, { failed: true, error });
     }
@@ -229,7 +232,7 @@ class Call {
       for (const { delivery } of others) context.keeper.run(delivery, attempt.timeLimit, () => {});
     }
     if (this.#hasEnded) return undefined;
-    const result = await this.#running.run(attempt, context, this, first.delivery);
+    const result = await this.#running.run(attempt, context, this, first.delivery).finally(() => this.#running.end());
     this.#call.jobs.forEach(throwIfCutShort);
     return result;
   }

@@ -35,24 +35,29 @@ const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
 
+/** Where a row of GETJOB has the value of each field. That is the same for all rows of a reply. */
+function positionsIn(row) {
+  const positions = {};
+  for (let n = 3; n < row.length; n += 2) positions[row[n].toString()] = n + 1;
+  return positions;
+}
+
 class Job {
   #disque;
   #state;
   #failures;
 
-  constructor(disque, row, node) {
-    const told = new Map();
-    for (let n = 3; n < row.length; n += 2) told.set(row[n].toString(), row[n + 1]);
+  constructor(disque, row, node, at = positionsIn(row)) {
     this.#disque = disque;
     this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
-    this.token = Number(told.get('token') ?? 0);
-    this.nacks = Number(told.get('nacks') ?? 0);
-    this.additionalDeliveries = Number(told.get('additional-deliveries') ?? 0);
-    this.#failures = Number(told.get('attempt') ?? deliveryNumber(this)) - 1;
-    const attributes = told.get('attributes');
+    this.token = Number(row[at.token] ?? 0);
+    this.nacks = Number(row[at.nacks] ?? 0);
+    this.additionalDeliveries = Number(row[at['additional-deliveries']] ?? 0);
+    this.#failures = Number(row[at.attempt] ?? deliveryNumber(this)) - 1;
+    const attributes = row[at.attributes];
     this.attributes = attributes?.length ? pairs(attributes.map(String)) : {};
     this.#state.isGrouped = isGrouped(this);
   }
@@ -238,7 +243,8 @@ class Disque {
       const { reply, node } = await (now < until
         ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
         : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
-      if (reply || !(performance.now() < until)) return Array.from(reply ?? [], (row) => new Job(this, row, node));
+      const positions = reply?.[0] && positionsIn(reply[0]);
+      if (reply || !(performance.now() < until)) return (reply ?? []).map((row) => new Job(this, row, node, positions));
     }
   }
 

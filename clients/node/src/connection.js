@@ -115,6 +115,12 @@ class Connection {
     return this.#early + this.#pending.size;
   }
 
+  /** For how much longer the oldest command may stay unanswered. */
+  get timeLeft() {
+    const [oldest] = this.#pending;
+    return (oldest?.timeout ?? Infinity) - this.silence;
+  }
+
   /**
    * @param {string} node
    * @param {number} timeout

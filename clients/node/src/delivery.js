@@ -96,18 +96,18 @@ class Delivery {
   #ending;
   /** Whether its code has not stopped at the time limit. */
   #isHung = false;
-  /** @type {(hasSucceeded: boolean) => void} */
-  #freeSlot = () => {};
+  /** @type {((hasSucceeded: boolean) => void) | undefined} */
+  #freeSlot;
   /** A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end. */
   #isLastAttempt;
   /** @type {'cancelled' | 'lease-lost' | undefined} Why the job is no longer this worker's to give back. */
   #loss;
   /** @type {Outcome | undefined} */
   #outcome;
-  /** @type {Promise<boolean> | undefined} Resolves when the job is settled. */
+  /** @type {Promise<void> | undefined} Resolves when the job is settled. */
   #delivered;
-  /** @type {(outcome: Outcome) => void} */
-  #finish = () => {};
+  /** @type {(() => Promise<unknown>) | undefined} Its entry in `hung`. */
+  #giveBackHung;
   /** @type {AbortController | undefined} Ends the wait for room for a successor. */
   #shutdown;
 
@@ -145,32 +145,46 @@ class Delivery {
   /**
    * Runs the handler, then acknowledges the job or gives it back. Never rejects.
    *
+   * @param {(hasSucceeded: boolean) => void} freeSlot Is called once, and early for a hung job, which needs no slot.
    * @param {() => Promise<Attempt>} prepare May take long, or throw as a handler does.
-   * @returns {Promise<boolean>} Whether the handler succeeded. It resolves early for a hung job, which needs no slot.
    */
-  run(prepare) {
-    return new Promise((resolve) => {
-      this.#freeSlot = resolve;
-      this.#delivered = this.#deliver(prepare);
-      this.#delivered.then(resolve);
-    });
+  async run(freeSlot, prepare) {
+    this.#freeSlot = freeSlot;
+    try {
+      const attempt = await prepare();
+      if (attempt.isAlone) await this.#context.supervisor?.send({ type: 'alone', id: this.id });
+      // A job that was cancelled, lost or given back in the meantime must not begin.
+      this.#state.controller?.signal.throwIfAborted();
+      const running = (this.#running = new Running());
+      if (this.#task && attempt.timeLimit === undefined) running.warnIfLong(this.#job);
+      let result;
+      try {
+        result = await running.run(attempt, this.#context, this, this);
+      } finally {
+        running.end();
+      }
+      throwIfCutShort(this.#job);
+      this.#finish({ failed: false, result });
+    } catch (error) {
+      this.#finish({ failed: true, error });
+    }
   }
 
-  /** @param {() => Promise<Attempt>} prepare */
-  async #deliver(prepare) {
-    /** @type {Outcome} */
-    const outcome = await new Promise((finish) => {
-      this.#finish = finish;
-      this.#attempt(prepare).then(
-        (result) => finish({ failed: false, result }),
-        (error) => finish({ failed: true, error }),
-      );
-    });
+  /** Only the first outcome counts. @param {Outcome} outcome */
+  #finish(outcome) {
+    if (this.#outcome) return;
     this.#running?.cancel();
-    return await this.settle(outcome);
+    this.#delivered = this.settle(outcome);
   }
 
-  /** Acknowledges the job or gives it back, and resolves to whether it has succeeded. Never rejects. @param {Outcome} outcome */
+  /** @param {boolean} hasSucceeded */
+  #leaveSlot(hasSucceeded) {
+    const freeSlot = this.#freeSlot;
+    this.#freeSlot = undefined;
+    freeSlot?.(hasSucceeded);
+  }
+
+  /** Acknowledges the job or gives it back. Never rejects. @param {Outcome} outcome */
   async settle(outcome) {
     this.#outcome = outcome;
     const { supervisor, keeper } = this.#context;
@@ -182,20 +196,8 @@ class Delivery {
       this.report(error);
     }
     supervisor?.release(this, this.#ending);
-    return !outcome.failed;
-  }
-
-  /** @param {() => Promise<Attempt>} prepare */
-  async #attempt(prepare) {
-    const attempt = await prepare();
-    if (attempt.isAlone) await this.#context.supervisor?.send({ type: 'alone', id: this.id });
-    // A job that was cancelled, lost or given back in the meantime must not begin.
-    this.#state.controller?.signal.throwIfAborted();
-    this.#running = new Running();
-    if (this.#task && attempt.timeLimit === undefined) this.#running.warnIfLong(this.#job);
-    const result = await this.#running.run(attempt, this.#context, this, this);
-    throwIfCutShort(this.#job);
-    return result;
+    if (this.#giveBackHung) this.#context.hung.delete(this.#giveBackHung);
+    this.#leaveSlot(!outcome.failed);
   }
 
   /** The lease is kept until the code stops or the process ends, so that the next attempt cannot run beside this one. */
@@ -207,12 +209,8 @@ class Delivery {
     this.#isHung = true;
     this.report(error);
     if (supervisor) supervisor.send({ type: 'hung', id: this.id });
-    else {
-      const giveBack = async () => (this.abandon('time-limit'), this.#delivered);
-      hung.add(giveBack);
-      this.#delivered?.then(() => hung.delete(giveBack));
-    }
-    this.#freeSlot(false);
+    else hung.add((this.#giveBackHung = async () => (this.abandon('time-limit'), this.#delivered)));
+    this.#leaveSlot(false);
   }
 
   /** Whether the job is over, or may be with another worker. */
@@ -255,8 +253,8 @@ class Delivery {
 
   /** Stops waiting for the handler, which cannot be killed, and gives the job back. @param {'time-limit' | 'shutdown'} reason */
   abandon(reason) {
-    this.#finish({ failed: true, error: new JobAborted(reason) });
     this.abort(reason);
+    this.#finish({ failed: true, error: new JobAborted(reason) });
   }
 
   /** @param {'cancelled' | 'lease-lost'} reason */
@@ -367,9 +365,8 @@ class Delivery {
   }
 
   /** @param {(token: number) => Promise<any>} send An acknowledgement. */
-  async #settle(send) {
-    await this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped));
-    this.#ending = 'succeeded';
+  #settle(send) {
+    return this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), 'succeeded');
   }
 
   /**
@@ -377,11 +374,14 @@ class Delivery {
    *
    * @template T
    * @param {() => Promise<T>} send
+   * @param {Ending} [ending] What a reply means.
    */
-  async #persist(send) {
+  async #persist(send, ending) {
     for (let attempt = 1; ; attempt++) {
       try {
-        return await send();
+        const reply = await send();
+        this.#ending = ending;
+        return reply;
       } catch (error) {
         if (!isOutage(error) || this.#context.closing.aborted) throw error;
         if (attempt === 1) this.report(error);

@@ -25,13 +25,8 @@ const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED']
  * @param {number} token
  * @param {boolean} grouped
  */
-async function acknowledge(send, token, grouped) {
-  try {
-    return await send(token);
-  } catch (error) {
-    if (grouped || !isOutdated(error)) throw error;
-    return send(0);
-  }
+function acknowledge(send, token, grouped) {
+  return send(token).catch((error) => (grouped || !isOutdated(error) ? Promise.reject(error) : send(0)));
 }
 
 module.exports = { isGrouped, isOutdated, acknowledge };

@@ -28,6 +28,8 @@ class JobTable {
     this.blocks = new Int32Array(memory, 4, 1);
     /** The serial number of the job whose code runs now, or 0 if that is unknown. */
     this.running = new Int32Array(memory, 8, 1);
+    /** 1 while the worker has no jobs, and beats slowly. */
+    this.isIdle = new Int32Array(memory, 12, 1);
     /** Tells the successive jobs of a row apart. It is 0 in a free row. */
     this.serials = column(0);
     this.tokens = column(1);

@@ -3,19 +3,19 @@
 'use strict';
 
 const { writeSync } = require('node:fs');
-const { workerData } = require('node:worker_threads');
+const { parentPort, workerData } = require('node:worker_threads');
 
 const { CLUSTER } = require('./internal.js');
 const { JobTable, sharedNow } = require('./job-table.js');
-const { BEAT } = require('./lease-keeper.js');
+const { BEAT, IDLE_BEAT } = require('./lease-keeper.js');
 const { findLeasedJobs } = require('./leased-jobs.js');
 const { connect } = require('./portable.js');
 const { killOwnGroup } = require('./processes/descendants.js');
 const { KEEPER_FD } = require('./processes/protocol.js');
 const { sleep } = require('./timing.js');
 
-/** The event loop counts as blocked after this time without a beat. */
-const BLOCKED = 2 * BEAT;
+/** The event loop counts as blocked when it has missed so many beats. */
+const BLOCKED = 2;
 /** The longest time between renewals. */
 const RENEWAL = 1000;
 /** A job without a time limit may block for this long. An endless loop must not hold jobs forever. */
@@ -145,12 +145,20 @@ async function renew(disque, row) {
   return lease;
 }
 
+const period = () => (Atomics.load(table.isIdle, 0) === 1 ? IDLE_BEAT : BEAT);
+
 async function main() {
-  for (let beat, since = 0, checks = 0; ; await sleep(BEAT)) {
+  // A message says that the period has changed.
+  let changed = new AbortController();
+  parentPort?.on('message', () => {
+    changed.abort();
+    changed = new AbortController();
+  });
+  for (let beat, since = 0, checks = 0; ; await sleep(period(), changed.signal)) {
     const latest = Atomics.load(table.beats, 0);
     if (latest !== beat) [beat, since, checks] = [latest, sharedNow(), 0];
     // The first check may come late because the whole process was suspended.
-    else if (++checks > 1 && sharedNow() - since >= BLOCKED) await new Block(beat, since).watch();
+    else if (++checks > 1 && sharedNow() - since >= BLOCKED * period()) await new Block(beat, since).watch();
   }
 }
 

@@ -3,6 +3,7 @@
 
 'use strict';
 
+const { performance } = require('node:perf_hooks');
 const { promiseHooks } = require('node:v8');
 const { Worker: Thread } = require('node:worker_threads');
 
@@ -14,6 +15,9 @@ const { Subprocesses } = require('./processes/descendants.js');
 
 /** How often the main thread shows that its event loop runs, and the keeper checks. */
 const BEAT = 250;
+/** The same while the worker has no jobs, which is after so many beats without one. */
+const IDLE_BEAT = 2000;
+const QUIET_BEATS = 4;
 /** The most rows for the jobs of chunks. */
 const MAX_CHUNK_ROWS = 65_536;
 const MAX_SERIAL = 2 ** 31 - 1;
@@ -26,10 +30,13 @@ class LeaseKeeper {
   /** @type {WeakMap<object, number>} A Map would keep finished jobs in memory, as slots.js explains. */
   #rows = new WeakMap();
   #serial = 0;
+  #periodChanges = 0;
   /** @type {{ threadFile: string, grace: number } | undefined} */
   #supervision;
-  /** @type {(() => void) | undefined} */
-  #stopThread;
+  /** @type {Thread | undefined} */
+  #thread;
+  /** @type {NodeJS.Timeout | undefined} Is set from the first job on. */
+  #beats;
   /** @type {Function | undefined} */
   #stopTracking;
   /** @type {Subprocesses | undefined} */
@@ -44,9 +51,19 @@ class LeaseKeeper {
     this.#cluster = cluster;
   }
 
-  /** How often the event loop has been found blocked. */
-  get blocks() {
-    return Atomics.load(this.#table.blocks, 0);
+  /** Returns a function that tells whether the event loop may have been blocked since this call. */
+  watchForBlock() {
+    const { blocks, isIdle } = this.#table;
+    const [before, changes, { active }] = [
+      Atomics.load(blocks, 0),
+      this.#periodChanges,
+      performance.eventLoopUtilization(),
+    ];
+    // Between slow beats the thread misses short blocks, so any busy time counts as one.
+    const wasIdle = () => isIdle[0] === 1 || this.#periodChanges !== changes;
+    return () =>
+      Atomics.load(blocks, 0) !== before ||
+      (wasIdle() && performance.eventLoopUtilization().active - active > 2 * BEAT);
   }
 
   /** Makes room for so many jobs of chunks. It must come before the first job, and before `trackJobs`. @param {number} jobs */
@@ -83,7 +100,8 @@ class LeaseKeeper {
    * @param {{ id: string, token: number }} job
    */
   keep(job) {
-    this.#stopThread ??= this.#start();
+    if (!this.#beats) this.#thread = this.#start();
+    if (!this.#beats || this.#table.isIdle[0] === 1) this.#beatEvery(BEAT);
     const known = this.#rows.get(job);
     const row = known ?? this.#freeRows.pop();
     if (row === undefined) return;
@@ -160,12 +178,31 @@ class LeaseKeeper {
 
   /** Ends the thread and the tracking. The next job starts another thread. */
   close() {
-    this.#stopThread?.();
+    clearInterval(this.#beats);
+    this.#thread?.terminate();
     this.#stopTracking?.();
-    this.#stopThread = this.#stopTracking = undefined;
+    this.#beats = this.#thread = this.#stopTracking = undefined;
   }
 
-  /** Returns a function that ends the thread. A worker is useful without it, as in a bundle that lacks the thread's file. */
+  /** @param {number} period */
+  #beatEvery(period) {
+    const { beats, isIdle, serials } = this.#table;
+    let [serial, quietBeats] = [this.#serial, 0];
+    const beat = () => {
+      Atomics.add(beats, 0, 1);
+      quietBeats = serial === this.#serial && this.#freeRows.length === serials.length ? quietBeats + 1 : 0;
+      serial = this.#serial;
+      if (quietBeats === QUIET_BEATS && period === BEAT) this.#beatEvery(IDLE_BEAT);
+    };
+    if (this.#beats) this.#periodChanges++;
+    clearInterval(this.#beats);
+    this.#beats = setInterval(beat, period).unref();
+    Atomics.add(beats, 0, 1);
+    Atomics.store(isIdle, 0, Number(period === IDLE_BEAT));
+    this.#thread?.postMessage(undefined);
+  }
+
+  /** Returns the thread. A worker is useful without it, as in a bundle that lacks the thread's file. */
   #start() {
     /** @param {unknown} why */
     const warn = (why) =>
@@ -184,16 +221,11 @@ class LeaseKeeper {
         warn,
       );
       thread.unref();
-      const timer = setInterval(() => Atomics.add(this.#table.beats, 0, 1), BEAT).unref();
-      return () => {
-        clearInterval(timer);
-        thread.terminate();
-      };
+      return thread;
     } catch (error) {
-      warn(error);
-      return () => {};
+      return void warn(error);
     }
   }
 }
 
-module.exports = { BEAT, LeaseKeeper };
+module.exports = { BEAT, IDLE_BEAT, LeaseKeeper };

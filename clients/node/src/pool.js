@@ -53,7 +53,12 @@ class Pool {
   /** How many commands wait for their replies. */
   #waiting = 0;
   #sharesUntil = -Infinity;
+  /** @type {NodeJS.Timeout | undefined} */
   #timer;
+  /** The usual time between two ticks, the present one, and when that has begun. */
+  #shortPeriod;
+  #period = 0;
+  #tickedAt = 0;
   #onTick;
 
   /**
@@ -66,8 +71,8 @@ class Pool {
     this.#settings = settings;
     this.#onTick = onTick;
     this.#control = new Connection(address, settings);
-    const tick = Math.max(1, Math.min(TICK, settings.replyTimeout / 2, settings.connectTimeout / 2));
-    this.#timer = setInterval(() => this.#tick(tick), tick).unref();
+    this.#shortPeriod = Math.max(1, Math.min(TICK, settings.replyTimeout / 2, settings.connectTimeout / 2));
+    this.#tickEvery(this.#shortPeriod);
   }
 
   get address() {
@@ -93,8 +98,10 @@ class Pool {
   async ask(words, { lane = 'control', patience = 0, signal, mayLeave } = {}) {
     if (this.failure) throw this.failure;
     this.idle = 0;
+    const wasQuiet = this.#endQuiet();
     const connection = this.#pick(lane);
     let reply = connection.ask(words, this.#settings.replyTimeout + patience);
+    if (wasQuiet && lane === 'blocking') this.#tickEvery(this.#nextPeriod());
     const waiter = mayLeave && { connection, mayLeave, reject: /** @type {(error: Error) => void} */ (() => {}) };
     if (waiter) {
       reply = new Promise((resolve, reject) => reply.then(resolve, (waiter.reject = reject)));
@@ -123,6 +130,7 @@ class Pool {
 
   /** Replaces the control connection if a new one leads to another node. Resolves to that node's reply to HELLO. */
   async reconnect() {
+    this.#endQuiet();
     const connection = new Connection(this.#address, this.#settings);
     this.#unused.add(connection);
     const reply = await connection.greeting;
@@ -167,6 +175,34 @@ class Pool {
     return connection;
   }
 
+  /** @param {number} period */
+  #tickEvery(period) {
+    this.#tickedAt = performance.now();
+    if (period === this.#period) return;
+    clearInterval(this.#timer);
+    this.#period = period;
+    this.#timer = setInterval(() => this.#tick(period), period).unref();
+  }
+
+  /** A quiet pool skips the ticks before its next heartbeat or timeout. */
+  #nextPeriod() {
+    const all = this.#all();
+    // A reply in the middle of a period would restart the clock of the command behind it.
+    if (this.failure || this.#control.load > 0 || all.some(({ load }) => load > 1)) return this.#shortPeriod;
+    const longest = Math.max(0, ...all.filter(({ load }) => load > 0).map(({ silence }) => silence));
+    const untilHeartbeat = HEARTBEAT - Math.min(longest, this.#control.silence);
+    return Math.max(this.#shortPeriod, Math.min(untilHeartbeat, ...all.map(({ timeLeft }) => timeLeft)));
+  }
+
+  /** Brings the clocks up to date before a command starts one. Returns whether ticks were being skipped. */
+  #endQuiet() {
+    if (this.#period === this.#shortPeriod || this.failure) return false;
+    const passed = Math.min(Math.floor(performance.now() - this.#tickedAt), this.#period);
+    for (const connection of this.#all()) connection.silence += passed;
+    this.#tickEvery(this.#shortPeriod);
+    return true;
+  }
+
   /** @param {number} ms */
   #tick(ms) {
     const [control, ...others] = this.#all();
@@ -187,6 +223,7 @@ class Pool {
     }
     if (control.load > 0 && control.silence >= HEARTBEAT) this.#leaveSilentNode();
     this.#onTick(this);
+    if (this.#timer) this.#tickEvery(this.#nextPeriod());
   }
 
   /** Fails the commands that another node can answer. A node that only waits for replicas still answers heartbeats, and is not left. */
@@ -202,7 +239,7 @@ class Pool {
   }
 
   close({ message, timedOut } = new ConnectionFailed('the client closed the connection')) {
-    clearInterval(this.#timer);
+    this.#timer = void clearInterval(this.#timer);
     for (const connection of this.#all()) connection.close(message, timedOut);
   }
 }

@@ -44,13 +44,12 @@ class Running {
       keeper.markPastHooks(holder);
       return limit.guard(inner);
     };
-    return (async () => {
-      try {
-        return await keeper.run(holder, timeLimit, () => inOwnContext(() => handler(guard)));
-      } finally {
-        limit.end();
-      }
-    })();
+    return keeper.run(holder, timeLimit, () => inOwnContext(() => handler(guard)));
+  }
+
+  /** Call this when `run` has settled. It throws if the attempt was overdue. */
+  end() {
+    this.#limit?.end();
   }
 
   /** Tasks without a time limit that hang would otherwise use up the worker without a word. @param {Job} job */

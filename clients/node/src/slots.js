@@ -7,35 +7,34 @@
 
 /**
  * @typedef {import('./delivery.js').Delivery | import('./chunk.js').Chunk} Delivery
- * @typedef {{ id: string | symbol, delivery?: Delivery, ended?: Promise<void> }} Slot
+ * @typedef {{ id: string | symbol, at: number, delivery?: Delivery, ended?: PromiseWithResolvers<void> }} Slot
  */
 
 class Slots {
-  /** @type {Set<Slot>} */
-  #occupied = new Set();
+  /** @type {Slot[]} Each knows its index. */
+  #occupied = [];
   /** @type {Map<string | symbol, Slot>} By job ID. The retry of a job can arrive before its failed delivery has ended. */
   #latest = new Map();
 
   get size() {
-    return this.#occupied.size;
+    return this.#occupied.length;
   }
 
-  /**
-   * @param {Delivery} delivery
-   * @param {(slot: Slot) => Promise<void>} work Frees the slot at its end, which must not come before it returns.
-   */
-  occupy(delivery, work) {
+  /** @param {Delivery} delivery */
+  occupy(delivery) {
     /** @type {Slot} */
-    const slot = { id: delivery.id, delivery, ended: undefined };
-    this.#occupied.add(slot);
+    const slot = { id: delivery.id, at: this.#occupied.length, delivery, ended: undefined };
+    this.#occupied.push(slot);
     this.#latest.set(slot.id, slot);
-    slot.ended = work(slot);
+    return slot;
   }
 
   /** @param {Slot} slot */
   free(slot) {
     if (this.#latest.get(slot.id) === slot) this.#latest.delete(slot.id);
-    this.#occupied.delete(slot);
+    const last = /** @type {Slot} */ (this.#occupied.pop());
+    if (last !== slot) this.#occupied[(last.at = slot.at)] = last;
+    slot.ended?.resolve();
     slot.delivery = slot.ended = undefined;
   }
 
@@ -45,12 +44,13 @@ class Slots {
   }
 
   deliveries() {
-    return [...this.#occupied].flatMap(({ delivery }) => delivery ?? []);
+    return this.#occupied.flatMap(({ delivery }) => delivery ?? []);
   }
 
   /** Resolves when the slots that are occupied now have been freed. @param {{ except?: Delivery }} [options] */
   freed({ except } = {}) {
-    return Promise.all([...this.#occupied].filter(({ delivery }) => delivery !== except).map(({ ended }) => ended));
+    const others = this.#occupied.filter(({ delivery }) => delivery !== except);
+    return Promise.all(others.map((slot) => (slot.ended ??= Promise.withResolvers()).promise));
   }
 }
 

@@ -474,12 +474,11 @@ class Worker extends EventEmitter {
   /** Resolves to the jobs of one GETJOB. `accept` gets those that are not given back at once. */
   async #receive(entries, count, timeout, signal, accept) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
-    const { keeper } = this.#context;
-    const { blocks } = keeper;
+    const wasBlocked = this.#context.keeper.watchForBlock();
     let jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(WAIT)
       : this.#callers.run(() => fetchEntries(this.disque, entries, { count, timeout, signal })).catch((error) => Promise.reject(withRules(error, entries))));
-    if (keeper.blocks !== blocks) jobs = await this.#stillLeased(jobs);
+    if (wasBlocked()) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     if (this.#supervisor) await this.#supervisor.hold(timely.map((job) => this.#held(job)));
@@ -545,20 +544,22 @@ class Worker extends EventEmitter {
   }
 
   #occupy(job, queue, delivery) {
-    const now = performance.now();
-    this.#shares.occupy(queue, queue !== job.queue, now);
-    this.#slots.occupy(delivery, (slot) => this.#work(job, queue, delivery, slot, now));
-  }
-
-  async #work(job, queue, delivery, slot, beganAt) {
-    const hasSucceeded = await delivery.run(() => this.#prepare(job, queue, delivery));
-    this.#fetcher.record(queue, hasSucceeded);
-    // Without backoff on the server, a job that always fails would spin.
-    if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) await sleep(SHORTEST_PAUSE);
-    this.#slots.free(slot);
-    this.#shares.release(queue, beganAt);
-    this.#isolation.release(job);
-    this.#wake();
+    const beganAt = performance.now();
+    this.#shares.occupy(queue, queue !== job.queue, beganAt);
+    const slot = this.#slots.occupy(delivery);
+    const free = () => {
+      this.#slots.free(slot);
+      this.#shares.release(queue, beganAt);
+      this.#isolation.release(job);
+      this.#wake();
+    };
+    const onEnd = (hasSucceeded) => {
+      this.#fetcher.record(queue, hasSucceeded);
+      // Without backoff on the server, a job that always fails would spin.
+      if (!hasSucceeded && this.#failedJustBefore(job) && job.nacks > 1) setTimeout(free, SHORTEST_PAUSE);
+      else free();
+    };
+    delivery.run(onEnd, () => this.#prepare(job, queue, delivery));
   }
 
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
@@ -616,8 +617,11 @@ class Worker extends EventEmitter {
     return this.#recent.ids.size === this.#recent.ids.add(id).size;
   }
 
-  async #call(handler, job) {
-    if (this.#around.length === 0) return refuseGenerator(await this.#callers.run(() => handler(job)));
+  #call(handler, job) {
+    return this.#around.length === 0 ? this.#callers.run(() => handler(job), refuseGenerator) : this.#callInHooks(handler, job);
+  }
+
+  async #callInHooks(handler, job) {
     let result;
     const innermost = async () => (result = refuseGenerator(await handler(job)));
     await this.#callers.run(this.#around.reduceRight((next, hook) => () => callHook(hook, job, next), innermost));

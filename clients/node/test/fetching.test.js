@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
+import { Connection } from '../src/connection.js';
 import { Worker } from '../src/index.js';
 import { cluster, eventually } from './servers.js';
 import { client, infoNumber, single } from './setup.js';
@@ -51,4 +52,17 @@ describe('fetching', { concurrency: 2, timeout: 120_000 }, () => {
     serve(t, worker);
     assert.equal(await (await client(t, nodes[1].address).task('rare').enqueue()).result(), 'done');
   });
+});
+
+test('an idle worker wakes for its heartbeats, and not for the ticks between them', async (t) => {
+  const { address } = await single(t);
+  const worker = new Worker(address).handle('q', () => {});
+  const fetch = t.mock.method(worker.disque, 'fetch');
+  serve(t, worker);
+  await eventually(() => fetch.mock.callCount() > 1, 'it has connected');
+  const [tick, ask] = ['tick', 'ask'].map((name) => t.mock.method(Connection.prototype, name));
+  await eventually(() => fetch.mock.callCount() > 5, 'it has waited');
+  const ticks = tick.mock.calls.filter((call) => call.this === ask.mock.calls[0].this).length;
+  assert.ok(ticks <= 4 * fetch.mock.callCount(), `${ticks} ticks`);
+  assert.ok(ask.mock.calls.some((call) => call.arguments[0][0] === 'HELLO'));
 });

@@ -266,6 +266,27 @@ describe('disque-worker', { concurrency: 4, timeout: 300_000 }, () => {
     assert.deepEqual(await handle.result(), [1, false]);
   });
 
+  test('a task that blocks the event loop after an idle time keeps its lease', async (t) => {
+    const app = await application(
+      t,
+      `
+      worker.task('q', (blocks, job) => {
+        while (blocks && !readFileSync('notes', 'utf8').includes('finish')) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 10);
+        return job.attempt;
+      });`,
+    );
+    const fetches = async () => Number(/getjob:calls=(\d+)/.exec(await app.disque.command('INFO', 'commandstats'))[1]);
+    app.start();
+    await (await app.disque.task('q').enqueue(false)).result();
+    const before = await fetches();
+    await eventually(async () => (await fetches()) > before + 3, 'the keeper beats slowly');
+    // The keeper would need four seconds or more to notice a block at that pace.
+    const handle = await app.disque.task('q').enqueue(true, { lease: 3500, maxAttempts: 1 });
+    await eventually(async () => (await renewals(app.disque)) >= 5, 'it is renewed');
+    app.note('finish');
+    assert.equal(await handle.result(), 1);
+  });
+
   /** Blocks the event loop while a GETJOB waits, and resolves to a job that is delivered to that command. */
   async function deliverUnread(t, blockerOptions) {
     const app = await application(

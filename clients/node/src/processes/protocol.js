@@ -4,7 +4,7 @@
 'use strict';
 
 /** Raise it with each change to the settings, orders and reports of a process, or to the lease keeper's table, that another copy would misread. Unknown orders are ignored. */
-const PROTOCOL = 1;
+const PROTOCOL = 2;
 
 /** A property of each `Worker`: its `protocol`, and `serve(settings)`, which runs it in this process. */
 const SERVE = Symbol.for('disque-client.serve');

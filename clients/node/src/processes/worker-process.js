@@ -34,8 +34,29 @@ const HURRY = 3000;
 /** How long a kill waits for the search for jobs that the process has not read. */
 const SEARCH = 3000;
 
+/** For how long the supervisor lets reports of jobs pile up, while they come more often than that. */
+const COALESCING = 10;
+
 /** @param {string} text */
 const log = (text) => console.error(`disque-worker: ${text}`);
+
+let lastJobsAt = -Infinity;
+let willPause = false;
+
+/**
+ * Waking the supervisor for each fetch costs more than a short job. So under load it sleeps between two reads, and the
+ * reports wait in the channel, where they outlast a crash. Node.js cannot pause that channel in any other way.
+ */
+function coalesceReports() {
+  const isFrequent = performance.now() - lastJobsAt < COALESCING;
+  lastJobsAt = performance.now();
+  if (willPause || !isFrequent) return;
+  willPause = true;
+  setImmediate(() => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, COALESCING);
+    [willPause, lastJobsAt] = [false, performance.now()];
+  });
+}
 
 class WorkerProcess {
   /** Whether its start hooks have run. */
@@ -191,6 +212,7 @@ class WorkerProcess {
       case 'nodes':
         return void (this.#known = report.known);
       case 'jobs':
+        coalesceReports();
         return this.#updateJobs(report);
       case 'alone':
         return void Object.assign(job ?? {}, { isAlone: true });

@@ -38,6 +38,8 @@ const ONE_DAY = 86_400;
 const ENDLESS_TTL = 2 ** 30;
 /** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
 const HOOK_TIMEOUT = 30_000;
+/** How the keys of a callback or a barrier begin. */
+const RESERVED_KEY = Buffer.from('"$');
 
 class TaskRunner {
   #run;
@@ -95,9 +97,11 @@ class TaskRunner {
   }
 
   /** The task's handler. @param {Job} job */
-  async handle(job) {
-    const data = this.#schema ? await this.#data(job, (why) => this.#leaveToNewerWorker(job, why)) : parseBody(job);
-    return await this.#call(data, job, (error) => this.#context.report(error, job));
+  handle(job) {
+    const report = (/** @type {Error} */ error) => this.#context.report(error, job);
+    if (!this.#schema) return this.#call(parseBody(job), job, report);
+    const data = this.#data(job, (why) => this.#leaveToNewerWorker(job, why));
+    return (async () => await this.#call(await data, job, report))();
   }
 
   /** Like `handle`, but without a server. Data that does not fit and a result that is not JSON are thrown. @param {Job} job */
@@ -341,7 +345,7 @@ function errorClasses(name, option) {
  */
 function unwrap(job) {
   try {
-    const { data, batch, isBarrier } = job.body.includes('"$') ? decodeBody(String(job.body)) : {};
+    const { data, batch, isBarrier } = job.body.includes(RESERVED_KEY) ? decodeBody(String(job.body)) : {};
     if (batch) job.body = Buffer.from(stringifyExactly(data));
     return { batch: batch ?? { members: [] }, isBarrier };
   } catch {
