@@ -18,8 +18,11 @@ from pathlib import Path
 
 from servers import free_port, wait_for
 
-WARM_UP = 5000
+#: In turns. V8 has compiled the hot code after 15,000 small tasks.
+WARM_UP = 75
 TASKS_PER_TURN = 200
+#: The same for tasks of 100 KB.
+LARGE_TASKS_PER_TURN = 2
 TURNS_PER_ROUND = 25
 
 #: For each number that a producer reads, it enqueues so many tasks and prints its CPU time in microseconds.
@@ -55,16 +58,44 @@ enqueue = dramatiq.actor(empty, broker=RedisBroker(host="127.0.0.1", port=int(sy
 NODE = """
 const { Worker } = require('disque-client');
 const task = new Worker(`127.0.0.1:${process.argv[1]}`).task('empty', async () => {});
-const enqueue = (number) => task.enqueue({ number });
+let enqueue = (number) => task.enqueue({ number });
 """
 BULLMQ = """
 const { Queue } = require('bullmq');
 const queue = new Queue('empty', { connection: { host: '127.0.0.1', port: Number(process.argv[1]) } });
-const enqueue = (number) => queue.add('empty', { number });
+let enqueue = (number) => queue.add('empty', { number });
 """
-#: Our producer, and its peer on Valkey.
-PYTHON_PAIR = [[sys.executable, "-c", source + PYTHON_LOOP] for source in (PYTHON, DRAMATIQ)]
-NODE_PAIR = [["node", "-e", source + NODE_LOOP] for source in (NODE, BULLMQ)]
+#: These give a task 2,500 rows instead, which are 100 KB of JSON.
+PYTHON_ROWS = """
+plain = [{"id": number, "name": "a name", "price": 1.5} for number in range(2500)]
+"""
+PYTHON_MODELS = """
+import pydantic
+class Row(pydantic.BaseModel):
+    id: int
+    name: str
+    price: float
+def large(rows: list[Row]) -> None: ...
+task, rows = disque.Worker("127.0.0.1:" + sys.argv[1]).task(large), [Row(**row) for row in plain]
+enqueue = lambda _: task.enqueue(rows)
+"""
+DRAMATIQ_ROWS = """
+enqueue = lambda _, send=enqueue: send(plain)
+"""
+NODE_ROWS = """
+const rows = Array.from({ length: 2500 }, (_, id) => ({ id, name: 'a name', price: 1.5 }));
+const small = enqueue;
+enqueue = () => small(rows);
+"""
+
+
+def python_pair(ours: str = "", peer: str = "") -> list[list[str]]:
+    """Our producer, and its peer on Valkey."""
+    return [[sys.executable, "-c", source + PYTHON_LOOP] for source in (PYTHON + ours, DRAMATIQ + peer)]
+
+
+def node_pair(both: str = "") -> list[list[str]]:
+    return [["node", "-e", source + both + NODE_LOOP] for source in (NODE, BULLMQ)]
 
 
 def is_listening(port: int) -> bool:
@@ -89,15 +120,14 @@ def started(server: list[str], producer: list[str]) -> Iterator[tuple[int, Calla
             print(tasks, file=client.stdin, flush=True)
             return float(client.stdout.readline() or sys.exit("a producer has failed")) / tasks
 
-        enqueue(WARM_UP)
         yield node.pid, enqueue
 
 
-def cpu_per_task(servers: list[list[str]], producers: list[list[str]], rounds: int) -> list[float]:
+def cpu_per_task(servers: list[list[str]], producers: list[list[str]], rounds: int, tasks: int) -> list[float]:
     with ExitStack() as stack:
         running = [stack.enter_context(started(*pair)) for pair in zip(servers, producers, strict=True)]
-        turns = [[enqueue(TASKS_PER_TURN) for _, enqueue in running] for _ in range(rounds * TURNS_PER_ROUND)]
-    return [statistics.median(column) for column in zip(*turns, strict=True)]
+        turns = [[enqueue(tasks) for _, enqueue in running] for _ in range(WARM_UP + rounds * TURNS_PER_ROUND)]
+    return [statistics.median(column) for column in zip(*turns[WARM_UP:], strict=True)]
 
 
 def resident_bytes(pid: int) -> int:
@@ -106,9 +136,18 @@ def resident_bytes(pid: int) -> int:
 
 def bytes_per_task(server: list[str], producer: list[str], tasks: int) -> float:
     with started(server, producer) as (pid, enqueue):
+        enqueue(WARM_UP * TASKS_PER_TURN)
         before = resident_bytes(pid)
         enqueue(tasks)
         return (resident_bytes(pid) - before) / tasks
+
+
+def import_milliseconds(rounds: int) -> list[float]:
+    """The CPU time of importing what a producer needs, redis-py included."""
+    source = "import time; before = time.process_time(); import {}; print((time.process_time() - before) * 1000)"
+    commands = [[sys.executable, "-c", source.format(name)] for name in ("disque", "dramatiq.brokers.redis")]
+    runs = [[float(subprocess.check_output(command)) for command in commands] for _ in range(3 * rounds)]
+    return [statistics.median(column) for column in zip(*runs, strict=True)]
 
 
 def print_row(name: str, ours: float, peer: float) -> None:
@@ -124,9 +163,16 @@ def main() -> None:
     options = parser.parse_args()
     servers = [[options.disque_server], [options.valkey_server, "--save", ""]]
     print(f"{'per enqueued task':<40} {'disque':>8} {'Valkey':>8} {'ratio':>8}")
-    print_row("producer CPU µs: Python; Dramatiq", *cpu_per_task(servers, PYTHON_PAIR, options.rounds))
-    print_row("producer CPU µs: Node.js; BullMQ", *cpu_per_task(servers, NODE_PAIR, options.rounds))
-    sizes = [bytes_per_task(*pair, options.waiting) for pair in zip(servers, NODE_PAIR, strict=True)]
+    models = python_pair(PYTHON_ROWS + PYTHON_MODELS, PYTHON_ROWS + DRAMATIQ_ROWS)
+    for name, producers, tasks in [
+        ("producer CPU µs: Python; Dramatiq", python_pair(), TASKS_PER_TURN),
+        ("  100 KB of models; of plain data", models, LARGE_TASKS_PER_TURN),
+        ("producer CPU µs: Node.js; BullMQ", node_pair(), TASKS_PER_TURN),
+        ("  100 KB", node_pair(NODE_ROWS), LARGE_TASKS_PER_TURN),
+    ]:
+        print_row(name, *cpu_per_task(servers, producers, options.rounds, tasks))
+    print_row("CPU ms of the import: Python; Dramatiq", *import_milliseconds(options.rounds))
+    sizes = [bytes_per_task(*pair, options.waiting) for pair in zip(servers, node_pair(), strict=True)]
     print_row("resident server bytes: Node.js; BullMQ", *sizes)
 
 

@@ -35,9 +35,37 @@ function refuseOpaque(value) {
   }
 }
 
+/** Deeper data is left to `JSON.stringify`, which recognizes a cycle. */
+const SCAN_DEPTH = 32;
+
+/**
+ * Whether JSON keeps a value as it is, apart from undefined properties. That is far quicker to tell than what would change.
+ *
+ * @param {any} value
+ * @returns {boolean}
+ */
+function isPureJson(value, depth = SCAN_DEPTH) {
+  if (typeof value !== 'object')
+    return typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value);
+  if (value === null) return true;
+  if (depth === 0 || value.toJSON !== undefined) return false;
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype === Array.prototype) {
+    for (let at = 0; at < value.length; at++) if (!isPureJson(value[at], depth - 1)) return false;
+    return true;
+  }
+  if (prototype !== Object.prototype) return false;
+  for (const key in value) {
+    const each = value[key];
+    if (each !== undefined && !isPureJson(each, depth - 1)) return false;
+  }
+  return true;
+}
+
 /** JSON in which nothing is dropped but undefined properties. Undefined itself becomes null. @param {unknown} value */
-function exactJson(value) {
+function exactJson(value, isPure = isPureJson(value)) {
   if (value === undefined || value === null) return 'null';
+  if (isPure) return JSON.stringify(value);
   return stringifyExactly(value, (_, each) => {
     refuseOpaque(each);
     const isLost = ['function', 'symbol'].includes(typeof each) || (typeof each === 'number' && !Number.isFinite(each));
@@ -52,4 +80,4 @@ function dataJson(value) {
   return exactJson(value);
 }
 
-module.exports = { MAX_RESULT_BYTES, isPlain, refuseOpaque, exactJson, dataJson };
+module.exports = { MAX_RESULT_BYTES, isPlain, isPureJson, refuseOpaque, exactJson, dataJson };

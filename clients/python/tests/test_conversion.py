@@ -35,6 +35,19 @@ class Refund(BaseModel):
     cents: int
 
 
+class Fee(pydantic.BaseModel):
+    cents: int
+
+
+class Impostor(Fee):
+    note: str
+
+    __hash__ = None
+
+    def __eq__(self, other):
+        return self.cents == other.cents
+
+
 class Tip(Charge):
     waiter: str
 
@@ -101,6 +114,8 @@ class Examples(ConversionTest):
         for annotation, value, message in (
             (Charge | Refund, Refund(cents=1), "as Charge, not as Refund"),
             (list[Charge], [Tip(cents=1, waiter="a")], r"\[0\] would arrive as Charge, not as Tip"),
+            (list[Price], [Price(cents=5)], "cents would arrive changed"),
+            (Fee, Impostor(cents=1, note="a"), "as Fee, not as Impostor"),
             (Price, Price(cents=5), "cents would arrive changed"),
             (Charge, Charge.model_construct(), "has no values"),
             (Charge | Chargeback, pydantic.create_model("Late", __base__=Chargeback)(cents=1), "not as Late"),

@@ -1,6 +1,8 @@
 """Reads and writes the markers in the JSON of tasks. docs/internals/workers.md specifies them."""
 
 import json
+from collections.abc import Iterable
+from itertools import chain, compress
 from typing import Any
 
 #: In the JSON object of a model, this key lists the fields that have a value although they were never set.
@@ -15,6 +17,8 @@ _UNSET_KEY_END = '" \t :'
 #: Stands for that white space while the `json` module has the key.
 _SUFFIX = "\0" + UNSET
 _SUFFIX_KEY_END = json.dumps(_SUFFIX)[1:] + ":"
+_SCALARS = frozenset({str, int, float, bool, type(None)})
+_ARRAYS = (list, tuple)
 
 
 class UnsetKey(str):
@@ -40,6 +44,28 @@ def loads_plain(text: bytes) -> Any:
 
 def has_unset(text: bytes) -> bool:
     return UNSET.encode() in text or _UNSET_KEY_END.encode() in text
+
+
+def has_unset_key(data: object) -> bool:
+    """Raises `TypeError` for a key that is not text. It reads one level at a time, so that its loops run in C."""
+    dicts, found = [data if isinstance(data, dict) else {"": data}], False
+    items: Iterable[Any] = ()
+    while True:
+        if (keys := set(map(type, chain.from_iterable(dicts)))) != {str}:
+            if not all(issubclass(kind, str) for kind in keys):
+                raise TypeError("the keys of a JSON object must be text")
+            found |= UnsetKey in keys
+        level = [*chain.from_iterable(map(dict.values, dicts)), *items]
+        if (kinds := set(map(type, level))) <= _SCALARS:
+            return found
+        dicts, items = _instances(level, kinds, dict), chain.from_iterable(_instances(level, kinds, _ARRAYS))
+
+
+def _instances(values: list[Any], kinds: set[type], base: type | tuple[type, ...]) -> list[Any]:
+    """Return the instances of `base` among the values, whose types are `kinds`."""
+    if (wanted := {kind for kind in kinds if issubclass(kind, base)}) == kinds:
+        return values
+    return list(compress(values, map(wanted.__contains__, map(type, values)))) if wanted else []
 
 
 def _with_suffixes(data: Any) -> Any:

@@ -65,14 +65,4 @@ def _fields(value: object) -> dict[str, Any]:
 def exact_json(value: object) -> str:
     """JSON that reads back as `value`, except that tuples become lists."""
     text = _ENCODER.encode(value)
-    pending, has_unset = [value], False
-    while pending:
-        if isinstance(each := pending.pop(), dict):
-            for key in each:
-                if not isinstance(key, str):
-                    raise TypeError("the keys of a JSON object must be text")
-                has_unset |= type(key) is _markers.UnsetKey
-            pending += each.values()
-        elif isinstance(each, (list, tuple)):
-            pending += each
-    return _markers.dumps(value) if has_unset else text
+    return _markers.dumps(value) if _markers.has_unset_key(value) else text

@@ -4,17 +4,19 @@ Importing pydantic takes a tenth of a second, so this module is imported only fo
 """
 
 import contextlib
+import dataclasses
 import functools
 import json
 import re
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping, Set
+from enum import Enum
 from typing import Any
 
 import pydantic  # type: ignore[import-not-found, unused-ignore]
 import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
-from .._markers import UNSET, UnsetKey
+from .._markers import UNSET, UnsetKey, has_unset_key
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 from ._filter import Filter, nested_dicts
 from ._non_finite import NonFiniteFinder
@@ -53,16 +55,18 @@ class Converter:
         # Validation may have converted an instance already, if its model has `revalidate_instances`.
         sent = value if is_record(value) and isinstance(value, class_of(valid)) else valid
         non_finite = self._non_finite.find(valid, is_lazy=is_lazy) if "null" in text else []
-        errors = []
+        is_simple, errors = self._is_simple(valid, text), list[ValueError]()
         for omits in _OMISSIONS:
             data = json.loads(text)
-            models = [(model, fields, dict(fields)) for model, fields in _models(valid, data)]
+            parts = () if is_simple and not errors else _models(valid, data)
+            models = [(model, fields, dict(fields)) for model, fields in parts]
             for model, fields, _ in models:
                 _mark_unset(model, fields, omits)
             try:
-                copy = _briefly(list, self.load(data)) if is_lazy else self.load(data)
+                copy = self.load(data) if models or data is None else _briefly(self.load_text, text)
+                copy = _briefly(list, copy) if is_lazy else copy
                 self._non_finite.check_kept(non_finite, copy, is_lazy=is_lazy)
-                changes = list(find_changes(sent, copy))
+                changes = [] if self._is_equal(sent, copy) else list(find_changes(sent, copy))
                 self._check_meaning(changes, text, data, is_result=is_result)
             except ValueError as error:
                 errors.append(error)
@@ -87,7 +91,7 @@ class Converter:
         if data is None:
             return None
         value = _briefly(self._adapter.validate_json, json.dumps(data))
-        for part, fields in _models(value, data):
+        for part, fields in _models(value, data) if has_unset_key(data) else ():
             if unset := _unset_keys(fields):
                 part.model_fields_set.difference_update(name for name, keys in _keys(part).items() if keys & unset)
         return value
@@ -134,9 +138,31 @@ class Converter:
     def _non_finite(self) -> NonFiniteFinder:
         return NonFiniteFinder(self._adapter, self._schemas)
 
-    def _to_json(self, value: Any, warnings: str = "error") -> str:
+    @functools.cached_property
+    def _is_transparent(self) -> bool:
+        """Whether pydantic alone writes the type, and no two of its enums can be equal."""
+        has_code = any(_is_opaque(each) for each in self._schemas)
+        return not (has_code or self.has_untyped_part) and sum(issubclass(each, Enum) for each in self._classes) < 2
+
+    @functools.cached_property
+    def _has_defaults(self) -> bool:
+        return any(each.get("type") == "default" for each in self._schemas)
+
+    def _is_simple(self, value: Any, text: str) -> bool:
+        """Whether it is certain that no field of the value is unset, so that its models need no markers."""
+        return self._is_transparent and not (self._has_defaults and self._to_json(value, exclude_unset=True) != text)
+
+    def _is_equal(self, sent: Any, copy: Any) -> bool:
+        """Whether `==` shows that `find_changes` would find nothing, which it does far sooner."""
+        with contextlib.suppress(ArithmeticError, TypeError, ValueError):
+            if self._is_transparent and all(map(_compares_fields, self._classes)):
+                return bool(_comparable(sent) == _comparable(copy))
+        return False
+
+    def _to_json(self, value: Any, warnings: str = "error", *, exclude_unset: bool = False) -> str:
+        options = {"by_alias": True, "round_trip": True, "exclude_unset": exclude_unset}
         try:
-            return str(self._adapter.dump_json(value, by_alias=True, round_trip=True, warnings=warnings).decode())
+            return str(self._adapter.dump_json(value, warnings=warnings, **options).decode())
         except ValueError as error:  # The rest of its message quotes the value.
             raise ValueError(
                 " ".join(re.split(", input_value| with value|.input_value", str(error))[0].split())
@@ -156,6 +182,30 @@ class Converter:
         if changes and _unordered(json.loads(self._to_json(self.load(data), "none"))) != _unordered(json.loads(text)):
             change = next((each for each in changes if type(each.sent) is type(each.copy)), changes[0])
             raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
+
+
+def _is_opaque(schema: dict[str, Any]) -> bool:
+    """Whether the application writes this part itself, or it can be written only once, or it is a row of SQLModel."""
+    is_row = hasattr(schema.get("cls"), "__table__")
+    return is_row or "serialization" in schema or schema.get("type") == "generator"
+
+
+def _comparable(value: Any) -> Any:
+    """Pydantic compares models in Python. The fields of a list of them are compared in C."""
+    if type(value) is list and len(kinds := set(map(type, value))) == 1 and isinstance(value[0], pydantic.BaseModel):
+        return kinds, list(map(vars, value))
+    return value
+
+
+def _compares_fields(kind: type) -> bool:
+    """Whether no record of this class, or of a subclass, has an `__eq__` that the application has written."""
+    if not (issubclass(kind, pydantic.BaseModel) or dataclasses.is_dataclass(kind)):
+        return True
+    # A dataclass compiles its method from text.
+    is_generated = getattr(getattr(kind.__eq__, "__code__", None), "co_filename", None) == "<string>"
+    return (is_generated or kind.__eq__ is pydantic.BaseModel.__eq__) and all(
+        map(_compares_fields, kind.__subclasses__())
+    )
 
 
 def _is_untyped(schema: dict[str, Any]) -> bool:
