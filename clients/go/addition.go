@@ -25,7 +25,6 @@ type addition struct {
 	client *Client
 	// task is the queue of the task, and queue may be a partition of that.
 	task, queue string
-	policy      policy
 	// data has the JSON of each job.
 	data    []string
 	isBatch bool
@@ -39,21 +38,21 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 		return capture.record(ctx, a)
 	}
 	a.isCancellable = ctx.Done() != nil
-	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) (err error) {
-		if a.policy, err = a.client.policy(ctx, a.queue); err != nil {
-			return err
-		}
-		a.settings = a.withDefaults(a.policy, &a.client.dialer.versions)
-		var added []any
+	send := func(ctx context.Context) (added []any, err error) {
 		if a.isBatch {
-			added, err = a.sendMany(ctx)
-		} else {
-			added, err = a.sendOne(ctx)
+			return a.sendMany(ctx)
 		}
-		for _, id := range added {
-			ids = append(ids, urlSafe.Replace(text(id)))
-		}
-		return err
+		return a.sendOne(ctx)
+	}
+	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) error {
+		return a.client.withDefaults(ctx, a.queue, a.settings, func(job settings) error {
+			a.settings = job
+			added, err := send(ctx)
+			for _, id := range added {
+				ids = append(ids, urlSafe.Replace(text(id)))
+			}
+			return err
+		})
 	})
 	return ids, err
 }
@@ -62,14 +61,14 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 func (a *addition) sendOne(ctx context.Context) ([]any, error) {
 	// An outcome lasts as long as its window, which must therefore not exceed Keep.
 	window := resendWindow
-	if keep := a.policy.duration(a.keep, "keep", 0); keep > 0 {
-		window = min(window, keep)
+	if a.keep != nil && *a.keep > 0 {
+		window = min(window, *a.keep)
 	}
 	switch {
 	case a.key != "":
 		return a.sendWithKey(ctx, encodeBody(a.data[0], typedMark), false)
 	// The only replica of a job that runs at most once may be on the silent node.
-	case window <= resendMargin || a.policy.duration(a.lease, "retry", defaultLease) == 0:
+	case window <= resendMargin || a.runsAtMostOnce():
 		return a.sendMany(ctx)
 	}
 	a.key, a.window = resendPrefix+rand.Text()[:16], window

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"reflect"
 	"regexp"
 	"slices"
@@ -84,7 +85,7 @@ func decodeData(data []byte, target any) error {
 		if err := decodeJSON(data, &tree); err != nil {
 			return err
 		}
-		dropUnset(tree)
+		dropUnset(tree, false)
 		encoded, err := encodeJSON(tree)
 		if err != nil {
 			return err
@@ -102,7 +103,17 @@ func decodeData(data []byte, target any) error {
 
 // decodeJSON keeps the numbers in an `any` exact, as json.Number.
 func decodeJSON(data []byte, target any) error {
+	return decodeWith(json.NewDecoder(bytes.NewReader(data)), data, target)
+}
+
+// decodeStrictly also fails for a field that the target lacks.
+func decodeStrictly(data []byte, target any) error {
 	decoder := json.NewDecoder(bytes.NewReader(data))
+	decoder.DisallowUnknownFields()
+	return decodeWith(decoder, data, target)
+}
+
+func decodeWith(decoder *json.Decoder, data []byte, target any) error {
 	decoder.UseNumber()
 	if err := decoder.Decode(target); err == io.EOF {
 		return errors.New("it is empty, and no JSON")
@@ -115,19 +126,21 @@ func decodeJSON(data []byte, target any) error {
 	return nil
 }
 
-func dropUnset(tree any) {
+// dropUnset removes the markers of unset fields, and withFields also those fields.
+func dropUnset(tree any, withFields bool) {
 	switch tree := tree.(type) {
 	case []any:
 		for _, element := range tree {
-			dropUnset(element)
+			dropUnset(element, withFields)
 		}
 	case map[string]any:
 		isNoField := func(name any) bool { _, isField := tree[text(name)]; return !isField }
 		if names := list(tree[unsetKey]); len(names) > 0 && !slices.ContainsFunc(names, isNoField) {
 			delete(tree, unsetKey)
+			maps.DeleteFunc(tree, func(name string, _ any) bool { return withFields && slices.Contains(names, any(name)) })
 		}
 		for _, value := range tree {
-			dropUnset(value)
+			dropUnset(value, withFields)
 		}
 	}
 }

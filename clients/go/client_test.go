@@ -1,6 +1,7 @@
 package disque
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -131,7 +132,7 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 		"60 7 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(5*time.Hour)),
 		"30 0 3600 14":    enqueue(s, echo, "", TTL(5*time.Minute)),
 		"60 4 3600 14":    enqueue(s, echo, "", At(time.Now().Add(3*time.Hour)), TTL(time.Hour)),
-		"120 36 600 0":    enqueue(s, ruled, ""),
+		"120 36 600 14":   enqueue(s, ruled, ""),
 		"9 2 30 3":        enqueue(s, ruled, "", Lease(9*time.Second), TTL(2*time.Hour), Keep(30*time.Second), MaxAttempts(3)),
 	} {
 		shown := s.server.show(job.ID())
@@ -139,7 +140,7 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 		if shown.number("ttl") > 1<<30 {
 			hours = "none"
 		}
-		check(t, "lease, hours of TTL, keep and attempts", fmt.Sprintf("%v %v %v %v", shown["retry"], hours, shown["keep"], shown.number("max-deliveries")), want)
+		check(t, "lease, hours of TTL, keep and attempts", fmt.Sprintf("%v %v %v %v", shown["retry"], hours, shown["keep"], cmp.Or(shown.number("max-deliveries"), shown.number("default-max-deliveries"))), want)
 	}
 
 	options := []Option{Key("k"), Window(time.Hour), Priority(-3), Group("g"), Replicate(1), Sync(), Backoff(time.Second, time.Minute)}
@@ -385,7 +386,7 @@ func TestBodiesHaveTheSharedFormat(t *testing.T) {
 	})
 	member := `[["q","D-00000000-000000000000000000000000-0001"]]`
 	for body, want := range map[string]string{
-		`{"to":"<bob>","new":1}  `:   "<nil><bob>",
+		`{"to":"<bob>","new":1}`:     "<nil><bob>",
 		`null`:                       "<nil>",
 		`{"extra":9007199254740993}`: `"9007199254740993"`,
 		`{"extra":{"n":true,"$disque.unset":["n"]}}`: `{"n":true}`,

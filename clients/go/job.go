@@ -24,7 +24,9 @@ type Job struct {
 
 	isGrouped    bool
 	hasLostLease bool
-	progress     atomic.Pointer[string]
+	// uncounted is the number of earlier deliveries that have not failed.
+	uncounted int64
+	progress  atomic.Pointer[string]
 	// delivery is nil outside a worker.
 	delivery *delivery
 	// maxAttempts is nil until it is known.
@@ -76,6 +78,7 @@ func jobOf(row []any) *Job {
 	// Outside groups the token is the number of the delivery. In a group it counts microseconds.
 	job.isGrouped = job.Token > 1+named.number("nacks")+named.number("additional-deliveries")
 	job.hasLostLease = named.number("attempt") > 1+named.number("nacks")
+	job.uncounted = named.number("additional-deliveries")
 	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {
 		if job.Attributes == nil {
 			job.Attributes = map[string]string{}

@@ -3,6 +3,7 @@ package disque
 // This file finds the attempts and the backoff that apply to a job.
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strconv"
@@ -10,41 +11,42 @@ import (
 	"time"
 )
 
-// limits returns the task's attempts and backoff where the server would not apply them, as for a job from another
-// producer. They are 0 and nil otherwise, or if this user may not inspect the job.
+// limits returns the attempts that the server would not enforce by itself, or 0, and the job's backoff. They are 0 and
+// nil if this user may not inspect the job.
 func (d *delivery) limits(ctx context.Context) (attempts int, backoff *[2]time.Duration) {
-	if !d.followsTask() {
+	if !d.queue.isTask {
 		return 0, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
 	defer cancel()
-	reply, _, _ := d.persist(ctx, "SHOW", nil)
-	return d.limitsOf(ctx, fieldsOf(reply))
+	return d.limitsOf(ctx, d.show(ctx))
 }
-
-func (d *delivery) followsTask() bool { return d.queue.isTask && !d.hasOwnOptions() }
 
 // limitsOf returns the limits for this reply of SHOW.
 func (d *delivery) limitsOf(ctx context.Context, job fields) (attempts int, backoff *[2]time.Duration) {
 	// A dead letter is never dead-lettered again.
-	if !d.followsTask() || job == nil || job.has("dead-letter") {
+	if !d.queue.isTask || job == nil || job.has("dead-letter") {
 		return 0, nil
 	}
 	policy, err := d.client.policy(ctx, d.job.Queue)
-	hasBackoff := job.has("backoff") || policy.has("backoff")
-	first, longest, _ := strings.Cut(job.text("backoff"), "..")
-	if !job.has("backoff") || [2]time.Duration{parseDuration(first), parseDuration(longest)} == defaultBackoff {
+	// The worker names each delay, which overrules a default limit on the server.
+	switch named := cmp.Or(job.text("backoff"), policy.text("backoff"), job.text("default-backoff")); {
+	case !job.has("backoff") && d.queue.settings.backoff != nil:
 		backoff = d.queue.settings.backoff
-	}
-	if backoff == nil && !hasBackoff && !job.has("max-deliveries") && err == nil {
+	case named != "" && named != "default":
+		bounds := strings.Split(named, "..")
+		backoff = &[2]time.Duration{parseDuration(bounds[0]), parseDuration(bounds[len(bounds)-1])}
+	case named == "" && !job.has("max-deliveries") && err == nil:
 		backoff = &defaultBackoff
 	}
-	// A producer sends today's default with a backoff, unless the queue has one.
-	ofJob := job.number("max-deliveries")
-	isDefault := ofJob == earlierAttempts || ofJob == defaultAttempts && hasBackoff
+	hasLimit, hasDefault := job.has("max-deliveries"), job.has("default-max-deliveries")
+	isStated := hasLimit && job.number("max-deliveries") != earlierAttempts || d.hasOwnOptions() && (hasLimit || !hasDefault)
 	attempts, isDeclared := d.queue.declaredAttempts()
-	if job.has("max-deliveries") && !(isDeclared && isDefault) || !isDeclared && (err != nil || policy.has("max-deliveries")) {
+	if isStated || !isDeclared && (hasLimit || err != nil || policy.has("max-deliveries")) {
 		return 0, backoff
+	}
+	if !isDeclared && hasDefault {
+		attempts = int(job.number("default-max-deliveries"))
 	}
 	return attempts, backoff
 }

@@ -67,6 +67,7 @@ type settings struct {
 
 	concurrency      int
 	grace, timeLimit time.Duration
+	deployWindow     time.Duration
 
 	maxAttempts           *int
 	lease, ttl, keep      *time.Duration
@@ -83,6 +84,8 @@ type settings struct {
 	attributes []string
 
 	timing *timing
+	// defaults is set while a job is sent to a server that knows DEFAULT.
+	defaults *jobDefaults
 }
 
 // with returns a copy that has these options too.
@@ -149,6 +152,12 @@ func Concurrency(jobs int) Option {
 // Grace is the time that a worker's running jobs get once the context of [Worker.Run] has ended, 30 seconds by default.
 func Grace(period time.Duration) Option {
 	return Option{"Grace", forWorker, checkDuration(period), func(s *settings) { s.grace = period }}
+}
+
+// DeployWindow is how long a job whose data this worker does not understand waits for a newer worker, one hour by
+// default. It is then dead-lettered.
+func DeployWindow(window time.Duration) Option {
+	return Option{"DeployWindow", forWorker, checkDuration(window), func(s *settings) { s.deployWindow = window }}
 }
 
 // TimeLimit ends the context of each attempt after this time. That of a task or a plain queue wins over the worker's.

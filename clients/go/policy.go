@@ -3,7 +3,6 @@ package disque
 import (
 	"context"
 	"math"
-	"slices"
 	"sync"
 	"time"
 )
@@ -59,73 +58,115 @@ func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
 	return read, nil
 }
 
-// duration returns the option if it is given, or else the policy's field if that is set, or else the fallback.
-func (p policy) duration(option *time.Duration, field string, fallback time.Duration) time.Duration {
-	switch {
-	case option != nil:
-		return *option
-	case p.has(field):
-		return parseDuration(p.text(field))
-	}
-	return fallback
-}
-
-// withDefaults fills in the options that neither the application nor the queue's policy has set.
-func (s settings) withDefaults(policy policy, versions *versionCheck) settings {
-	if s.maxAttempts == nil && !policy.has("max-deliveries") {
-		s.maxAttempts = new(defaultAttempts)
-	}
-	if s.backoff == nil && !policy.has("backoff") {
-		s.backoff = &defaultBackoff
-	}
-	if s.keep == nil && !policy.has("keep") {
-		s.keep = new(defaultKeep)
-	}
-	if s.lease == nil && !policy.has("retry") {
-		s.lease = new(defaultLease)
-		// With a short TTL, the job would expire before a lease of a minute has ended.
-		if ttl := policy.duration(s.ttl, "ttl", 0); ttl > 0 {
-			s.lease = new(min(defaultLease, max(time.Second, ttl/10)))
+// withDefaults calls send with the options of a task's job, in the form that the server knows.
+func (c *Client) withDefaults(ctx context.Context, queue string, stated settings, send func(settings) error) error {
+	versions := &c.dialer.versions
+	if !versions.hasMetNode.Load() {
+		// The handshake shows the version.
+		if _, err := c.ask(ctx, "HELLO"); err != nil {
+			return unsent(ctx, err)
 		}
 	}
-	// The server counts a TTL from the command.
-	if s.ttl != nil {
-		s.ttl = new(s.delay + min(*s.ttl, math.MaxInt64-s.delay))
-	} else if !policy.has("ttl") && versions.needsTTL() {
-		s.ttl = new(s.delay + oldServerTTL)
+	if !versions.needsTTL() {
+		// It may go to an older node, which the client then meets.
+		if err := send(stated.withMarkedDefaults()); !hasCode(err, "ERR") || !versions.needsTTL() {
+			return err
+		}
 	}
-	// The server runs a job at most once only if it has one replica.
-	if s.lease != nil && *s.lease == 0 && s.replicas == 0 {
-		s.replicas = 1
+	policy, err := c.policy(ctx, queue)
+	if err != nil {
+		return err
+	}
+	return send(stated.withMarkedDefaults().forOldServer(policy))
+}
+
+// withMarkedDefaults makes appendWords send a default for each option that the application has not stated.
+func (s settings) withMarkedDefaults() settings {
+	s.defaults = &jobDefaults{defaultLease, defaultBackoff}
+	if s.ttl != nil {
+		s.defaults.lease = leaseWithin(*s.ttl)
+		// The server counts a TTL from the command.
+		s.ttl = new(s.delay + min(*s.ttl, math.MaxInt64-s.delay))
 	}
 	return s
 }
 
+// leaseWithin returns the default lease of a job with this TTL, which must not expire before its retry.
+func leaseWithin(ttl time.Duration) time.Duration { return min(defaultLease, max(time.Second, ttl/10)) }
+
+// forOldServer turns the defaults that the policy leaves into the job's own options, since a server of 0.12.0 lacks
+// DEFAULT. Attempts and backoff are left to the worker.
+func (s settings) forOldServer(policy policy) settings {
+	if s.keep == nil && !policy.has("keep") {
+		s.keep = new(defaultKeep)
+	}
+	switch ttl := parseDuration(policy.text("ttl")); {
+	case s.lease != nil:
+	case policy.has("retry"):
+		s.lease = new(parseDuration(policy.text("retry")))
+	case s.ttl == nil && ttl > 0:
+		s.lease = new(leaseWithin(ttl))
+	default:
+		s.lease = &s.defaults.lease
+	}
+	if s.ttl == nil && !policy.has("ttl") {
+		s.ttl = new(s.delay + oldServerTTL)
+	}
+	s.defaults = nil
+	return s
+}
+
+// jobDefaults has those defaults that differ between jobs.
+type jobDefaults struct {
+	lease   time.Duration
+	backoff [2]time.Duration
+}
+
+func (s *settings) runsAtMostOnce() bool { return s.lease != nil && *s.lease == 0 }
+
 // looksLikeDefault reports whether a worker would take a job's option for a producer's default, and would replace it
 // with that of its task.
-func looksLikeDefault[T comparable](ofJob, ofTask *T, usual ...T) bool {
-	return ofJob != nil && slices.Contains(usual, *ofJob) && (ofTask == nil || *ofTask != *ofJob)
+func looksLikeDefault[T comparable](ofJob, ofTask *T, usual T) bool {
+	return ofJob != nil && *ofJob == usual && (ofTask == nil || *ofTask != *ofJob)
 }
 
 // usualWords is the capacity that an ADDJOB with the default options needs.
-const usualWords = 18
+const usualWords = 22
 
-// appendWords appends the options of ADDJOB and ADDJOBS.
-func (s *settings) appendWords(words []any) []any {
+// appendRules appends the options that have defaults.
+func (s *settings) appendRules(words []any) []any {
 	if s.lease != nil {
 		words = append(words, "RETRY", milliseconds(*s.lease))
-	}
-	if s.ttl != nil {
-		words = append(words, "TTL", milliseconds(*s.ttl))
+	} else if s.defaults != nil {
+		words = append(words, "DEFAULT", "RETRY", milliseconds(s.defaults.lease))
 	}
 	if s.keep != nil {
 		words = append(words, "KEEP", milliseconds(*s.keep))
+	} else if s.defaults != nil {
+		words = append(words, "DEFAULT", "KEEP", milliseconds(defaultKeep))
 	}
 	if s.maxAttempts != nil {
 		words = append(words, "MAXDELIVERIES", *s.maxAttempts)
+	} else if s.defaults != nil {
+		words = append(words, "DEFAULT", "MAXDELIVERIES", defaultAttempts)
 	}
 	if s.backoff != nil {
-		words = append(words, "BACKOFF", milliseconds(s.backoff[0])+".."+milliseconds(s.backoff[1]))
+		words = append(words, "BACKOFF", rangeText(*s.backoff))
+	} else if s.defaults != nil {
+		words = append(words, "DEFAULT", "BACKOFF", rangeText(s.defaults.backoff))
+	}
+	return words
+}
+
+func rangeText(backoff [2]time.Duration) string {
+	return milliseconds(backoff[0]) + ".." + milliseconds(backoff[1])
+}
+
+// appendWords appends the options of ADDJOB and ADDJOBS.
+func (s *settings) appendWords(words []any) []any {
+	words = s.appendRules(words)
+	if s.ttl != nil {
+		words = append(words, "TTL", milliseconds(*s.ttl))
 	}
 	if !s.at.IsZero() {
 		words = append(words, "AT", s.at.UTC().Format("2006-01-02T15:04:05.000Z"))
@@ -138,6 +179,9 @@ func (s *settings) appendWords(words []any) []any {
 	}
 	if s.replicas > 0 {
 		words = append(words, "REPLICATE", s.replicas)
+	} else if s.runsAtMostOnce() {
+		// The server accepts such a job only with one replica.
+		words = append(words, "REPLICATE", 1)
 	}
 	if s.group != "" {
 		words = append(words, "GROUP", s.group)

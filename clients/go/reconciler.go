@@ -252,11 +252,12 @@ func (r *reconciler) set(ctx context.Context, schedules []*schedule, listed map[
 func (r *reconciler) setOne(ctx context.Context, wanted *schedule, found fields) error {
 	limited, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
 	defer cancel()
-	policy, err := r.client.policy(limited, r.queue)
-	if err != nil {
-		return err
-	}
-	name, words := wanted.name, wanted.words(wanted.job.withDefaults(policy, &r.client.dialer.versions))
+	return r.client.withDefaults(limited, r.queue, wanted.job, func(job settings) error {
+		return r.store(ctx, wanted.name, wanted.words(job), found)
+	})
+}
+
+func (r *reconciler) store(ctx context.Context, name string, words []any, found fields) error {
 	if found == nil && r.paused[name] {
 		r.toPause[name] = true
 	}

@@ -150,8 +150,8 @@ func (s *schedule) words(job settings) []any {
 	if s.timing.missed != "" {
 		words = append(words, "MISSED", string(s.timing.missed))
 	}
-	if job.backoff == &defaultBackoff && s.timing.isFrequent() && !s.timing.overlaps {
-		job.backoff = &frequentBackoff
+	if job.defaults != nil && s.timing.isFrequent() && !s.timing.overlaps {
+		job.defaults.backoff = frequentBackoff
 	}
 	return job.appendWords(words)
 }

@@ -52,7 +52,7 @@ func TestAScheduleHasItsTimingAndTheOptionsOfItsTask(t *testing.T) {
 	each := s.schedule("report:b")
 	check(t, "all ticks", fmt.Sprintln(each["dedup"], each["group"]), "<nil> disque-task:report:b\n")
 	check(t, "key", s.schedule("report").text("dedup"), "disque-task:report")
-	check(t, "backoffs", fmt.Sprintln(each["backoff"], s.schedule("report")["backoff"]), "1s..1h 1s..1m\n")
+	check(t, "backoffs", fmt.Sprintln(each["default-backoff"], s.schedule("report")["default-backoff"]), "1s..1h 1s..1m\n")
 	_, err := NewTask[string, string]("once", Lease(0)).newSchedule("once", "", []Option{Every(time.Hour), Missed(MissedAll)})
 	checkContains(t, err, "add Overlap")
 }

@@ -89,8 +89,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
 		return nil, errors.New("disque: Window and Replace need a Key")
 	}
-	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, defaultAttempts, earlierAttempts) ||
-		looksLikeDefault(chosen.backoff, t.settings.backoff, defaultBackoff) ||
+	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, earlierAttempts) ||
 		looksLikeDefault(chosen.lease, t.settings.lease, serverLease) {
 		Attribute(ownOptions, "own").apply(chosen)
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
@@ -23,6 +24,7 @@ type versionCheck struct {
 	once   sync.Once
 	// needingTTL has the addresses of those servers as its keys.
 	needingTTL sync.Map
+	hasMetNode atomic.Bool
 }
 
 func (v *versionCheck) needsTTL() bool {
@@ -60,6 +62,9 @@ func (v *versionCheck) read(address string, hello fields, err error) {
 		v.needingTTL.Store(address, true)
 	} else if version != "" {
 		v.needingTTL.Delete(address)
+	}
+	if version != "" {
+		v.hasMetNode.Store(true)
 	}
 	// The HELLO of Disque 1.0-rc1 takes no arguments.
 	if err != nil && strings.Contains(err.Error(), "wrong number of arguments") {

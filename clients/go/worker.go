@@ -42,14 +42,15 @@ type queue struct {
 }
 
 // NewWorker returns a worker that uses the client's connections.
-// It takes the options [Concurrency], [Grace], [TimeLimit] and [Logger].
+// It takes the options [Concurrency], [Grace], [TimeLimit], [DeployWindow] and [Logger].
 func NewWorker(client *Client, options ...Option) *Worker {
 	w := &Worker{client: client, finalHooks: map[string]finalHook{}}
 	if client == nil {
 		w.client, w.err = &Client{}, errors.New("disque: the client of a worker is nil")
 		return w
 	}
-	w.settings = settings{concurrency: defaultConcurrency, grace: defaultGrace, logger: client.settings.logger}
+	w.settings = settings{concurrency: defaultConcurrency, grace: defaultGrace, deployWindow: defaultDeployWindow}
+	w.settings.logger = client.settings.logger
 	w.err = w.settings.apply(forWorker, options)
 	return w
 }
@@ -57,15 +58,14 @@ func NewWorker(client *Client, options ...Option) *Worker {
 // Handle makes the worker run the task's jobs with this function. Returning nil acknowledges the job, even after its
 // context has ended. An error or a panic fails the attempt, unless [GiveUp], [TryAgain] or [Snooze] say otherwise.
 //
-// A job whose data does not fit is dead-lettered. Unknown fields are ignored, and missing ones keep their zero values.
+// A job whose data does not fit, or has an unknown field, waits for the [DeployWindow] and is then dead-lettered.
+// Missing fields keep their zero values.
 func (t *Task[Data, Result]) Handle(worker *Worker, function func(context.Context, Data) (Result, error)) {
 	name := t.queueAt(worker.client)
 	perform := func(ctx context.Context, job *Job) ([]byte, error) {
-		data, isBarrier, err := dataOf[Data](name, job.Body)
-		if isBarrier {
-			return nil, nil
-		} else if err != nil {
-			return nil, GiveUp(err)
+		data, isBarrier, err := readData[Data](ctx, name, job)
+		if isBarrier || err != nil {
+			return nil, err
 		}
 		result, err := function(ctx, data)
 		if err != nil {
@@ -80,7 +80,7 @@ func (t *Task[Data, Result]) Handle(worker *Worker, function func(context.Contex
 
 // HandleRaw makes the worker run the jobs of a plain queue, whose bodies may have any format. The function returns the
 // job's result, or nil. Plain queues are served before tasks, in the order of these calls. Their jobs get no defaults,
-// so a failing one is retried until its TTL ends, unless the job or the queue's policy has a limit.
+// so a failing one is retried for a day, unless the job or the queue's policy has a limit.
 //
 // It takes the options [Concurrency] and [TimeLimit].
 func (w *Worker) HandleRaw(name string, function func(context.Context, *Job) ([]byte, error), options ...Option) {

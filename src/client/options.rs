@@ -189,7 +189,7 @@ impl AddOptions {
         std::iter::from_fn(move || {
             let values = match &rest.first()?[..] {
                 b"ASYNC" | b"BARRIER" | b"REPLACE" => 0,
-                b"ATTR" => 2,
+                b"ATTR" | b"DEFAULT" => 2,
                 b"AFTER" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
                 _ => 1,
             };

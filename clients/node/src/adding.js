@@ -10,7 +10,7 @@ const { randomBytes } = require('node:crypto');
 const { Refused, ReplyLost } = require('./errors.js');
 const { wasAdmitted } = require('./replies.js');
 const { atMost } = require('./timing.js');
-const { duration, milliseconds } = require('./words.js');
+const { duration } = require('./words.js');
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -53,17 +53,11 @@ function generateKey() {
  * takes its key only at the commit, and the only replica of a job that runs at most once may be on the lost node.
  *
  * @param {Record<string, any>} options
- * @param {import('./policies.js').SetFields} policy
  */
-function resendWindow(options, policy) {
-  const { key, window, replace, prepared } = options;
-  /** @type {(name: string) => number | undefined} */
-  const durationOf = (name) =>
-    options[name] ?? (/^\d/.test(policy[name] ?? '') ? milliseconds(String(policy[name])) : undefined);
-  if (key != null || window != null || prepared != null || replace || Number(durationOf('retry')) === 0)
-    return undefined;
+function resendWindow({ key, window, replace, prepared, retry, keep }) {
+  if (key != null || window != null || prepared != null || replace || retry === 0) return undefined;
   // An outcome lasts as long as its window, which must therefore not be longer than `keep`.
-  const length = Math.min(WINDOW, durationOf('keep') || WINDOW);
+  const length = Math.min(WINDOW, keep || WINDOW);
   return length > MARGIN ? length : undefined;
 }
 
@@ -104,7 +98,7 @@ async function send(cluster, adding, sendings) {
     const isResend = firstSentAt !== undefined;
     firstSentAt ??= performance.now();
     if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
-    const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(isResend ? ['WITHSTATE'] : [])] : [];
+    const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(sendings.loss ? ['WITHSTATE'] : [])] : [];
     if (withState || replace) keyWords.push('WITHSTATE');
     return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
   };

@@ -168,14 +168,18 @@ class Disque {
   async add(queue, body, options) {
     CAPTURE.current?.refusePlainJob(queue);
     options = checked(options, ADD_OPTIONS);
-    const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
+    return tracing.tracer.send({ queue, attributes: options.attributes }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#add(queue, body, options, attributes)));
+  }
+
+  #add(queue, body, options, attributes) {
+    const { timeout = DEFAULT_TIMEOUT, [CALL]: call } = options;
     const rerun = options.rerun ? options : undefined;
-    const generated = call?.window ? 'generated' : 'none';
+    const generated = call?.window && options.retry !== 0 ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
     const replace = Boolean(options.replace) && key === 'own';
     const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, replace, ...call, deadline: this.#deadline(timeout, call) };
     const send = (after, attributes) => (rerun ? addForRerun : addJob)(this.#cluster, { ...adding, options: [...adding.options, ...after, ...attributeOptions({ attributes })] });
-    return tracing.tracer.send({ queue, attributes }, (attributes) => this.#after.add({ queue, options, attributes }, send));
+    return this.#after.add({ queue, options, attributes }, send);
   }
 
   /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
@@ -191,12 +195,12 @@ class Disque {
     if (encoded.length === 0) return [];
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
-    const send = async (after, attributes) => {
+    const sender = (options) => async (after, attributes) => {
       const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...after, ...attributeOptions({ attributes }), 'BODIES', ...encoded];
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, deadline })).map(String);
     };
     const count = encoded.length;
-    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#after.add({ queue, count, options, attributes }, send));
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#after.add({ queue, count, options, attributes }, sender(options))));
   }
 
   task(queue, options) {
@@ -286,13 +290,13 @@ class Disque {
     const prepared = await successor[PREPARE]?.();
     const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
     const { timeout = DEFAULT_TIMEOUT, attributes } = adding;
-    const send = async (after, attributes) => {
+    const sender = (adding) => async (after, attributes) => {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...after, ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     };
-    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#after.add({ queue, options: adding, attributes }, send));
+    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#policies.withDefaults(queue, adding, (options) => this.#after.add({ queue, options, attributes }, sender(options))));
   }
 
   async wait(ids, options) {
@@ -375,7 +379,7 @@ class Disque {
     if (tz !== undefined) words.push('TZ', tz);
     words.push('QUEUE', queueName(queue), 'BODY', encodeBody(all.body));
     if (missed !== undefined) words.push('MISSED', missed);
-    await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
+    await this.#policies.withDefaults(queue, options, (options) => this.#administer(...words, ...jobOptions(options), ...attributeOptions(options)));
   }
 
   async schedule(name) {

@@ -79,7 +79,7 @@ class Cluster {
       poolSize,
       tls,
       seedHosts: seeds.map(({ host }) => host),
-      nodesNeedingTtl: new Set(),
+      needsTtlAt: new Map(),
     };
     this.#router = new Router(seeds, this.#settings, options, this.#calls);
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
@@ -87,7 +87,11 @@ class Cluster {
   }
 
   get needsTtl() {
-    return this.#settings.nodesNeedingTtl.size > 0;
+    return this.#settings.needsTtlAt.values().some(Boolean);
+  }
+
+  get hasMetNode() {
+    return this.#settings.needsTtlAt.size > 0;
   }
 
   get replyTimeout() {

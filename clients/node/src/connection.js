@@ -21,7 +21,7 @@ const { tlsOptions } = require('./tls.js');
  * @property {number} poolSize
  * @property {import('./tls.js').TlsOptions} tls
  * @property {string[]} seedHosts
- * @property {Set<string>} nodesNeedingTtl The nodes that let a job without a TTL expire, as 0.12.0 does.
+ * @property {Map<string, boolean>} needsTtlAt For each node that has answered, whether it lets a job without a TTL expire, as 0.12.0 does.
  * @property {string} [name] For CLIENT SETNAME.
  */
 
@@ -126,12 +126,12 @@ class Connection {
    * @param {number} timeout
    * @param {Settings} settings
    */
-  async #handshake(node, timeout, { name, nodesNeedingTtl }) {
+  async #handshake(node, timeout, { name, needsTtlAt }) {
     try {
       const hello = this.#connect().then(() => {
         // A refusal of the name does no harm.
         if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
-        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node, nodesNeedingTtl);
+        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node, needsTtlAt);
         return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
       });
       const reply = await this.#track(hello, timeout);

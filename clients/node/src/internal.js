@@ -6,6 +6,8 @@
 const CLUSTER = Symbol('cluster');
 /** The `PolicyCache` of a client. */
 const POLICIES = Symbol('policies');
+/** In options: the defaults of a task's job, which the queue's policy overrides. */
+const DEFAULTS = Symbol('defaults');
 /** What a job shares with its delivery. */
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
@@ -44,6 +46,7 @@ const CAPTURE = {};
 
 module.exports = {
   CLUSTER,
+  DEFAULTS,
   POLICIES,
   STATE,
   ROUTE,

@@ -14,6 +14,11 @@ const { refuseWrongType } = require('./option-types.js');
  */
 function given(options) {
   if (options === null || options === undefined) return /** @type {T} */ ({});
+  if (Object.getPrototypeOf(options) === Object.prototype) {
+    const copy = { ...options };
+    for (const name in copy) copy[name] ??= /** @type {never} */ (undefined);
+    return copy;
+  }
   // The target is a copy, because a proxy must not hide the values of a frozen object.
   return new Proxy({ ...options }, { get: (_, name) => Reflect.get(options, name) ?? undefined });
 }
@@ -25,7 +30,10 @@ function given(options) {
  * @param {T} options It is changed, and so must not be an object of the application.
  * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean, isSentOnce?: boolean }} call
  */
-const withCall = (options, call) => Object.defineProperty(options, CALL, { value: call });
+function withCall(options, call) {
+  /** @type {Record<symbol, unknown>} */ (options)[CALL] = call;
+  return options;
+}
 
 /** The options of every job, also of a task or a schedule. */
 const JOB_OPTIONS =

@@ -14,14 +14,14 @@ const FIRST_WITHOUT_TTL = '0.13.0';
  *
  * @param {Promise<any>} hello The reply to `HELLO 2`.
  * @param {string} node
- * @param {Set<string>} nodesNeedingTtl Is updated.
+ * @param {Map<string, boolean>} needsTtlAt Is updated.
  */
-function checkVersion(hello, node, nodesNeedingTtl) {
+function checkVersion(hello, node, needsTtlAt) {
   /** @type {(version: string | undefined, isRc1?: boolean) => void} */
   const note = (version, isRc1 = false) => {
     const isBefore = (/** @type {string} */ other) =>
       isRc1 || (version ?? other).localeCompare(other, 'en', { numeric: true }) < 0;
-    nodesNeedingTtl[isBefore(FIRST_WITHOUT_TTL) ? 'add' : 'delete'](node);
+    needsTtlAt.set(node, isBefore(FIRST_WITHOUT_TTL));
     const text = `the server at ${node} runs version ${version}, but this package needs ${OLDEST} or later; upgrade the server`;
     if (isBefore(OLDEST)) warnOnce('DISQUE_OLD_SERVER', text, 'old server');
   };

@@ -5,6 +5,7 @@
 const { types } = require('node:util');
 
 const { stringifyExactly } = require('./integers.js');
+const { DEFAULTS } = require('./internal.js');
 const { refuseOpaque } = require('./json.js');
 const { given } = require('./options.js');
 
@@ -99,6 +100,11 @@ function jobOptions(options) {
   add('GROUP', options.group);
   add('MAXDELIVERIES', options.maxDeliveries);
   add('BACKOFF', backoff(options.backoff));
+  const defaults = Reflect.get(options, DEFAULTS);
+  if (defaults?.retry) words.push('DEFAULT', 'RETRY', duration(defaults.retry));
+  if (defaults?.keep) words.push('DEFAULT', 'KEEP', duration(defaults.keep));
+  if (defaults?.maxDeliveries) words.push('DEFAULT', 'MAXDELIVERIES', defaults.maxDeliveries);
+  if (defaults?.backoff) words.push('DEFAULT', 'BACKOFF', String(backoff(defaults.backoff)));
   if (options.barrier) words.push('BARRIER');
   if (options.replace) words.push('REPLACE');
   if (options.asynchronous) words.push('ASYNC');

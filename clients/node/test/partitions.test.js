@@ -239,17 +239,12 @@ test('a handler on a name with a star gets one warning and that queue', async (t
   );
 });
 
-test('a producer remembers the policies of a limited number of queues', async (t) => {
+test('a producer reads no policy for a partition', async (t) => {
   const { disque } = await single(t);
   const sync = disque.task('sync', PARTITIONED);
-  const lookups = async () => Number(/qconf.*?calls=(\d+)/.exec(await disque.command('INFO', 'commandstats'))[1]);
-  t.mock.method(performance, 'now', () => 1);
-  for (let partition = 0; partition <= 1000; partition++) await sync.enqueue(null, { partition });
-  await sync.enqueue(null, { partition: 1000 });
+  for (let partition = 0; partition < 10; partition++) await sync.enqueue(null, { partition });
   // One lookup is for the task's own queue.
-  assert.equal(await lookups(), 1002);
-  await sync.enqueue(null, { partition: 0 });
-  assert.equal(await lookups(), 1003);
+  assert.match(String(await disque.command('INFO', 'commandstats')), /qconf.*?calls=1,/);
 });
 
 async function deadLetter(disque, queue, reason) {

@@ -59,7 +59,7 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
     for (const [name, timing] of Object.entries(timings)) worker.schedule(task, { name, ...timing });
     serve(t, worker);
     await hasSchedules(disque, 'a', 'b', 'c');
-    const backoffOf = async (name) => (await disque.schedule(`disque-task:q:${name}`)).options.backoff;
+    const backoffOf = async (name) => (await disque.schedule(`disque-task:q:${name}`)).options['default-backoff'];
     assert.deepEqual(await Promise.all(Object.keys(timings).map(backoffOf)), ['1s..1m', '1s..1m', '1s..1h']);
   });
 

@@ -10,8 +10,7 @@ use Generator;
 /**
  * Adds many jobs to one queue, all or none: it stores them as prepared jobs, and then commits them with ENQUEUE.
  *
- * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and stay until someone
- * cancels them or a TTL ends.
+ * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and end after a day.
  *
  * @internal
  */
@@ -25,6 +24,8 @@ final class Batch
     private const FIRST_STATUS_CHECK = '5m';
     /** Tells the server that every commit has the option PREPARED, so that a plain ENQUEUE may run the job early. */
     private const COMMIT_ATTRIBUTE = ['ATTR', 'disque-commit', 'prepared'];
+    /** Tells the server that nobody answers status checks, so that it ends the jobs of an abandoned batch. */
+    private const CHECKS_ATTRIBUTE = ['ATTR', 'disque-checks', 'none'];
     /** Seconds in which a node takes over the jobs of a silent one. */
     private const TAKEOVER_TIMEOUT = 8;
 
@@ -131,7 +132,8 @@ final class Batch
     private function store(array $part, Socket $socket, Deadline $deadline): array
     {
         $timeout = AddRequest::replicationTimeout($deadline);
-        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK, ...self::COMMIT_ATTRIBUTE];
+        $attributes = [...self::COMMIT_ATTRIBUTE, ...self::CHECKS_ATTRIBUTE];
+        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK, ...$attributes];
         $single = fn (array $job): array => ['ADDJOB', $this->queue, $job['body'], ...$common, ...$job['options']];
         $commands = array_filter($part, fn (array $job): bool => $job['options'] !== $part[0]['options'])
             ? array_map($single, $part)

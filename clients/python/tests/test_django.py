@@ -21,7 +21,11 @@ from servers import PATIENCE, Server, eventually
 SETTINGS = """
 INSTALLED_APPS += ["disque.django"]
 TASKS = {
-    "default": {"BACKEND": "disque.django.DisqueBackend", "QUEUES": ["default", "mail"], "OPTIONS": {"url": URL}},
+    "default": {
+        "BACKEND": "disque.django.DisqueBackend",
+        "QUEUES": ["default", "mail"],
+        "OPTIONS": {"url": URL, "attempts": 1},
+    },
     "retrying": {
         "BACKEND": "disque.django.DisqueBackend",
         "OPTIONS": {"url": URL, "attempts": 3, "backoff": 0.01, "queue_prefix": "retrying:"},

@@ -46,7 +46,7 @@ def wait():
 
 
 @task
-@disque.django.options(time_limit=0.05)
+@disque.django.options(attempts=1, time_limit=0.05)
 def slow():
     disque.current_job().cancellation.wait(PATIENCE)
 

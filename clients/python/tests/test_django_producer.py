@@ -117,6 +117,7 @@ class Transactions(BackendTest):
         self.assertEqual((result.return_value, result.attempts, result.errors), ([1], 1, []))
 
     def test_only_if_succeeded_fails_after_a_failure_or_a_rollback(self):
+        self.configure(attempts=1)
         with rolled_back():
             unsent = echo.enqueue(1)
         good, bad = echo.enqueue(1), fail.enqueue()
@@ -214,6 +215,25 @@ class Results(BackendTest):
 
 
 class Policies(BackendTest):
+    def test_a_task_without_options_has_the_attempts_and_the_backoff_of_all_tasks(self):
+        self.configure()
+        self.assertEqual(self.disque.show((result := fail.enqueue()).id)["default-backoff"], "1s..1h")
+        self.disque.set_policy("default", backoff="1ms..1ms")
+        self.start()
+        self.assertEqual(len(finished(result).errors), 14)
+
+    def test_a_queued_task_keeps_the_one_attempt_that_was_its_default(self):
+        self.configure(attempts=1)
+        result = fail.enqueue()
+        self.configure()
+        self.start()
+        self.assertEqual(len(finished(result).errors), 1)
+
+    def test_a_task_that_waits_for_a_commit_declares_that_nobody_answers_status_checks(self):
+        self.configure()
+        with transaction.atomic():
+            self.assertEqual(self.disque.show(echo.enqueue(1).id)["attributes"], ["disque-checks", "none"])
+
     def test_options_win_over_the_policy_and_that_over_the_defaults(self):
         self.disque.set_policy("default", max_deliveries=7, backoff="1ms..1ms", retry=9, ttl="2d")
         for options, attempts, lease, days in (({}, 7, 9, 2), ({"attempts": 1, "lease": 60, "ttl": 86_400}, 1, 60, 1)):

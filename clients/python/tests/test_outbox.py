@@ -12,7 +12,7 @@ from datetime import timedelta
 from unittest import mock
 
 import pydantic
-from disque import Worker, opentelemetry
+from disque import JobFailed, Worker, opentelemetry
 from disque import asyncio as aio
 from disque.sqlalchemy import Outbox, outbox_table
 from disque.testing import capture
@@ -286,16 +286,16 @@ class Sending(OutboxTest):
         thread.join(PATIENCE)
         self.assertEqual(seen, [False, False])
 
-    def test_only_an_outbox_that_is_created_after_the_start_warns(self):
+    def test_only_an_outbox_that_is_created_after_the_start_is_refused(self):
         def create():
             Outbox(self.worker, self.engine, MetaData())
 
         self.worker.on_start(create)
-        self.worker.task(queue="late")(lambda: (create(), create(), self.worker.stop())[-1]).enqueue()
-        with self.assertLogs("disque", "WARNING") as logs:
-            (thread := threading.Thread(target=self.worker.run, daemon=True)).start()
-            thread.join(PATIENCE)
-        self.assertEqual([each.count("created after its worker") for each in logs.output], [1])
+        late = self.worker.task(queue="late", max_attempts=1)(create).enqueue()
+        (thread := threading.Thread(target=self.worker.run, daemon=True)).start()
+        self.assertRaisesRegex(JobFailed, "would send nothing", late.result, PATIENCE)
+        self.worker.stop()
+        thread.join(PATIENCE)
 
     def test_asyncio(self):
         async def main():

@@ -4,6 +4,8 @@ import importlib.metadata
 import json
 import pathlib
 import pickle
+import subprocess
+import sys
 import unittest
 
 import disque
@@ -21,6 +23,11 @@ class Contents(unittest.TestCase):
         """Packing tools take no file from outside the package's folder, and npm follows no link."""
         for folder in ("python", "python/server", "node"):
             self.assertEqual((ROOT / "clients" / folder / "LICENSE").read_text(), (ROOT / "LICENSE").read_text())
+
+    def test_a_producer_loads_nothing_that_runs_jobs(self):
+        source = "import disque, sys; disque.Worker().task(queue='q')(lambda: None); print(*sys.modules)"
+        loaded = set(subprocess.check_output([sys.executable, "-c", source], text=True).split())
+        self.assertEqual(loaded & {"disque._supervision", "disque._worker._process", "multiprocessing"}, set())
 
 
 class Mistakes(unittest.TestCase):

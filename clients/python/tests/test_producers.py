@@ -111,10 +111,8 @@ class Threads(ServerTest):
     def test_a_task_that_a_key_cannot_protect_is_not_sent_again(self):
         node = self.server()
         relay = self.enter(Relay(node.port))
-        self.client(node).set_policy("once", retry=0)
         task = self.task(relay.address)
-        once = self.worker.task(queue="once")(lambda: None)
-        for each in (task.using(lease=0), task.using(prepared=60), task.using(keep=1), once):
+        for each in (task.using(lease=0), task.using(prepared=60), task.using(keep=1)):
             relay.adds, relay.losses = [], 1
             self.assertRaises(disque.ReplyLost, self.enqueue, each)
             self.assertEqual([b"DEDUP" in add for add in relay.adds], [False])

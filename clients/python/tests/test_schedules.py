@@ -61,6 +61,12 @@ class Rounds(SchedulesTest):
             worker.schedule(task, cron=YEARLY, missed="all")
         worker.schedule(task, cron=YEARLY, missed="all", overlap=True)
 
+    def test_all_missed_ticks_are_refused_at_the_start_if_the_policy_gives_no_lease(self):
+        self.disque.set_policy("q", retry=0)
+        worker = disque.Worker(self.node.address)
+        worker.schedule(worker.task(queue="q")(lambda: None), every=600, missed="all")
+        self.assertRaisesRegex(ValueError, "give them a lease", worker.run)
+
     def test_the_default_backoff_of_a_frequent_schedule_ends_at_a_minute(self):
         worker = disque.Worker(self.node.address)
         task = worker.task(queue="q")(lambda: None)
@@ -76,7 +82,7 @@ class Rounds(SchedulesTest):
         self.disque._run(Reconciler(worker._schedules).round(self.disque._core, ["q"]))
         for number, (_, timing, backoff) in enumerate(cases):
             shown = self.disque.show(self.disque.run_schedule(f"disque-task:q:{number}"))
-            self.assertEqual(shown["backoff"], backoff, timing)
+            self.assertEqual(shown.get("backoff") or shown["default-backoff"], backoff, timing)
 
     def test_an_old_version_does_not_undo_a_newer_one_that_runs(self):
         old = self.started(kept="1", removed="1")

@@ -65,7 +65,7 @@ class Threads(WorkerTest):
         handles = scale.enqueue_many([(one,), {"id": two, "factor": 3}]) + asyncio.run(scale.aenqueue_many([(two, 5)]))
         self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_addjobs"), 2)
         job = self.disque.show(handles[0].id)
-        self.assertEqual((job["priority"], job["retry"], job["max-deliveries"]), (3, 9, 14))
+        self.assertEqual((job["priority"], job["retry"], job["default-max-deliveries"]), (3, 9, 14))
         self.start()
         self.assertEqual([handle.result(PATIENCE) for handle in handles], [2, 6, 10])
         with capture(eager=True):

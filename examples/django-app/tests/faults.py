@@ -10,12 +10,13 @@ from django.tasks import task
 
 
 @task
-@options(time_limit=0.2)
+@options(attempts=1, time_limit=0.2)
 def hang():
     time.sleep(600)
 
 
 @task
+@options(attempts=1)
 def crash():
     os.kill(os.getpid(), signal.SIGKILL)
 

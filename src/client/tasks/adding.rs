@@ -6,7 +6,7 @@
 use std::time::{Duration, Instant};
 
 use super::error::duplicate;
-use super::options::Policy;
+use super::options::Defaults;
 use super::pipeline::{self, was_admitted};
 use super::producer::Caller;
 use crate::client::options::{duration, millis};
@@ -44,9 +44,9 @@ pub(super) fn add(
     client: &mut Client,
     caller: &Caller,
     (queue, body): (&str, &str),
-    (stated, policy): (AddOptions, &Policy),
+    (stated, defaults): (AddOptions, &Defaults),
 ) -> Result<JobId, Error> {
-    add_all(client, vec![Adding::new(caller, (queue, body), (stated, policy))]).remove(0)
+    add_all(client, vec![Adding::new(caller, (queue, body), (stated, defaults))]).remove(0)
 }
 
 /// Adds a job with [`AddOptions::rerun`]. `start` is when its caller began to wait. The client is connected.
@@ -134,13 +134,13 @@ fn send(
 ///
 /// A prepared job takes its key only at the commit, and the only replica of a job that runs at most once may be on the
 /// lost node.
-fn resend_window(stated: &AddOptions, policy: &Policy) -> Option<Duration> {
-    let is_at_most_once = stated.duration("RETRY").or(policy.duration("retry")) == Some(Duration::ZERO);
+fn resend_window(stated: &AddOptions) -> Option<Duration> {
+    let is_at_most_once = stated.duration("RETRY") == Some(Duration::ZERO);
     if is_at_most_once || ["DEDUP", "WINDOW", "PREPARED"].iter().any(|name| stated.value(name).is_some()) {
         return None;
     }
     // An outcome lasts as long as its window, which must therefore not be longer than `keep`.
-    let keep = stated.duration("KEEP").or(policy.duration("keep")).filter(|keep| !keep.is_zero());
+    let keep = stated.duration("KEEP").filter(|keep| !keep.is_zero());
     Some(keep.map_or(WINDOW, |keep| keep.min(WINDOW))).filter(|window| *window > WINDOW_MARGIN)
 }
 
@@ -159,9 +159,10 @@ impl<'a> Adding<'a> {
     pub(super) fn new(
         caller: &'a Caller,
         (queue, body): (&'a str, &'a str),
-        (stated, policy): (AddOptions, &Policy),
+        (stated, defaults): (AddOptions, &Defaults),
     ) -> Adding<'a> {
-        let (window, options) = (resend_window(&stated, policy), policy.with_defaults(stated));
+        let options = defaults.apply(stated);
+        let window = resend_window(&options);
         // This outcome remains only if the caller leaves before the job is sent.
         let outcome = Err(Error::Unreachable { tried: Vec::new() });
         Adding { caller, queue, body, options, start: Instant::now(), window, key: None, outcome }

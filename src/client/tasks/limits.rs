@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use super::adding::RESEND_PREFIX;
 use super::isolation::Risk;
-use super::options::{DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, Declared, EARLIER_ATTEMPTS, is_default_backoff};
+use super::options::{DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, Declared, EARLIER_ATTEMPTS, to_range};
 use super::run::{Leased, Run};
 use super::{Job, status};
 use crate::client::peers::Peer;
@@ -26,11 +26,11 @@ const NO_LIMIT: u64 = u64::MAX;
 /// A job as its node knows it, with the numbers of attempts at which it is dead-lettered.
 struct Record {
     shown: Fields,
-    has_queue_limit: bool,
+    has_limit: bool,
     server_limit: u64,
     /// The limit that the server would not apply by itself.
     worker_limit: u64,
-    /// The backoff that the server would not apply by itself.
+    /// The worker names each delay, which overrules a default limit on the server.
     worker_backoff: Option<(Duration, Duration)>,
 }
 
@@ -42,27 +42,29 @@ impl Record {
         let of_job = shown.number("max-deliveries").map(i64::unsigned_abs);
         // A dead letter is never dead-lettered again.
         let is_dead_letter = shown.get("dead-letter").is_some();
-        let follows_task = !job.has_own_options() && !is_dead_letter;
-        let default = u64::from(DEFAULT_ATTEMPTS);
-        let own_backoff = shown.text("backoff");
-        let has_backoff = own_backoff.is_some() || policy.has_backoff();
-        let is_replaceable = own_backoff.is_none_or(|range| is_default_backoff(range.as_bytes()));
-        let backoff =
-            served.declared.backoff.or((!has_backoff && of_job.is_none()).then_some(DEFAULT_BACKOFF));
-        // A producer sends today's default with a backoff, unless the queue has one.
-        let is_default = |own| own == u64::from(EARLIER_ATTEMPTS) || (own == default && has_backoff);
-        let of_worker = match (of_job, served.declared.attempts()) {
-            (Some(own), _) if !is_default(own) => None,
-            (_, Some(declared)) => Some(declared),
-            (_, None) => of_job.or(of_queue).is_none().then_some(default),
+        let default = shown.number("default-max-deliveries").map(i64::unsigned_abs);
+        let is_stated = match of_job {
+            Some(own) => own != u64::from(EARLIER_ATTEMPTS) || job.has_own_options(),
+            None => default.is_none() && job.has_own_options(),
+        };
+        let of_worker = served
+            .declared
+            .attempts()
+            .or_else(|| of_job.or(of_queue).is_none().then_some(default.unwrap_or(DEFAULT_ATTEMPTS.into())));
+        let backoff = match (shown.text("backoff"), served.declared.backoff) {
+            (None, Some(declared)) => Some(declared),
+            (own, _) => match own.or(policy.backoff().cloned()).or(shown.text("default-backoff")) {
+                Some(range) => to_range(&range),
+                None => of_job.is_none().then_some(DEFAULT_BACKOFF),
+            },
         };
         let limit = |limit: Option<u64>| limit.filter(|limit| *limit > 0).unwrap_or(NO_LIMIT);
         Some(Record {
             shown,
-            has_queue_limit: of_queue.is_some(),
+            has_limit: of_job.or(of_queue).or(default).is_some(),
             server_limit: limit(of_job.or(of_queue).filter(|_| !is_dead_letter)),
-            worker_limit: limit(of_worker.filter(|_| follows_task)),
-            worker_backoff: backoff.filter(|_| follows_task && is_replaceable),
+            worker_limit: limit(of_worker.filter(|_| !is_stated && !is_dead_letter)),
+            worker_backoff: backoff.filter(|_| !is_dead_letter),
         })
     }
 }
@@ -132,7 +134,11 @@ fn backoff((first, longest): (Duration, Duration), job: &Job) -> Duration {
 pub(super) fn was_enqueued_as_task(client: &mut Client, job: &Job, node: &Peer) -> bool {
     show(client, job, node).is_none_or(|shown| {
         let has = |field| shown.get(field).is_some();
-        let signs = [has("max-deliveries") || has("backoff"), has("keep"), has_long_ttl(&shown)];
+        let signs = [
+            ["max-deliveries", "default-max-deliveries", "backoff"].into_iter().any(has),
+            has("keep"),
+            has_long_ttl(&shown),
+        ];
         has_generated_key(&shown) || signs.into_iter().filter(|sign| *sign).count() > 1
     })
 }
@@ -166,11 +172,8 @@ pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Lea
         }
     };
     // A job that no task has enqueued comes from no newer version of that task.
-    let is_plain = record.is_some_and(|Record { shown, has_queue_limit, .. }| {
-        !has_queue_limit
-            && shown.get("max-deliveries").is_none()
-            && !has_long_ttl(&shown)
-            && !has_generated_key(&shown)
+    let is_plain = record.is_some_and(|Record { shown, has_limit, .. }| {
+        !has_limit && !has_long_ttl(&shown) && !has_generated_key(&shown)
     });
     if is_plain || waited >= run.deploy_window || !job.id().is_at_least_once() {
         return Failure::from(why).for_good();

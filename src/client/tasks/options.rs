@@ -1,5 +1,5 @@
 //! The options of a task's jobs. Those of the call win, then those of the task, then the queue's policy, and last the
-//! defaults here.
+//! defaults here, which the server applies.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -9,6 +9,7 @@ use super::callbacks::Member;
 use super::error::is_outage;
 use super::lock;
 use crate::client::lease::SERVER_LEASE;
+use crate::client::options::duration;
 use crate::client::{AddOptions, Client, Error, Resend, lossy, words};
 use crate::types::parse_duration;
 
@@ -60,15 +61,11 @@ impl Declared {
             .or("BACKOFF", self.backoff, |options, (first, longest)| options.backoff(first, longest))
             .or("RETRY", self.lease, AddOptions::retry)
             .or("TTL", self.ttl, AddOptions::ttl)
-            .or("KEEP", self.keep, AddOptions::keep);
+            .or("KEEP", self.keep, AddOptions::keep)
+            .with_one_replica_if_needed();
         let lease = options.duration("RETRY");
-        // The server accepts a job that runs at most once only with one replica.
-        options =
-            options.or("REPLICATE", (lease == Some(Duration::ZERO)).then_some(1), AddOptions::replicate);
-        // A worker takes these values for a producer's defaults, and would replace them with those of its task.
-        let has_attempts = |usual: u32| options.value("MAXDELIVERIES") == Some(usual.to_string().as_bytes());
-        if [DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS].into_iter().any(has_attempts)
-            || options.value("BACKOFF").is_some_and(is_default_backoff)
+        // A worker takes these values for defaults, and would replace them with those of its task.
+        if options.value("MAXDELIVERIES") == Some(EARLIER_ATTEMPTS.to_string().as_bytes())
             || lease == Some(SERVER_LEASE)
         {
             options = options.attribute(OWN_OPTIONS.0, OWN_OPTIONS.1);
@@ -78,66 +75,74 @@ impl Declared {
 }
 
 /// The fields that a queue's policy sets.
-pub(super) struct Policy {
-    fields: BTreeMap<String, String>,
-    /// Whether a job without a TTL gets [`OLD_SERVER_TTL`].
-    needs_ttl: bool,
-}
+pub(super) struct Policy(BTreeMap<String, String>);
 
 impl Policy {
-    pub(super) fn duration(&self, field: &str) -> Option<Duration> {
-        to_duration(self.fields.get(field)?.as_bytes())
+    fn duration(&self, field: &str) -> Option<Duration> {
+        to_duration(self.0.get(field)?.as_bytes())
     }
 
-    pub(super) fn has_backoff(&self) -> bool {
-        self.fields.contains_key("backoff")
+    pub(super) fn backoff(&self) -> Option<&String> {
+        self.0.get("backoff")
     }
 
     pub(super) fn max_deliveries(&self) -> Option<u64> {
-        self.fields.get("max-deliveries")?.parse().ok()
+        self.0.get("max-deliveries")?.parse().ok()
     }
+}
 
+/// How the defaults of tasks reach a job.
+pub(super) enum Defaults {
+    Marked,
+    /// A server of 0.12.0 lacks DEFAULT, so the defaults that this policy leaves are sent as the job's own. Attempts and
+    /// backoff are left to the worker.
+    Resolved(Arc<Policy>),
+}
+
+impl Defaults {
     /// Adds the TTL of a callback on a server of 0.12.0, which outlasts its members. An ID has its job's TTL, up to 45 days.
     pub(super) fn with_ttl_beyond(&self, members: &[Member], stated: AddOptions) -> AddOptions {
         let minutes = members.iter().map(|member| u64::from(member.id.ttl_minutes())).max();
         let ttl = minutes.map(|minutes| OLD_SERVER_TTL + Duration::from_secs(60 * minutes));
-        stated.or("TTL", ttl.filter(|_| self.needs_ttl), AddOptions::ttl)
+        let needs_ttl = matches!(self, Defaults::Resolved(policy) if !policy.0.contains_key("ttl"));
+        stated.or("TTL", ttl.filter(|_| needs_ttl), AddOptions::ttl)
     }
 
-    /// Adds the defaults of those options that neither the application nor this policy has set.
-    pub(super) fn with_defaults(&self, stated: AddOptions) -> AddOptions {
-        let is_unset = |field| !self.fields.contains_key(field);
-        let ttl = stated.duration("TTL").or(self.duration("ttl")).unwrap_or(Duration::MAX);
-        // A short TTL keeps the server's lease of a tenth of it, or the job would expire before its retry.
-        let lease = (is_unset("retry") && ttl / 10 > DEFAULT_LEASE).then_some(DEFAULT_LEASE);
-        // The server counts a TTL from the command, so the delay is added to it.
-        let delay = stated.duration("DELAY");
-        let own = stated.duration("TTL").filter(|ttl| !ttl.is_zero());
-        let extended = delay.zip(own).map(|(delay, ttl)| delay.saturating_add(ttl));
-        let old_server_ttl = self.needs_ttl.then(|| OLD_SERVER_TTL + delay.unwrap_or_default());
-        // The server would derive the lease from the extended TTL.
-        let lease = lease.or(extended.filter(|_| is_unset("retry")).map(|_| (ttl / 10).max(LEASE_MIN)));
-        extended
-            .into_iter()
-            .fold(self.with_default_backoff(stated, DEFAULT_BACKOFF), AddOptions::ttl)
-            .or(
-                "MAXDELIVERIES",
-                is_unset("max-deliveries").then_some(DEFAULT_ATTEMPTS),
-                AddOptions::max_deliveries,
-            )
-            .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
-            .or("TTL", old_server_ttl, AddOptions::ttl)
-            .or("RETRY", lease, AddOptions::retry)
+    pub(super) fn apply(&self, stated: AddOptions) -> AddOptions {
+        self.apply_with(stated, DEFAULT_BACKOFF)
     }
 
-    /// Adds `backoff`, unless the application or this policy has set one.
-    pub(super) fn with_default_backoff(
+    /// Like [`Defaults::apply`], with another default backoff.
+    pub(super) fn apply_with(
         &self,
         stated: AddOptions,
-        backoff: (Duration, Duration),
+        (first, longest): (Duration, Duration),
     ) -> AddOptions {
-        let backoff = (!self.fields.contains_key("backoff")).then_some(backoff);
-        stated.or("BACKOFF", backoff, |options, (first, longest)| options.backoff(first, longest))
+        let (delay, ttl) = (stated.duration("DELAY"), stated.duration("TTL").filter(|ttl| !ttl.is_zero()));
+        // The server counts a TTL from the command, so the delay is added to it.
+        let options = delay
+            .zip(ttl)
+            .map(|(delay, ttl)| delay.saturating_add(ttl))
+            .into_iter()
+            .fold(stated, AddOptions::ttl);
+        // A short TTL needs a short lease, or the job would expire before its retry.
+        let lease = |ttl: Option<Duration>| {
+            ttl.map_or(DEFAULT_LEASE, |ttl| (ttl / 10).clamp(LEASE_MIN, DEFAULT_LEASE))
+        };
+        let Defaults::Resolved(policy) = self else {
+            return options
+                .or_default("RETRY", duration(lease(ttl)))
+                .or_default("KEEP", duration(DEFAULT_KEEP))
+                .or_default("MAXDELIVERIES", DEFAULT_ATTEMPTS.to_string())
+                .or_default("BACKOFF", format!("{}..{}", duration(first), duration(longest)));
+        };
+        let is_unset = |field| !policy.0.contains_key(field);
+        let lease = policy.duration("retry").unwrap_or(lease(ttl.or(policy.duration("ttl"))));
+        let options = options
+            .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
+            .or("TTL", is_unset("ttl").then(|| OLD_SERVER_TTL + delay.unwrap_or_default()), AddOptions::ttl)
+            .or("RETRY", Some(lease), AddOptions::retry);
+        options.with_one_replica_if_needed()
     }
 }
 
@@ -152,16 +157,17 @@ impl Policies {
         {
             return Ok(Arc::clone(policy));
         }
-        let fields = read_policy(client, queue)?;
-        let needs_ttl = !fields.contains_key("ttl") && client.config.topology.needs_ttl();
-        let policy = Arc::new(Policy { fields, needs_ttl });
+        let policy = Arc::new(Policy(read_policy(client, queue)?));
         lock(&self.0).insert(queue.to_owned(), (Instant::now(), Arc::clone(&policy)));
         Ok(policy)
     }
 
-    /// Like [`Policies::of`], but never fails with `Lost`, which would say that the job may exist.
-    pub(super) fn before_add(&self, client: &mut Client, queue: &str) -> Result<Arc<Policy>, Error> {
-        self.of(client, queue).map_err(|error| match error {
+    /// Never fails with `Lost`, which would say that the job may exist. The client is connected.
+    pub(super) fn defaults(&self, client: &mut Client, queue: &str) -> Result<Defaults, Error> {
+        if !client.config.topology.needs_ttl() {
+            return Ok(Defaults::Marked);
+        }
+        self.of(client, queue).map(Defaults::Resolved).map_err(|error| match error {
             Error::Lost { node, reason, .. } => Error::Unreachable { tried: vec![(node, reason)] },
             error => error,
         })
@@ -187,6 +193,19 @@ impl AddOptions {
         to_duration(self.value(name)?)
     }
 
+    /// The server accepts a job that runs at most once only with one replica.
+    fn with_one_replica_if_needed(self) -> AddOptions {
+        let replicas = (self.duration("RETRY") == Some(Duration::ZERO)).then_some(1);
+        self.or("REPLICATE", replicas, AddOptions::replicate)
+    }
+
+    fn or_default(mut self, name: &str, value: String) -> AddOptions {
+        if self.value(name).is_none() {
+            self.words.extend([b"DEFAULT".to_vec(), name.into(), value.into()]);
+        }
+        self
+    }
+
     /// Sets an option with `set`, unless it is already set or there is no value.
     fn or<T>(
         self,
@@ -201,10 +220,10 @@ impl AddOptions {
     }
 }
 
-/// Whether a range, as a command or a reply has it, equals [`DEFAULT_BACKOFF`].
-pub(super) fn is_default_backoff(range: &[u8]) -> bool {
-    let bounds = lossy(range).split("..").map(|bound| to_duration(bound.as_bytes())).collect::<Vec<_>>();
-    bounds == [Some(DEFAULT_BACKOFF.0), Some(DEFAULT_BACKOFF.1)]
+/// Reads a backoff as the server writes it. Returns `None` for `default`.
+pub(super) fn to_range(text: &str) -> Option<(Duration, Duration)> {
+    let (first, longest) = text.split_once("..").unwrap_or((text, text));
+    to_duration(first.as_bytes()).zip(to_duration(longest.as_bytes()))
 }
 
 fn to_duration(text: &[u8]) -> Option<Duration> {

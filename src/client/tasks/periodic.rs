@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::callbacks;
 use super::error::{is_outage, is_ruled_out};
-use super::options::Declared;
+use super::options::{DEFAULT_BACKOFF, Declared};
 use super::run::Run;
 use super::schedule_owner::Ownership;
 use crate::client::options::duration;
@@ -251,11 +251,9 @@ impl<'a> Reconciler<'a> {
 
     fn set(&mut self, client: &mut Client, listed: &[&Schedule], change: Change) -> Result<(), Error> {
         for Declaration { name, queue, body, options, periodic } in self.declared.iter().copied() {
-            let (policy, mut options) = (self.run.disque.shared.policies.of(client, queue)?, options.clone());
-            if periodic.is_frequent {
-                options = policy.with_default_backoff(options, FREQUENT_BACKOFF);
-            }
-            let options = policy.with_defaults(options);
+            let backoff = if periodic.is_frequent { FREQUENT_BACKOFF } else { DEFAULT_BACKOFF };
+            let options =
+                self.run.disque.shared.policies.defaults(client, queue)?.apply_with(options.clone(), backoff);
             let found = listed.iter().copied().find(|each| each.name == name.as_bytes());
             let is_current = self.applied.get(name.as_str()) == Some(&describe(&options, found));
             if found.is_some() && (is_current || change == Change::Missing) {

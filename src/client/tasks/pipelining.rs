@@ -105,10 +105,10 @@ fn send(
 ) -> Result<Vec<Result<JobId, Error>>, Error> {
     let Some(first) = jobs.first() else { return Ok(Vec::new()) };
     first.caller.connect_while(client, || jobs.iter().any(|job| !job.caller.has_left()))?;
-    let policy = shared.policies.before_add(client, queue)?;
-    let jobs = jobs
-        .iter_mut()
-        .map(|job| Adding::new(&job.caller, (queue, &job.body), (std::mem::take(&mut job.stated), &policy)));
+    let defaults = shared.policies.defaults(client, queue)?;
+    let jobs = jobs.iter_mut().map(|job| {
+        Adding::new(&job.caller, (queue, &job.body), (std::mem::take(&mut job.stated), &defaults))
+    });
     Ok(adding::add_all(client, jobs.collect()))
 }
 

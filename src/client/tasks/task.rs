@@ -244,7 +244,7 @@ async fn add(
     if stated.is_rerun {
         let (policies, start) = (Arc::clone(&disque.shared.policies), Instant::now());
         let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-            let options = policies.before_add(client, &queue)?.with_defaults(stated);
+            let options = policies.defaults(client, &queue)?.apply(stated);
             adding::add_for_rerun(client, caller, (&queue, &body), (&options, start))
         });
         return adding.await;
@@ -255,9 +255,9 @@ async fn add(
     }
     let (policies, after) = (Arc::clone(&disque.shared.policies), Arc::clone(&disque.shared.after));
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let policy = policies.before_add(client, &queue)?;
-        let send = |options| adding::add(client, caller, (&queue, &body), (options, &policy));
-        after.add(&queue, &batch.members, policy.with_ttl_beyond(&batch.members, stated), send)
+        let defaults = policies.defaults(client, &queue)?;
+        let send = |options| adding::add(client, caller, (&queue, &body), (options, &defaults));
+        after.add(&queue, &batch.members, defaults.with_ttl_beyond(&batch.members, stated), send)
     });
     adding.await
 }
@@ -279,7 +279,7 @@ async fn add_many(
     let bodies: Vec<_> = jsons.into_iter().map(wrap).collect();
     let (stated, policies) = (declared.merge(&AddOptions::new()), Arc::clone(&disque.shared.policies));
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let options = policies.before_add(client, &queue)?.with_defaults(stated).timeout(caller.timeout);
+        let options = policies.defaults(client, &queue)?.apply(stated).timeout(caller.timeout);
         caller.announce_add(client.node().unwrap_or_default())?;
         client.add_many(&queue, &bodies, &options)
     });

@@ -7,7 +7,7 @@ import pathlib
 import subprocess
 
 import pytest
-from behaviour_table import TABLE, follow, live
+from behaviour_table import TABLE, follow, live, relay_for, set_policy
 from processes import PATIENCE, start_cluster, wait_until
 from relay import Relay
 from servers import free_port
@@ -39,23 +39,31 @@ def word_for(answer):
     return "added" if isinstance(answer, dict) else answer
 
 
+def enqueue_and_show(cell, ask, node, queue):
+    set_policy(node, queue, cell)
+    with relay_for(node, cell) as relay:
+        return show(node, ask(relay.address, "enqueue", queue, options=cell.get("options", {}))["id"])
+
+
 @cells("defaults")
 def test_defaults(cell, ask, node, queue):
-    if "policy" in cell:
-        node.ask("QCONF", "SET", queue, *cell["policy"].split())
-    shown = show(node, ask(node.url, "enqueue", queue, options=cell.get("options", {}))["id"])
-    assert {name: shown.get(name, False) for name in cell["shown"]} == cell["shown"]
+    shown = enqueue_and_show(cell, ask, node, queue)
+    assert {name: shown.get(name) for name in cell["shown"]} == {
+        name: None if value is False else value for name, value in cell["shown"].items()
+    }
+
+
+def test_a_producer_reads_no_policy(ask, node, queue):
+    node.ask("QCONF", "SET", queue, "retry", 7)
+    node.ask("ACL", "SETUSER", "web", "on", ">secret", "~*", "+@connection", "+@produce")
+    node.ask("ACL", "LOG", "RESET")
+    assert show(node, ask(f"disque://web:secret@{node.address}", "enqueue", queue)["id"])["retry"] == 7
+    assert b"qconf" not in repr(node.ask("ACL", "LOG")).encode()
 
 
 @cells("lifetimes")
 def test_lifetimes(cell, ask, node, queue):
-    if "policy" in cell:
-        node.ask("QCONF", "SET", queue, *cell["policy"].split())
-    with Relay(node.port) as relay:
-        if "version" in cell:
-            relay.replacements = {rb"version\r\n\$\d+\r\n[\d.]+": b"version\r\n$6\r\n" + cell["version"].encode()}
-        id = ask(relay.address, "enqueue", queue, options=cell.get("options", {}))["id"]
-    assert cell["ttl"][0] <= show(node, id)["ttl"] <= cell["ttl"][1]
+    assert cell["ttl"][0] <= enqueue_and_show(cell, ask, node, queue)["ttl"] <= cell["ttl"][1]
 
 
 @cells("failures")
@@ -120,6 +128,7 @@ def test_replacements(cell, ask, node, queue):
 
 @cells("lost-replies")
 def test_lost_replies(cell, ask, node, queue):
+    set_policy(node, queue, cell)
     with Relay(node.port) as relay:
         relay.losses = 1
         answer = ask(relay.address, "enqueue", queue, options=cell.get("options", {}))

@@ -57,7 +57,7 @@ func serve[T any](queue string) {
     })
 }
 
-func main() { worker = disque.NewWorker(client); CALLS; worker.Run(ctx) }
+func main() { worker = disque.NewWorker(client, disque.DeployWindow(0)); CALLS; worker.Run(ctx) }
 """
 
 

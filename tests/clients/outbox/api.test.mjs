@@ -443,20 +443,17 @@ test('the constructor checks its arguments', () => {
     assert.throws(() => new Outbox(...args), TypeError);
 });
 
-test('only an outbox that is created after the start of its worker warns', async (t) => {
-  const { mock } = t.mock.method(process, 'emitWarning', () => {});
+test('only an outbox that is created after the start of its worker is refused', async () => {
   const own = new Worker(server.address);
-  const warningsAfterCreation = () => {
-    new Outbox(own, pool);
-    return mock.calls.map(({ arguments: [, { code }] }) => code);
-  };
-  let early;
-  own.onStart(() => (early = warningsAfterCreation()));
-  const late = await own.task('create', warningsAfterCreation).enqueue();
+  const create = () => void new Outbox(own, pool);
+  own.onStart(create);
+  const late = await own.task('create', create, { maxAttempts: 1 }).enqueue();
   const running = own.run();
-  const warnings = await late.result().finally(() => own.stop());
+  await assert.rejects(
+    late.result().finally(() => own.stop()),
+    /would send nothing/,
+  );
   await running;
-  assert.deepEqual([early, warnings], [[], ['DISQUE_LATE_OUTBOX']]);
 });
 
 test('a delay counts from the call, not from the start of the transaction', () =>

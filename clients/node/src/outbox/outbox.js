@@ -4,7 +4,7 @@
 
 const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
-const { given, refuseUnknown, warnOnce } = require('../options.js');
+const { given, refuseUnknown } = require('../options.js');
 const { CACHED_QUEUES } = require('../policies.js');
 const { withPlainDefaults } = require('../tasks/options.js');
 const { runSteps } = require('../tasks/steps.js');
@@ -60,10 +60,7 @@ class Outbox {
     /** @type {import('../services.js').Services} */
     const services = worker[SERVICES];
     if (services.areRunning)
-      warnOnce(
-        'DISQUE_LATE_OUTBOX',
-        'disque_outbox: this outbox sends nothing, since it was created after its worker had started',
-      );
+      throw new Error('this outbox would send nothing: create it before its worker runs, or in onStart');
     services.add((report) => this.#start(pool, poll, new Metrics(report)));
   }
 

@@ -7,7 +7,6 @@ const { randomUUID } = require('node:crypto');
 const { RESEND_PREFIX } = require('../adding.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('../deadline.js');
 const { DisqueError, Refused } = require('../errors.js');
-const { CLUSTER, POLICIES } = require('../internal.js');
 const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
 const { withDefaults } = require('../tasks/options.js');
@@ -155,13 +154,12 @@ class Sender {
     if (this.#stopping?.aborted || performance.now() >= round.sendsUntil) return false;
     try {
       const deadline = Deadline.ofTask(DEFAULT_TIMEOUT);
-      const policy = await this.#disque[POLICIES].of(row.queue, deadline);
       const withState = options.key == null;
       const least = options.replace ? Math.min(options.delay, REPLACE_TIME) : 0;
       const delay = options.delay && Math.max(least, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
       const memberIds = members && [...(options.after ?? []), ...members];
-      const adding = withCall(withDefaults(stated, policy, this.#disque[CLUSTER], memberIds), {
+      const adding = withCall(withDefaults(stated), {
         deadline,
         memberIds,
         withState,

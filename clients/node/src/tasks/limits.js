@@ -6,14 +6,7 @@
 const { deliveryNumber } = require('../attempts.js');
 const { CLUSTER, POLICIES, STATE } = require('../internal.js');
 const { fields } = require('../replies.js');
-const {
-  DEFAULT_ATTEMPTS,
-  DEFAULT_BACKOFF,
-  EARLIER_ATTEMPTS,
-  OWN_OPTIONS,
-  boundsOf,
-  isDefaultBackoff,
-} = require('./options.js');
+const { DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, EARLIER_ATTEMPTS, OWN_OPTIONS, boundsOf } = require('./options.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -69,13 +62,13 @@ async function readRecord(disque, job, task) {
   const shown = await showJob(disque, job);
   const policy = shown && (await disque[POLICIES].of(job.queue).catch(() => null));
   if (!shown || !policy || shown.state !== 'active') return undefined;
-  const applies = task && !hasOwnOptions(job) && !shown['dead-letter'];
+  const applies = task && !shown['dead-letter'];
   return {
     shown,
     history: historyOf(shown),
     failures: countFailures(shown),
     serverLimit: serverLimit(shown, policy),
-    workerLimit: (applies && workerLimit(task, shown, policy)) || Infinity,
+    workerLimit: (applies && workerLimit(task, job, shown, policy)) || Infinity,
     backoff: applies ? workerBackoff(task, shown, policy) : undefined,
   };
 }
@@ -84,30 +77,32 @@ async function readRecord(disque, job, task) {
  * Returns the limit on attempts that the server would not apply by itself, or 0.
  *
  * @param {Options} task
+ * @param {Job} job
  * @param {Shown} shown
  * @param {import('../policies.js').SetFields} policy
  */
-function workerLimit(task, shown, policy) {
+function workerLimit(task, job, shown, policy) {
   const [ofJob, ofQueue] = [shown['max-deliveries'], policy['max-deliveries']];
-  // A producer sends today's default with a backoff, unless the queue has one.
-  const isDefault = ofJob === DEFAULT_ATTEMPTS ? (shown.backoff ?? policy.backoff) : ofJob === EARLIER_ATTEMPTS;
-  if (ofJob !== undefined && !isDefault) return 0;
+  const byDefault = shown['default-max-deliveries'];
+  const isChosen = hasOwnOptions(job) && (ofJob !== undefined || byDefault === undefined);
+  if (isChosen || (ofJob !== undefined && ofJob !== EARLIER_ATTEMPTS)) return 0;
   const declared = task.retry === 0 ? 1 : task.maxDeliveries;
   if (declared !== undefined) return Number(declared);
-  return ofJob === undefined && ofQueue === undefined ? DEFAULT_ATTEMPTS : 0;
+  return ofJob === undefined && ofQueue === undefined ? (byDefault ?? DEFAULT_ATTEMPTS) : 0;
 }
 
 /**
- * Returns the backoff that the server would not apply by itself, if there is one.
+ * Returns the job's backoff, unless that is the server's own. Naming each delay overrules a default limit on the server.
  *
  * @param {Options} task
  * @param {Shown} shown
  * @param {import('../policies.js').SetFields} policy
  */
 function workerBackoff(task, shown, policy) {
-  if (shown.backoff !== undefined && !isDefaultBackoff(shown.backoff)) return undefined;
-  if (task.backoff !== undefined) return task.backoff;
-  return (shown.backoff ?? shown['max-deliveries'] ?? policy.backoff) === undefined ? DEFAULT_BACKOFF : undefined;
+  const isPlain = shown['max-deliveries'] === undefined && task.backoff === undefined;
+  const backoff = shown.backoff ?? task.backoff ?? policy.backoff ?? shown['default-backoff'];
+  if (backoff == null) return isPlain ? DEFAULT_BACKOFF : undefined;
+  return String(backoff).toLowerCase() === 'default' ? undefined : backoff;
 }
 
 /**

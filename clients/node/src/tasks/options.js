@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { isJobId, ttlMinutes } = require('../ids.js');
+const { CALL, DEFAULTS } = require('../internal.js');
 const { JOB_OPTIONS, given, refuseUnknown } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
@@ -21,12 +21,10 @@ const TASK_OPTIONS = [...JOB_OPTIONS.filter((name) => !(name in MISLEADING)), ..
 /** A delivery limit makes a job that keeps failing a dead letter. */
 const DEFAULT_ATTEMPTS = 14;
 /** With those attempts, a job outlasts an outage of two hours. */
-const DEFAULT_BACKOFF = [1000, 3_600_000];
+const DEFAULT_BACKOFF = '1s..1h';
 /** The default that queued jobs of 0.12.0 have. They have no default backoff. */
 const EARLIER_ATTEMPTS = 5;
 const DEFAULT_KEEP = 3_600_000;
-/** How long a job may wait after it is due on a server of 0.12.0, where one without a TTL would expire after a day. */
-const OLD_SERVER_TTL = 30 * 86_400_000;
 /** How long the jobs of a worker that has died wait for another. */
 const DEFAULT_LEASE = 60_000;
 const MIN_LEASE = 1000;
@@ -76,14 +74,11 @@ function mergeOptions(task, call, declared) {
   const merged = { ...task, ...call };
   // The server accepts retry 0 only with one replica.
   if (merged.retry === 0) merged.replicate ??= 1;
-  // A worker takes these values for a producer's defaults, and would replace them with those of its task.
-  /** @type {(name: string, ...usual: number[]) => boolean} */
-  const isMistakable = (name, ...usual) => [...usual, null].includes(merged[name]) && merged[name] !== declared[name];
-  if (
-    isMistakable('maxDeliveries', DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) ||
-    isMistakable('retry', SERVER_LEASE) ||
-    (merged.backoff !== declared.backoff && isDefaultBackoff(merged.backoff))
-  )
+  // A worker takes these values for defaults, and would replace them with those of its task.
+  /** @type {(name: string, usual: number) => boolean} */
+  const isMistakable = (name, usual) =>
+    (merged[name] === usual || merged[name] === null) && merged[name] !== declared[name];
+  if (isMistakable('maxDeliveries', EARLIER_ATTEMPTS) || isMistakable('retry', SERVER_LEASE))
     merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
   return merged;
 }
@@ -98,36 +93,33 @@ function boundsOf(backoff) {
   return [delays[0], delays[delays.length - 1]];
 }
 
-/** @param {import('../index.d.ts').Backoff | null | undefined} backoff */
-const isDefaultBackoff = (backoff) => backoff != null && String(boundsOf(backoff)) === String(DEFAULT_BACKOFF);
-
 /** Adds the defaults that a test sees, where there is no policy. @param {Options} options */
 const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...options });
 
 /**
- * Adds the defaults of those options that neither the application nor the queue's policy has set.
+ * Adds the defaults of those options that the application has not stated.
  *
  * @param {Options} options
- * @param {import('../policies.js').SetFields} policy
- * @param {{ needsTtl: boolean }} cluster
- * @param {string[]} [memberIds] The members of a callback, which its TTL must outlast.
  * @returns {Options}
  */
-function withDefaults(options, policy, { needsTtl }, memberIds = []) {
-  const wait = 60_000 * memberIds.filter(isJobId).reduce((longest, id) => Math.max(longest, ttlMinutes(id)), 0);
-  const defaults = {};
-  if (policy['max-deliveries'] === undefined) defaults.maxDeliveries = DEFAULT_ATTEMPTS;
-  if (policy.backoff === undefined) defaults.backoff = DEFAULT_BACKOFF;
-  if (policy.keep === undefined) defaults.keep = DEFAULT_KEEP;
+function withDefaults(options) {
+  const { ttl, delay } = options;
+  // A short TTL needs a short lease, or the job would expire before its retry.
+  const lease = ttl > 0 ? Math.min(DEFAULT_LEASE, Math.max(MIN_LEASE, Math.round(ttl / 10))) : DEFAULT_LEASE;
+  const defaults = {
+    retry: options.retry === undefined && lease,
+    keep: options.keep === undefined && DEFAULT_KEEP,
+    maxDeliveries: options.maxDeliveries === undefined && DEFAULT_ATTEMPTS,
+    backoff: options.backoff === undefined && DEFAULT_BACKOFF,
+    // Only a server of 0.12.0 gets one.
+    ttl: ttl === undefined,
+  };
+  // The spread comes last, because V8 is slow to add a property after one.
+  /** @type {Options} */
+  const all = { [DEFAULTS]: defaults, [CALL]: undefined, ...options };
   // The server counts a TTL from the command, so the delay is added to it.
-  if (policy.ttl === undefined && needsTtl) defaults.ttl = OLD_SERVER_TTL + wait + Number(options.delay ?? 0);
-  // A short TTL keeps the server's shorter lease, or the job would expire before it could be retried.
-  const ttl = options.ttl ?? (milliseconds(policy.ttl ?? 'none') || Infinity);
-  if (policy.retry === undefined && ttl / 10 > DEFAULT_LEASE) defaults.retry = DEFAULT_LEASE;
-  if (!(options.ttl > 0 && options.delay > 0)) return Object.assign(defaults, options);
-  // A TTL counts from the end of the delay. The server would derive the lease from the extended one.
-  if (policy.retry === undefined) defaults.retry ??= Math.max(MIN_LEASE, Math.round(ttl / 10));
-  return Object.assign(defaults, options, { ttl: Number(options.delay) + Number(ttl) });
+  if (ttl > 0 && delay > 0) all.ttl = Number(delay) + Number(ttl);
+  return all;
 }
 
 module.exports = {
@@ -137,7 +129,6 @@ module.exports = {
   SERVER_LEASE,
   OWN_OPTIONS,
   boundsOf,
-  isDefaultBackoff,
   readOptions,
   mergeOptions,
   withPlainDefaults,

@@ -6,10 +6,9 @@
 const { createHash } = require('node:crypto');
 
 const { Refused } = require('../errors.js');
-const { CLUSTER, PREPARE } = require('../internal.js');
+const { CLUSTER, DEFAULTS, PREPARE } = require('../internal.js');
 const { warnOnce } = require('../options.js');
 const { isOutage } = require('../replies.js');
-const { DEFAULT_BACKOFF } = require('./options.js');
 const { PREFIX } = require('./periodic.js');
 const { EMPTY, Ownership } = require('./schedule-owner.js');
 
@@ -167,7 +166,8 @@ class Reconciler {
   async #set(declared, listed) {
     for (const { name, job, timing, backoff } of declared) {
       const { bodies, options } = await job[PREPARE]();
-      const shorter = backoff && 'backoff' in options && options.backoff === DEFAULT_BACKOFF ? { backoff } : {};
+      const defaults = Reflect.get(options, DEFAULTS);
+      const shorter = backoff && defaults?.backoff ? { [DEFAULTS]: { ...defaults, backoff } } : {};
       const wanted = { ...options, ...shorter, ...timing, queue: job.queue, body: bodies[0] };
       const found = listed.find((each) => each.name === name);
       if (!found && this.#paused.has(name)) this.#toPause.add(name);

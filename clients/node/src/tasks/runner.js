@@ -288,10 +288,11 @@ class TaskRunner {
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
     const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
-    // A task leaves its options to a policy that sets them.
+    // A task of 0.12.0 leaves its options to a policy that sets them.
     const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
     const hasSign = shown && (hasGeneratedKey(shown) || (shown.ttl > ONE_DAY && shown.ttl < ENDLESS_TTL));
-    const isPlainJob = shown && !hasSign && (shown['max-deliveries'] ?? policy?.['max-deliveries']) === undefined;
+    const limit = shown?.['max-deliveries'] ?? shown?.['default-max-deliveries'] ?? policy?.['max-deliveries'];
+    const isPlainJob = shown && !hasSign && limit === undefined;
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);

@@ -5,8 +5,8 @@
 const { resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
-const { CALL, CAPTURE, CLUSTER, DECLARATION, POLICIES, PREPARE, SERIALIZE } = require('../internal.js');
-const { exactJson } = require('../json.js');
+const { CAPTURE, DECLARATION, PREPARE, SERIALIZE } = require('../internal.js');
+const { exactJson, isPureJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
 const { given, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
@@ -185,8 +185,9 @@ class Task {
    * @returns {Request}
    */
   #request(items, options, others = []) {
-    const jsons = items.map((data) => exactJson(data));
-    const changes = items.map((data) => findChanges(data));
+    const arePure = items.map((data) => isPureJson(data));
+    const jsons = items.map((data, at) => exactJson(data, arePure[at]));
+    const changes = items.map((data, at) => (arePure[at] ? [] : findChanges(data)));
     // A schema may drop such a value, or need only what JSON keeps of it.
     if (!this.#schema) changes.flat().forEach(refuseLoss);
     const own = readOptions(this.queue, options, [...BATCH_OPTIONS, 'partition', ...others]);
@@ -212,28 +213,12 @@ class Task {
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
     if (options.group != null) this.#checkGroup(queue, options, predecessor);
-    const adding = await this.#addOptions(queue, options, deadline, batch);
-    const hasGeneratedKey = isResent && Reflect.get(adding, CALL).window;
-    const marker = this.#schema && !hasGeneratedKey ? TYPED : '';
-    return { bodies: jsons.map((json) => encodeBody(json + marker, batch)), options: adding };
-  }
-
-  /**
-   * @param {string} queue
-   * @param {Options} stated
-   * @param {Deadline | undefined} deadline
-   * @param {Batch} [batch]
-   * @returns {Promise<Options>}
-   */
-  async #addOptions(queue, stated, deadline, batch) {
-    const policy = await this.#disque[POLICIES].of(queue, deadline);
+    const window = resendWindow(options);
+    const isSentOnce = options.key != null && !options.window && !options.replace;
     const memberIds = batch?.members.map(([, id]) => id);
-    return withCall(withDefaults(stated, policy, this.#disque[CLUSTER], memberIds), {
-      deadline,
-      window: resendWindow(stated, policy),
-      isSentOnce: stated.key != null && !stated.window && !stated.replace,
-      memberIds,
-    });
+    const adding = withCall(withDefaults(options), { deadline, window, isSentOnce, memberIds });
+    const marker = this.#schema && !(isResent && window) ? TYPED : '';
+    return { bodies: jsons.map((json) => encodeBody(json + marker, batch)), options: adding };
   }
 
   /**

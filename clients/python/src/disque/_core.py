@@ -15,6 +15,7 @@ from typing import Any, Literal
 from ._client import _captured, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
+from ._client._plan import Plan
 from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -52,7 +53,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.policies = QueuePolicies(self.command, topology.needs_ttl)
+        self.policies = QueuePolicies(self.command, topology)
         self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -97,7 +98,7 @@ class Core:
             except NotEnoughCopies as error:
                 has_moved = not node and (yield from _reach.has_moved_since(self.pool, sent_at))
                 # After a timeout, a job with a key stays, and so may a part of a batch.
-                is_gone = not _reach.was_admitted(error) or (words[0] == "ADDJOB" and "DEDUP" not in words)
+                is_gone = not _reach.was_admitted(error) or (words[0] == "ADDJOB" and b"\r\nDEDUP\r\n" not in request.payload)
                 if sending == sendings or not (has_moved and is_gone):
                     raise
             except Refused as error:
@@ -136,29 +137,27 @@ class Core:
     def add(self, queue: str, body: str | bytes, timeout: Duration | None, options: AddOptions, label: str | None = None) -> Call[str]:
         """With a `label`, the job gets a generated key that contains it, and is sent again if its reply is lost."""
         _captured.refuse_plain_job(queue)
-        with self.deadline_of_add(timeout := add_timeout(timeout)):
-            others = (yield from self.policies.apply(queue, options)).copy()
-            attributes = others.pop("attributes", None)
-            window = None
-            if label is not None:
-                asks_policy = others.get("retry") is None or ("keep" in options and "keep" not in others)
-                window = _resending.window_for(others, (yield from self.policies.of(queue)) if asks_policy else {})
-            send: Callable[[list[Word]], Call[str]]
-            if others.get("rerun"):
-                send, others = partial(_rerun.add, self.command, queue, body, timeout, others), _rerun.shared_options(body, others)
-            elif isinstance(others.get("key"), _resending.StoredKey):
-                send = partial(_resending.add_stored, self.command, queue, body, timeout)
-            elif window:
-                send = partial(_resending.add, self, queue, body, timeout, window, label or "")
-            elif others.get("replace") and others.get("key") is not None:
-                send = partial(_resending.add_replacing, self.command, queue, body, timeout)
-            else:
-                # Without a window, a task's job may have ended and freed its key before a resend arrives.
-                is_key_held = others.get("key") is not None and (label is None or bool(others.get("window")))
-                send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
-            with _tracing.tracer.send(queue, attributes) as sending:
-                id = sending.id = yield from self.after.add(queue, [body], {**others, "attributes": sending.attributes}, lambda all: send(option_words(**all)))
-        return id
+        with self.deadline_of_add(timeout := add_timeout(timeout)), _tracing.tracer.send(queue, options.get("attributes")) as sending:
+            add = partial(self._add, queue, body, timeout, label)
+            traced = options if sending.attributes is options.get("attributes") else {**options, "attributes": sending.attributes}
+            sending.id = yield from self.policies.with_defaults(queue, traced, add)
+        return sending.id
+
+    def _add(self, queue: str, body: str | bytes, timeout: float, label: str | None, options: AddOptions) -> Call[str]:
+        send: Callable[[list[Word]], Call[str]]
+        if options.get("rerun"):
+            send, options = partial(_rerun.add, self.command, queue, body, timeout, options), _rerun.shared_options(body, options)
+        elif isinstance(options.get("key"), _resending.StoredKey):
+            send = partial(_resending.add_stored, self.command, queue, body, timeout)
+        elif label is not None and (window := Plan.of(options).window):
+            send = partial(_resending.add, self, queue, body, timeout, window, label)
+        elif options.get("replace") and options.get("key") is not None:
+            send = partial(_resending.add_replacing, self.command, queue, body, timeout)
+        else:
+            # Without a window, a task's job may have ended and freed its key before a resend arrives.
+            is_key_held = options.get("key") is not None and (label is None or bool(options.get("window")))
+            send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
+        return self.after.add(queue, [body], options, lambda all: send(Plan.of(all).words()))
 
     def _send_job(self, queue: str, body: str | bytes, timeout: float, options: list[Word], *, has_key: bool) -> Call[str]:
         # The second one with a key finds the first.
@@ -196,8 +195,9 @@ class Core:
             return self.command([*words, *option_words(**options)], patience=then.timeout, repeatable=True)
 
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
-            options: AddOptions = {**(yield from self.policies.apply(then.queue, then.options)), "attributes": sending.attributes}
-            successor = _text((yield from self.after.add(then.queue, [then.body], options, send)))
+            options: AddOptions = {**then.options, "attributes": sending.attributes}
+            add = partial(self.after.add, then.queue, [then.body], send=send)
+            successor = _text((yield from self.policies.with_defaults(then.queue, options, add)))
             sending.id = successor
         return successor
 

@@ -1,13 +1,16 @@
-"""Defaults of tasks that give way to the queue's policy."""
+"""Reads queue policies for workers, and sends the defaults of tasks in the form that the server knows."""
 
 import math
 import time
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import Any, cast
 
 from ._client import _partitioned
-from ._client._options import parse_duration
+from ._client._options import DEFAULT_TYPES, parse_duration, seconds
+from ._client._plan import Plan
 from ._connection._protocol import Call, to_text
+from ._nodes import Topology
 from .errors import Refused, ReplyLost
 
 #: Seconds for which a queue's policy is cached.
@@ -18,31 +21,16 @@ CACHED_QUEUES = 1000
 OLD_SERVER_TTL = 30 * 86_400
 
 
-class Fallback(float):
-    """The value of a job option that is sent only if the queue's policy does not set the field of the same name."""
-
-
-class OldServerTtl(Fallback):
-    """A TTL that is sent only to a server of 0.12.0, where a job without one would expire after a day."""
-
-
-class FallbackRange(tuple[float, float]):
-    """Like `Fallback`, for a backoff."""
-
-
-class Default(int):
-    """Like `Fallback`, for a default that users see among a task's options."""
-
-
-FALLBACKS = (Fallback, FallbackRange)
+class ThirtyDays(float):
+    """An `OldServerTtl` that is being sent."""
 
 
 class QueuePolicies:
     """Caches the policy fields that are set for each queue."""
 
-    def __init__(self, command: Callable[..., Call[Any]], needs_ttl: Callable[[], bool]) -> None:
+    def __init__(self, command: Callable[..., Call[Any]], topology: Topology) -> None:
         self._command = command
-        self._needs_ttl = needs_ttl
+        self._topology = topology
         self._cached: dict[str, tuple[float, dict[str, str]]] = {}
         self._checked_tasks: set[str] = set()
 
@@ -62,8 +50,6 @@ class QueuePolicies:
             return fields
         fields = {to_text(name): to_text(value) for name, value, origin in rows if origin != b"default"}
         self._cached[queue] = time.monotonic() + POLICY_CACHE, fields
-        if task := _partitioned.task_of(queue):
-            yield from self.check_partitioned(task)
         return fields
 
     def check_partitioned(self, task: str) -> Call[None]:
@@ -72,14 +58,37 @@ class QueuePolicies:
             self._checked_tasks.add(task)
             yield from _partitioned.warn_of_lost_policy(self._command, task)
 
-    def apply[Options: Mapping[str, Any]](self, queue: str, options: Options) -> Call[Options]:
-        """Remove each fallback and `Default` for which the queue has a value of its own."""
-        if not (fallbacks := {name for name, value in options.items() if isinstance(value, (*FALLBACKS, Default))}):
-            return options
-        policy = yield from self.of(queue)
-        overridden = {name for name in fallbacks if name.replace("_", "-") in policy}
-        if "ttl" in overridden and "retry" in fallbacks and 0 < parse_duration(policy["ttl"]) < 10 * options["retry"]:
-            overridden.add("retry")  # The server's lease, a tenth of the TTL, leaves time for another attempt.
-        if isinstance(options.get("ttl"), OldServerTtl) and not self._needs_ttl():
-            overridden.add("ttl")
-        return cast(Options, {name: value for name, value in options.items() if name not in overridden})
+    def with_defaults[Options: Mapping[str, Any], T](
+        self, queue: str, options: Options, send: Callable[[Options], Call[T]]
+    ) -> Call[T]:
+        """Call `send` with the options, in which a server of 0.12.0 must find no default."""
+        if not Plan.of(options).has_defaults:
+            return (yield from send(options))
+        if task := _partitioned.task_of(queue):
+            yield from self.check_partitioned(task)
+        if not self._topology.needs_ttl_at:
+            with suppress(ReplyLost):  # The handshake shows the version.
+                yield from self._command(["HELLO"], repeatable=True)
+        if not self._topology.needs_ttl():
+            try:
+                return (yield from send(options))
+            except Refused as error:  # It may have gone to an older node, which the client has only now met.
+                if error.code != "ERR" or not self._topology.needs_ttl():
+                    raise
+        return (yield from send(cast(Options, _for_old_server(options, (yield from self.of(queue))))))
+
+
+def _for_old_server(options: Mapping[str, Any], policy: Mapping[str, str]) -> dict[str, Any]:
+    """Turn the defaults that the policy leaves into the job's own options. Attempts and backoff are left to workers."""
+    stated = {name: value for name, value in options.items() if not isinstance(value, DEFAULT_TYPES)}
+    left = {
+        name: float(options[name]) for name in {"keep", "ttl", "retry"} & options.keys() - stated.keys() - policy.keys()
+    }
+    ttl = seconds(stated.get("ttl") or parse_duration(policy.get("ttl", ""))) or math.inf
+    if "ttl" in left:
+        left["ttl"] = ThirtyDays(left["ttl"])
+    if "retry" in left:
+        left["retry"] = min(left["retry"], max(1, ttl / 10))
+    if policy.get("retry") in ("0", "0s") and stated.get("retry") is None:
+        stated |= {"retry": 0, "replicate": stated.get("replicate") or 1}  # Such a job is not sent again.
+    return left | stated

@@ -11,8 +11,9 @@ from uuid import UUID
 from weakref import WeakKeyDictionary
 
 from . import _markers
-from ._client import _rerun, _resending
+from ._client import _rerun
 from ._client._options import JobOptions, refuse_rerun
+from ._client._plan import Plan
 from ._results import LONGEST_RESULT, Then, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
@@ -49,6 +50,8 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     _conversion_class = Conversion
     #: Set for a `ChunkedTask`.
     _chunking: Chunking | None = None
+    #: The options for which a plan was last made, and that plan.
+    _planned: tuple[JobOptions, Plan] | None = None
 
     def __init__(self, function: Callable[P, Any], queue: str, producer: Producer, options: TaskOptions) -> None:
         functools.update_wrapper(self, function)
@@ -172,15 +175,17 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         is_kept, timeout = bool(self.options.get("keep")), self.options.get("timeout")
         return TaskHandle(self._producer, id, is_kept=is_kept, queue=self.queue, load=load, timeout=timeout)
 
-    def _add_options(self) -> dict[str, Any]:
-        return _task_options.for_add(self.options, self._declared)
+    def _add_options(self) -> Plan:
+        if self._planned is None or self._planned[0] is not self.options:
+            self._planned = self.options, Plan(_task_options.for_add(self.options, self._declared))
+        return self._planned[1]
 
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         """Return the body and the options. A job that gets a generated key needs no other sign that it is typed."""
         body, options = self._body(args, kwargs), self._add_options()
         if options.get("rerun"):
             _rerun.check(options, is_callback=self._batch is not None)
-        if body.endswith(_markers.TYPED) and _resending.window_for(self.options, {}):
+        if body.endswith(_markers.TYPED) and options.window:
             body = body.removesuffix(_markers.TYPED)
         self._check_group()
         return _batches.wrap(self._batch, body), options

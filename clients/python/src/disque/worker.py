@@ -12,20 +12,22 @@ from typing import Any
 
 from ._client import _tracing
 from ._connection import _fork
-from ._supervision import _starters
 from ._tasks import _flask, _handlers
-from ._worker._child import StartInterrupted, StopRequests, enable_loggers
-from ._worker._delivery import Outcome
 from ._nodes import Tls
 from ._client._options import Duration
-from ._worker._slots import Slots
-from ._supervision._supervisor import Supervisor
-from ._worker._process import WorkerProcess
 from ._worker._registry import DEPLOY_WINDOW, REPORT_TIMEOUT, Functions, logging_other_errors
 from ._work import CLEANUP, POLL, GiveUp, Snooze, TryAgain, _current_job, log
 from .cancellation import JobAborted
 from .client import Disque
 from .jobs import Job
+
+# A producer declares its tasks with a worker too, and never needs these.
+lazy from ._supervision import _starters
+lazy from ._worker._child import StartInterrupted, StopRequests, enable_loggers
+lazy from ._worker._delivery import Outcome
+lazy from ._worker._slots import Slots
+lazy from ._supervision._supervisor import Supervisor
+lazy from ._worker._process import WorkerProcess
 
 __all__ = ["GiveUp", "Snooze", "TryAgain", "Worker"]
 

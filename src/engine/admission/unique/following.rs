@@ -26,7 +26,7 @@ pub(crate) fn has_follower(store: &Store, index: JobIndex) -> bool {
     let (id, extras) = (store.jobs[index].id, store.jobs.extras_at(index));
     let is_follower = |other: JobId| {
         store.jobs.by_id(&other).is_some_and(|job| {
-            job.phase == Phase::AwaitingJobs && followed_by(&store.jobs.extras(job)) == Some(id)
+            job.phase == Phase::AwaitingJobs && followed_by(store.jobs.extras(job)) == Some(id)
         })
     };
     mark_of(extras)

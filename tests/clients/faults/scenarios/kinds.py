@@ -82,7 +82,7 @@ KINDS = {
         {
             "supervisor": "signals, subprocesses and health are the application's",
             "aborts": "a goroutine cannot be killed, so a job that ignores its context keeps its slot",
-            "deploy-window": "unknown fields are ignored",
+            "deploy-window": "the program has one type of data; clients/go/deploy_test.go checks the window",
             "one-connection": OWN_CONNECTIONS,
             "one-client": OWN_CONNECTIONS,
             "prepared": "the package has no prepared jobs",

@@ -35,8 +35,11 @@ def add_many(
 
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
-        options = {**(yield from core.policies.apply(queue, options)), "attributes": sending.attributes}
-        return [to_text(id) for id in (yield from core.after.add(queue, bodies, options, send))]
+        options = {**options, "attributes": sending.attributes}
+        ids = yield from core.policies.with_defaults(
+            queue, options, lambda all: core.after.add(queue, bodies, all, send)
+        )
+        return [to_text(id) for id in ids]
 
 
 def prepare(
@@ -94,7 +97,10 @@ def set_schedule(
     words += ["EVERY", duration(every)] if every is not None else []
     words += ["TZ", tz] if tz is not None else []
     words += ["MISSED", missed] if missed is not None else []
-    yield from core.command([*words, "QUEUE", queue, "BODY", body, *option_words(**options)], repeatable=True)
+    words += ["QUEUE", queue, "BODY", body]
+    yield from core.policies.with_defaults(
+        queue, options, lambda all: core.command([*words, *option_words(**all)], repeatable=True)
+    )
 
 
 def schedule(core: Core, name: str) -> Call[Schedule | None]:

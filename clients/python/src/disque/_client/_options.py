@@ -16,6 +16,26 @@ _UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 Duration = float | timedelta
 
 
+class Fallback(float):
+    """The value of a job option that is sent with DEFAULT, so that the queue's policy overrides it."""
+
+
+class FallbackRange(tuple[float, float]):
+    """Like `Fallback`, for a backoff."""
+
+
+class Default(int):
+    """Like `Fallback`, for a default that users see among a task's options."""
+
+
+class OldServerTtl(Fallback):
+    """A TTL that is sent only to a server of 0.12.0, where a job without one would expire after a day."""
+
+
+FALLBACKS = (Fallback, FallbackRange)
+DEFAULT_TYPES = (*FALLBACKS, Default)
+
+
 class CommonOptions(TypedDict, total=False):
     """The options that plain jobs and tasks have under the same names."""
 
@@ -90,8 +110,8 @@ def option_words(
     words += ["AT", _instant(at)] if at is not None else []
     durations = {"DELAY": delay, "RETRY": retry, "TTL": ttl, "WINDOW": window, "KEEP": keep, "PREPARED": prepared}
     for name, value in durations.items():
-        if value is not None:
-            words += [name, duration(value)]
+        if value is not None and not isinstance(value, OldServerTtl):
+            words += [*_name_for(name, value), duration(value)]
     for name, number in (
         ("REPLICATE", replicate),
         ("MAXLEN", max_len),
@@ -99,16 +119,26 @@ def option_words(
         ("MAXDELIVERIES", max_deliveries),
     ):
         if number is not None:
-            words += [name, number]
+            words += [*_name_for(name, number), number]
     if backoff is not None:
         spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
-        words += ["BACKOFF", "..".join(span if isinstance(span, str) else duration(span) for span in spans)]
+        text = "..".join(span if isinstance(span, str) else duration(span) for span in spans)
+        words += [*_name_for("BACKOFF", backoff), text]
     words += _after_words(after) if after is not None else []
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
+    return words + attribute_words(attributes)
+
+
+def attribute_words(attributes: Mapping[str, str] | None) -> list[Word]:
+    words: list[Word] = []
     for name, text in (attributes or {}).items():
         words += ["ATTR", name, text] if text is not None else []
     return words
+
+
+def _name_for(name: str, value: object) -> list[Word]:
+    return ["DEFAULT", name] if isinstance(value, DEFAULT_TYPES) else [name]
 
 
 def refuse_rerun() -> NoReturn:

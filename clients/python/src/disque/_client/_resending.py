@@ -12,7 +12,7 @@ from .._connection._pool import Pool
 from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
 from .._nodes import Address
 from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
-from ._options import duration, milliseconds, parse_duration, seconds
+from ._options import duration, milliseconds, seconds
 
 #: The server looks a key with this prefix up only if the command has WITHSTATE. A first sending needs no lookup.
 PREFIX = "disque-resend:"
@@ -40,22 +40,16 @@ def label_of(key: str) -> str:
     return key.removeprefix(PREFIX).partition(":")[2] if key.startswith(PREFIX) else key
 
 
-def window_for(options: Mapping[str, Any], policy: Mapping[str, str]) -> float | None:
+def window_for(options: Mapping[str, Any]) -> float | None:
     """The window of a generated key. `None` unless one finds the job of a lost command, and changes nothing else.
 
     A prepared job takes its key only at the commit. The only replica of an at-most-once job may be on the lost node.
     An outcome lasts as long as its window, so that must not be longer than the job's `keep`.
     """
-
-    def span(name: str) -> float | None:
-        if options.get(name) is not None:
-            return seconds(options[name])
-        return None if policy.get(name, "default") == "default" else parse_duration(policy[name])
-
     if any(options.get(name) is not None for name in ("key", "window", "prepared")) or options.get("replace"):
         return None
-    keep = span("keep") or math.inf
-    return min(WINDOW, keep) if span("retry") != 0 and keep > MARGIN else None
+    keep, lease = seconds(options.get("keep") or math.inf), options.get("retry")
+    return min(WINDOW, keep) if (lease is None or lease) and keep > MARGIN else None
 
 
 def add(
@@ -75,7 +69,7 @@ def add(
         except ConnectionFailed as error:
             lost, is_resend = error, True
         except DisqueError as error:
-            refusal, is_resend = error, True
+            refusal = error
             if isinstance(error, NotEnoughCopies) and _reach.was_admitted(error):
                 # NOREPL means that the job was not added, but a server keeps one that has a key.
                 # Only that node knows the job, and another call may have moved the client away from it.

@@ -4,7 +4,7 @@ import functools
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Self
 
 import redis
 
@@ -20,6 +20,12 @@ type Call[T] = Generator[tuple[Any, ...], Any, T]
 SENDINGS = 3
 #: What redis-py raises for an error reply. The connection stays usable.
 ERROR_REPLIES = (redis.ResponseError, redis.BusyLoadingError, redis.AuthenticationError)
+#: The codes of the server's errors. redis-py strips ERR, so any other first word belongs to the message.
+CODES = frozenset({
+    "ACKED", "BADID", "CANCELLED", "DENIED", "EXECABORT", "FULL", "IDONTKNOW", "IOERR", "LEAVING", "LOADING", "MAXLEN",
+    "MISCONF", "NOAUTH", "NOJOB", "NOPERM", "NOPROTO", "NOREPL", "OOM", "PARTIAL", "PAUSED", "STALE", "TOOLATE",
+    "WRONGPASS",
+})  # fmt: skip
 
 
 class ConnectionFailed(Exception):
@@ -86,22 +92,44 @@ class Watch:
         return min(request.limit, max(least, self.until - time.monotonic()))
 
 
+class Encoded(bytes):
+    """Several words, as they are sent. In a command it stands for all of them."""
+
+    length: int
+
+    @classmethod
+    def of(cls, words: Sequence[Word]) -> Self:
+        length, parts = _encode_each(words)
+        encoded = cls(b"".join(parts))
+        encoded.length = length
+        return encoded
+
+
 def encode(words: Sequence[Word]) -> bytes:
     # As in redis-py, the name may include a subcommand.
-    name = words[0]
-    all_words: list[object] = [*(name.split() if isinstance(name, (str, bytes)) else [name]), *words[1:]]
-    parts = [b"*%d\r\n" % len(all_words)]
-    for word in all_words:
+    if isinstance(name := words[0], (str, bytes)) and not name.isalpha():
+        words = [*name.split(), *words[1:]]
+    length, parts = _encode_each(words)
+    return b"".join([b"*%d\r\n" % length, *parts])
+
+
+def _encode_each(words: Sequence[object]) -> tuple[int, list[bytes]]:
+    length, parts = len(words), list[bytes]()
+    for word in words:
         if isinstance(word, str):
             data = word.encode()
-        elif isinstance(word, (bytes, bytearray, memoryview)):
-            data = bytes(word)
+        elif isinstance(word, Encoded):
+            length += word.length - 1
+            parts.append(word)
+            continue
         elif isinstance(word, (int, float)) and not isinstance(word, bool):
             data = repr(word if isinstance(word, float) else int(word)).encode()
+        elif isinstance(word, (bytes, bytearray, memoryview)):
+            data = bytes(word)
         else:
             raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
         parts += (_length_line(len(data)), data, b"\r\n")
-    return b"".join(parts)
+    return length, parts
 
 
 @functools.lru_cache(1024)
@@ -119,7 +147,7 @@ def translate(error: redis.RedisError) -> Exception:
     # redis-py strips the codes that it knows.
     stripped: dict[type, str] = {redis.OutOfMemoryError: "OOM", redis.exceptions.NoPermissionError: "NOPERM"}
     code = stripped.get(type(error)) or text.partition(" ")[0]
-    return refusal(code if code.isupper() and code.isalpha() else "ERR", text)
+    return refusal(code if code in CODES and not text.startswith("MAXLEN must") else "ERR", text)
 
 
 def to_text(value: object) -> str:

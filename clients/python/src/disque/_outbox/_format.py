@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 from typing import Any, NamedTuple, cast
 
 from .._client._after import CallbackBody
-from .._client._options import JobOptions, milliseconds, option_words, seconds
-from .._defaults import FALLBACKS, Default
+from .._client._options import DEFAULT_TYPES, JobOptions, milliseconds, option_words, seconds
 from .._tasks import _task_options
 from . import _limits
 
@@ -87,7 +86,7 @@ def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
     stored = {
         name: None if value is None else _write_option(name, value)
         for name, value in options.items()
-        if name in _OPTIONS and not isinstance(value, (*FALLBACKS, Default))
+        if name in _OPTIONS and not isinstance(value, DEFAULT_TYPES)
     }
     if stored:
         _limits.check(stored)

@@ -1,6 +1,5 @@
 """Sends the committed rows of the outbox, and deletes them. A `Driver` performs its I/O, blocking or with asyncio."""
 
-import re
 import secrets
 import time
 from collections import defaultdict
@@ -30,8 +29,6 @@ SEND_SECONDS = 4.0
 SKIP_SECONDS = 2.0
 #: Seconds for which a generated key finds the job of a row that was sent but not deleted.
 WINDOW = 3600
-#: redis-py strips the code ERR, so the client takes the next word for the code if that is in capitals.
-_STRIPPED_ERR = re.compile(r"(A|AFTER|AT|DELAY|GROUP|KEEP|MAXLEN must|PRIORITY|REPLICATE|RETRY|SYNC|TTL|WINDOW) ")
 
 
 class _Row(NamedTuple):
@@ -157,21 +154,17 @@ class Sender:
 
     def _fail(self, id: int, queue: str, error: Exception, round: _Round, *, postpone: bool) -> None:
         text = str(error) or repr(error)
-        if isinstance(error, Refused) and not text.startswith(code := _code_of(error)):
+        if isinstance(error, Refused) and not text.startswith(code := error.code):
             text = f"{code} {text}"
         text = text[:1000].replace("\0", " ").encode(errors="replace").decode()
         round.failed[text, postpone].append(id)
         self._log.warn(f"a job for {queue} stays unsent", f"row {id}: {text}")
 
 
-def _code_of(error: Refused) -> str:
-    return "ERR" if _STRIPPED_ERR.match(str(error)) else error.code
-
-
 def _concerns_only(row: _Row, error: Exception) -> bool:
     if not isinstance(error, Refused):
         return isinstance(error, ValueError)
-    return _code_of(error) == "ERR" or (error.code == "NOREPL" and row.job.options.get("replicate") is not None)
+    return error.code == "ERR" or (error.code == "NOREPL" and row.job.options.get("replicate") is not None)
 
 
 def _partition(rows: Sequence[_Row]) -> list[list[_Row]]:

@@ -12,9 +12,8 @@ from typing import Any, Protocol
 
 from .. import _results
 from .._client import _captured, _rerun, _resending
-from .._client._options import seconds
+from .._client._options import FALLBACKS, seconds
 from .._client._status import Snapshot
-from .._defaults import FALLBACKS
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..errors import Refused

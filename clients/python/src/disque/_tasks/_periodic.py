@@ -6,10 +6,9 @@ from dataclasses import dataclass
 from typing import Any, TypedDict, cast
 
 from .._client import _features
-from .._client._options import AddOptions, Duration, option_words, refuse_rerun, seconds
+from .._client._options import AddOptions, Duration, FallbackRange, option_words, refuse_rerun, seconds
 from .._connection._protocol import Call
 from .._core import Core
-from .._defaults import FallbackRange
 from ..records import Missed
 
 #: Workers own the schedules whose names begin with this.
@@ -75,8 +74,8 @@ class Periodic:
         timing = self.cron, self._interval, self.tz, self.missed
         return repr((self.full_name, timing, self.body, option_words(**self.job_options)))
 
-    def set(self, core: Core, options: AddOptions) -> Call[None]:
-        """`options` are `job_options`, after the queue's policy has been applied."""
+    def set(self, core: Core) -> Call[None]:
+        options = self.job_options
         yield from _features.set_schedule(
             core, self.full_name, self.queue, self.body, self.cron, self._interval, self.tz, self.missed, options
         )

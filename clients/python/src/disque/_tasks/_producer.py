@@ -9,6 +9,7 @@ from .. import _async_client as aio
 from .. import client
 from .._client import _features
 from .._client._options import Duration, add_timeout
+from .._client._plan import Plan
 from .._connection import _deadline
 from .._connection._protocol import Call
 from .._core import Core
@@ -141,5 +142,5 @@ class Producer:
 
 
 def _add(core: Core, queue: str, body: str, options: Mapping[str, Any], label: str) -> Call[str]:
-    others: Any = dict(options)
-    return core.add(queue, body, others.pop("timeout", None), others, label)
+    plan: Any = Plan.of(options)
+    return core.add(queue, body, plan.get("timeout"), plan, label)

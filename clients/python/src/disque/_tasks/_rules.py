@@ -74,13 +74,13 @@ class TaskRules:
         if left is not None and left <= 1:
             # Where the server's limit is reached too, a plain NACK gives the dead letter the reason `max-deliveries`.
             return Verdict(is_final=not (yield from _reaches_server_limit(core, job, shown)))
-        backoff = (
-            None if OWN_OPTIONS in job.attributes else self._backoff(shown, (yield from core.policies.of(job.queue)))
-        )
+        backoff = self._backoff(shown, (yield from core.policies.of(job.queue)))
         if backoff is None:
             return Verdict(False)
         first, longest = backoff
-        return Verdict(False, min(longest, first * 2.0 ** min(job.nacks, 40)) * random.uniform(0.9, 1.1))
+        return Verdict(
+            False, min(longest, first * 2.0 ** min(job.nacks + expired_leases(shown), 40)) * random.uniform(0.9, 1.1)
+        )
 
     def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
         """Called if the server has dead-lettered a job that was given back for a retry, as at the end of its TTL."""
@@ -97,11 +97,9 @@ class TaskRules:
 
     def _attempt_limit(self, core: Core, job: Job, shown: Shown) -> Call[int]:
         own = int(shown["max-deliveries"]) if "max-deliveries" in shown else None
-        # A producer sends today's default with a backoff, unless the queue has one.
-        is_default = own in (None, EARLIER_ATTEMPTS) or (
-            own == DEFAULT_ATTEMPTS and ("backoff" in shown or "backoff" in (yield from core.policies.of(job.queue)))
-        )
-        if OWN_OPTIONS in job.attributes or not is_default:
+        default = shown.get("default-max-deliveries")
+        is_chosen = OWN_OPTIONS in job.attributes and (own is not None or default is None)
+        if is_chosen or own not in (None, EARLIER_ATTEMPTS):
             return own or 0
         if (lease := self._declared.get("retry")) is not None and not lease:
             return 1
@@ -110,17 +108,17 @@ class TaskRules:
             return min(own or declared, declared)
         if own:
             return own
-        return int((yield from core.policies.of(job.queue)).get("max-deliveries", DEFAULT_ATTEMPTS))
+        return int((yield from core.policies.of(job.queue)).get("max-deliveries", default or DEFAULT_ATTEMPTS))
 
     def _backoff(self, shown: Shown, policy: Mapping[str, str]) -> tuple[float, float] | None:
-        """The backoff that the server would not apply by itself."""
-        if "backoff" in shown and range_of(to_text(shown["backoff"])) != DEFAULT_BACKOFF:
-            return None
-        if "backoff" in self._declared:
-            backoff = self._declared["backoff"]
-            return None if backoff in (None, "default") else range_of(backoff)
-        is_plain = not ("backoff" in shown or "max-deliveries" in shown or "backoff" in policy)
-        return DEFAULT_BACKOFF if is_plain else None
+        """The worker names each delay, which overrules a default limit on the server. `None` is the server's own."""
+        if "backoff" not in shown and self._declared.get("backoff") is not None:
+            backoff: Any = self._declared["backoff"]
+        elif named := shown.get("backoff") or policy.get("backoff") or shown.get("default-backoff"):
+            backoff = to_text(named)
+        else:
+            backoff = "default" if "max-deliveries" in shown or "backoff" in self._declared else DEFAULT_BACKOFF
+        return None if str(backoff).lower() == "default" else range_of(backoff)
 
 
 def _reaches_server_limit(core: Core, job: Job, shown: Shown) -> Call[bool]:
@@ -211,7 +209,8 @@ def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window
     since = datetime.fromisoformat(f"{match[1].decode()}+00:00") if match else now
     waited = (now - since).total_seconds()
     # A job that no task has enqueued comes from no newer version of that task.
-    has_limit = "max-deliveries" in shown or "max-deliveries" in (yield from core.policies.of(job.queue))
+    policy = yield from core.policies.of(job.queue)
+    has_limit = "max-deliveries" in shown or "default-max-deliveries" in shown or "max-deliveries" in policy
     is_of_task = has_limit or _is_key_generated(shown) or 86_400 < shown["ttl"] < ENDLESS_TTL
     if waited >= window or not is_of_task:
         return GiveUp(str(error))

@@ -5,8 +5,20 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
-from .._client._options import CommonOptions, Duration, JobOptions, add_timeout, check_options, parse_duration, seconds
-from .._defaults import OLD_SERVER_TTL, Default, Fallback, FallbackRange, OldServerTtl
+from .._client._options import (
+    CommonOptions,
+    Default,
+    Duration,
+    Fallback,
+    FallbackRange,
+    JobOptions,
+    OldServerTtl,
+    add_timeout,
+    check_options,
+    parse_duration,
+    seconds,
+)
+from .._defaults import OLD_SERVER_TTL
 
 log = logging.getLogger("disque")
 
@@ -85,16 +97,14 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
     added: dict[str, Any] = {"ttl": OldServerTtl(OLD_SERVER_TTL + delay_left), "backoff": DEFAULT_BACKOFF}
-    # With a short TTL, the server's default of a tenth of it leaves time for another attempt.
-    if ttl is None or seconds(ttl) >= 10 * DEFAULT_LEASE:
-        added["retry"] = Fallback(DEFAULT_LEASE)
+    # A short TTL needs a short lease, or the job would expire before its retry.
+    added["retry"] = Fallback(min(DEFAULT_LEASE, max(1, seconds(ttl) / 10)) if ttl else DEFAULT_LEASE)
     added |= options
     if delay and age:
         added["delay"] = delay_left
     if delay and ttl and seconds(ttl) > 0:
-        # The server counts a TTL from the command, and would derive the lease from the extended one.
+        # The server counts a TTL from the command.
         added["ttl"] = delay_left + seconds(ttl)
-        added.setdefault("retry", Fallback(max(1, seconds(ttl) / 10)))
     if "timeout" in options:
         added["timeout"] = add_timeout(options["timeout"])
     if _looks_like_default(options, declared):
@@ -103,12 +113,9 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
 
 
 def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
-    """Whether the worker would mistake an option of this job for a producer's default, and apply the task's."""
-    attempts, lease, backoff = options.get("max_deliveries"), options.get("retry"), options.get("backoff")
-    is_usual = attempts in (None, DEFAULT_ATTEMPTS, EARLIER_ATTEMPTS) and not isinstance(attempts, Default)
-    if is_usual and ("max_deliveries" not in declared or attempts != declared["max_deliveries"]):
-        return True
-    if backoff and backoff != declared.get("backoff") and range_of(backoff) == DEFAULT_BACKOFF:
+    """Whether the worker would mistake an option of this job for a default, and apply the task's."""
+    attempts, lease = options.get("max_deliveries"), options.get("retry")
+    if attempts in (None, EARLIER_ATTEMPTS) and attempts != declared.get("max_deliveries", 0):
         return True
     return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)
 

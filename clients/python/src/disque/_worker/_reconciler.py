@@ -8,7 +8,6 @@ from contextlib import suppress
 from dataclasses import replace
 
 from .._client import _features
-from .._client._options import AddOptions
 from .._connection._protocol import Call
 from .._core import Core
 from .._tasks._periodic import PREFIX, Periodic
@@ -139,11 +138,11 @@ class Reconciler:
         self, core: Core, declared: Sequence[Periodic], listed: Mapping[str, Schedule], is_start: bool
     ) -> Call[None]:
         for schedule in declared:
-            name, options = schedule.full_name, (yield from core.policies.apply(schedule.queue, schedule.job_options))
+            name, options = schedule.full_name, schedule.job_options
             if (found := listed.get(name)) is None and name in self._paused:
                 self._to_pause.add(name)
             if found is None or self._applied.get(name) != (options, _definition(found)):
-                self._applied[name] = options, _definition((yield from _set_one(core, schedule, options, is_start)))
+                self._applied[name] = options, _definition((yield from _set_one(core, schedule, is_start)))
             if name in self._to_pause:
                 yield from core.command(["CRON", "PAUSE", name], repeatable=True)
                 self._to_pause.remove(name)
@@ -154,10 +153,10 @@ def _version(declared: Sequence[Periodic]) -> str:
     return hashlib.sha256(text.encode()).hexdigest()[:16] if declared else EMPTY
 
 
-def _set_one(core: Core, schedule: Periodic, options: AddOptions, is_start: bool) -> Call[Schedule | None]:
+def _set_one(core: Core, schedule: Periodic, is_start: bool) -> Call[Schedule | None]:
     """Return the schedule as the server now lists it."""
     try:
-        yield from schedule.set(core, options)
+        yield from schedule.set(core)
     except Refused as error:
         if is_start and error.code in PERMANENT:
             raise ValueError(f"the schedule {schedule.full_name} is refused: {error}") from None

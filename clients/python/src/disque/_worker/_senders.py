@@ -6,8 +6,7 @@ from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
-from .._work import log
-from ._child import Channel
+lazy from ._child import Channel
 
 #: Sends its keyword arguments to the supervisor.
 Report = Callable[..., None]
@@ -18,13 +17,11 @@ class Senders:
         self._senders: list[Callable[[Report | None], Any]] = []
         #: The process in which they have been started.
         self._running_in: int | None = None
-        self._has_warned = False
 
     def add(self, sender: Callable[[Report | None], Any]) -> None:
         """`sender` returns a context manager of the worker's kind, within which it runs."""
-        if self._running_in == os.getpid() and not self._has_warned:
-            self._has_warned = True
-            log.warning("disque_outbox: this outbox sends nothing, since it was created after its worker had started")
+        if self._running_in == os.getpid():
+            raise RuntimeError("this outbox would send nothing: create it before its worker runs, or in on_start")
         self._senders.append(sender)
 
     @contextmanager

@@ -18,9 +18,8 @@ from django.utils.module_loading import autodiscover_modules
 
 from .. import _markers
 from .._client import _ids, _resending, _status
-from .._client._options import seconds
+from .._client._options import Default, seconds
 from .._client._status import Snapshot
-from .._defaults import Default
 from .._nodes import Tls
 from .._tasks import _batches, _capture
 from .._tasks._batches import Batch, Member
@@ -36,6 +35,8 @@ from ._settings import Options, hide_secrets
 
 #: An ID that no job has.
 NEVER_ADDED = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-0001"
+#: Nobody answers the status checks of a task, so the server ends its job if the commit does not come within a day.
+NO_STATUS_CHECKS = {"disque-checks": "none"}
 
 #: The periodic tasks that the application has declared, by the alias of their backend.
 schedules: dict[str, dict[str, Periodic]] = {}
@@ -215,7 +216,9 @@ class _Outbox:
             body, options = _records.encode(self._result), backend._job_options(task)
             label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
             body = _batches.wrap(batch, body)
-            return backend._producer.add(runnable, backend._queue(task), body, options | {"prepared": prepared}, label)
+            if prepared:
+                options |= {"prepared": prepared, "attributes": NO_STATUS_CHECKS}
+            return backend._producer.add(runnable, backend._queue(task), body, options, label)
 
     def commit(self, id: str) -> None:
         try:

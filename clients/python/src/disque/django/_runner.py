@@ -1,10 +1,11 @@
 """Runs Django's tasks in a worker, and records how their attempts end."""
 
+import math
 import time
 import traceback
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any
 from weakref import WeakKeyDictionary
 
@@ -15,7 +16,7 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
-from .._client._options import seconds
+from .._client._options import Default, seconds
 from .._connection._pool import process_name
 from .._connection._protocol import Call
 from .._core import Core
@@ -49,8 +50,8 @@ class Attempt:
     has_record: bool = False
     #: Failures that the server has counted, and whose record could not be stored.
     unrecorded: int = 0
-    #: The fields of the queue's policy, once the attempt has failed.
-    policy: Mapping[str, str] = field(default_factory=dict)
+    #: The attempts that the job or its queue's policy states, once the attempt has failed.
+    stated_limit: float | None = None
     #: The result as it was stored after the attempt's failure.
     recorded: TaskResult | None = None
 
@@ -130,7 +131,14 @@ class Runner(TaskRules):
         return super().attempts_left(core, job, shown)
 
     def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
-        self._attempt(job).policy = yield from core.policies.of(job.queue)
+        shown, policy = (yield from _rules.show(core, job)), (yield from core.policies.of(job.queue))
+        if "max-deliveries" in shown:
+            self._attempt(job).stated_limit = int(shown["max-deliveries"]) - SPARE_DELIVERIES
+        elif "max-deliveries" in policy:
+            self._attempt(job).stated_limit = int(policy["max-deliveries"]) or math.inf
+        elif _rules.is_counted(error):
+            # The server does not apply a default limit after `TryAgain` with a delay.
+            is_final |= job.attempt >= shown.get("default-max-deliveries", math.inf)
         return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
 
     def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
@@ -183,7 +191,9 @@ class Runner(TaskRules):
                 self._begin(result, UNKNOWN_WORKER)
         if is_final or _is_listed(error):
             result.errors.append(task_error(error))
-            limit = self._settings.of(result.task).attempt_limit(attempt.policy)
+            limit: float = self._settings.of(result.task).attempts
+            if isinstance(limit, Default) and attempt.stated_limit is not None:
+                limit = attempt.stated_limit
             is_final |= len(result.errors) + attempt.unrecorded >= limit
         self._store_failure(job, result, error, is_final=is_final)
         return is_final
@@ -204,7 +214,7 @@ class Runner(TaskRules):
     def store(self, result: TaskResult) -> None:
         """The job matters more than its record, so a failure is only logged."""
         settings = self._settings.of(result.task)
-        ttl = seconds(settings.result_ttl)
+        ttl = float(seconds(settings.result_ttl))
         if not result.is_finished:
             run_after = result.task.run_after
             ttl += seconds(settings.ttl) + (max(0, run_after.timestamp() - time.time()) if run_after else 0)

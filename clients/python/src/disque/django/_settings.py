@@ -1,6 +1,5 @@
 """The options of a backend, and those that a task sets for itself."""
 
-import math
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
@@ -8,12 +7,12 @@ from typing import Any
 
 from django.tasks import Task
 
-from .._client._options import Duration, check_options, seconds
+from .._client._options import Default, Duration, OldServerTtl, check_options, seconds
 from .._connection import _urls
-from .._defaults import OLD_SERVER_TTL, Default, OldServerTtl
+from .._defaults import OLD_SERVER_TTL
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
-from .._tasks._task_options import DEFAULT_LEASE, check_concurrency, refuse_retry
+from .._tasks._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, DEFAULT_LEASE, check_concurrency, refuse_retry
 
 Backoff = tuple[Duration, Duration] | Duration | str
 
@@ -49,8 +48,8 @@ class Options:
     tls: Tls | None = None
     queue_prefix: str = ""
     #: How often a task may raise, or pass its time limit, before it has failed.
-    attempts: int = Default(1)
-    backoff: Backoff | None = None
+    attempts: int = Default(DEFAULT_ATTEMPTS)
+    backoff: Backoff = DEFAULT_BACKOFF
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another.
     lease: Duration = Default(DEFAULT_LEASE)
@@ -87,11 +86,6 @@ class Options:
         if any(url.password for text in texts for url in _urls.parse(text)):
             raise ValueError("the url has a password too; to name only a user, write disque://USER:@HOST")
         return tuple(Hidden(_urls.normalize(text, self.password)) for text in texts)
-
-    def attempt_limit(self, policy: Mapping[str, str]) -> float:
-        if isinstance(self.attempts, Default) and "max-deliveries" in policy:
-            return int(policy["max-deliveries"]) or math.inf
-        return self.attempts
 
     def of(self, task: Task) -> Options:
         return replace(self, **own) if (own := own_options(task)) else self

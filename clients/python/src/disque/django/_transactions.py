@@ -13,7 +13,7 @@ from django.tasks import TaskResult
 from .._tasks._capture import UntilCommit
 from ..errors import DisqueError
 
-#: Seconds after which the prepared job of a process that died in its transaction gets a status check.
+#: Seconds after which a server of 0.12.0 adds a status check for a prepared job.
 CHECK_AFTER = UntilCommit(3600)
 #: A transaction that reads the state of its own task more often is waiting for it.
 MOST_READS = 5
@@ -114,7 +114,7 @@ class PendingJob:
             threading.Thread(target=self._cancel, args=[self._id], name="disque-rollback").start()
 
     def _cancel(self, id: str) -> None:
-        with suppress(DisqueError):  # It is never queued, and ends after its last status check.
+        with suppress(DisqueError):  # It is never queued, and ends after a day.
             self._outbox.cancel(id)
 
 
