@@ -149,7 +149,7 @@ impl Routing {
     pub(super) fn announce_loss(&mut self, local: &mut Local, nodes: NodeSet, out: &mut Effects) {
         self.send(
             local,
-            nodes.intersection(self.reporting.watchers),
+            nodes,
             &Message::HaveJobs { request_id: 0, follows_loss: true, rows: Vec::new() },
             out,
         );

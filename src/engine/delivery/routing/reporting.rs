@@ -34,8 +34,7 @@ pub(super) struct Reporting {
     unreported: BTreeSet<QueueId>,
     /// The watched prefixes whose queues do not fit into one message.
     listings: VecDeque<Listing>,
-    /// The nodes that have ever watched a queue here.
-    pub(super) watchers: NodeSet,
+
     /// The nodes without an idle worker, and the node that got the last offer.
     busy: NodeSet,
     last_offer: Option<NodeIndex>,
@@ -60,7 +59,7 @@ impl Reporting {
 
     pub(super) fn forget_node(&mut self, node: NodeIndex) {
         self.busy.remove(node);
-        self.watchers.remove(node);
+
         self.listings.retain(|listing| listing.node != node);
     }
 
@@ -220,7 +219,6 @@ impl Delivery {
         rows: Vec<Request>,
         out: &mut Effects,
     ) {
-        self.routing.reporting.watchers.insert(sender);
         if request_id != 0 || rows.is_empty() {
             self.routing.reporting.busy.remove(sender);
         }
