@@ -23,7 +23,7 @@ const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPER
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
-const { CLIENT_OPTIONS, checked, checkedForConnection, given, warnOnce } = require('./options.js');
+const { CLIENT_OPTIONS, checked, checkedForConnection, given } = require('./options.js');
 const { portableConnection } = require('./portable.js');
 const { IS_LOADING, PROTOCOL, SERVE } = require('./processes/protocol.js');
 const { serve } = require('./processes/serve.js');
@@ -143,8 +143,7 @@ class Worker extends EventEmitter {
       if (this.#handlers.has(queue)) throw new TypeError(`two handlers for the queue '${queue}'`);
       refuseOverlap(String(queue), this.#partitioned);
       if (String(queue).endsWith('*')) {
-        const advice = 'For a queue per customer, use a task with { partitioned: true }';
-        warnOnce('DISQUE_NO_PATTERN', `'${queue}' is no pattern: only the queue with exactly this name is served. ${advice}`);
+        throw new TypeError(`'${queue}' is no pattern. For a queue per customer, use a task with { partitioned: true }`);
       }
       this.#handlers.set(queue, { handler: refuseGenerator(handler), timeLimit: checkTimeLimit(timeLimit) });
     }

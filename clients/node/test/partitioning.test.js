@@ -101,16 +101,13 @@ test('spans name the task, and have the key as an attribute', async (t) => {
   assert.equal(spans[0].attributes['messaging.destination.name'], first.queueOf('ü/x'));
 });
 
-test('a refused fetch names the rule to add', async (t) => {
+test('a refused fetch names the rules that it needs', async (t) => {
   const { address, disque } = await single(t);
-  for (const [rule, advice] of [
-    ['~sync', '~sync/*'],
-    ['~sync/*', '~sync'],
-  ]) {
+  for (const rule of ['~sync', '~sync/*']) {
     await disque.command('ACL', 'SETUSER', 'shop', 'reset', 'on', '>pw', rule, '+@connection', '+@consume');
     const worker = new Worker(`disque://shop:pw@${address}`);
     worker.task('sync', () => {}, PARTITIONED);
-    await assert.rejects(worker.run(), (error) => error.code === 'NOPERM' && error.message.endsWith(`needs ${advice}`));
+    await assert.rejects(worker.run(), (error) => error.code === 'NOPERM' && error.message.endsWith('needs ~sync ~sync/*'));
   }
 });
 

@@ -227,16 +227,12 @@ for (const partitioned of [false, true]) {
   });
 }
 
-test('a handler on a name with a star gets one warning and that queue', async (t) => {
+test('a handler on a name that ends with a star is refused', async (t) => {
   const { disque, worker } = await setUp(t);
-  const warn = t.mock.method(process, 'emitWarning', () => {});
-  worker.handle('api.*', (job) => `${job.queue} ${job.partition}`);
+  assert.throws(() => worker.handle('api.*', () => {}), { name: 'TypeError', message: /no pattern.*partitioned/ });
+  worker.handle('a*b', (job) => job.queue);
   serve(t, worker);
-  assert.equal(String(await disque.call('api.*', '')), 'api.* undefined');
-  assert.deepEqual(
-    warn.mock.calls.map(({ arguments: [, { code }] }) => code),
-    ['DISQUE_NO_PATTERN'],
-  );
+  assert.equal(String(await disque.call('a*b', '')), 'a*b');
 });
 
 test('a producer reads no policy for a partition', async (t) => {

@@ -111,8 +111,8 @@ class Threads(WorkerTest):
         self.assertEqual(keys, {**dict.fromkeys(names, "ü/x"), "send other/a": None})
         self.assertEqual(spans["process last"]["messaging.destination.name"], last.queue)
 
-    def test_a_refused_fetch_names_the_rule_to_add(self):
-        for rules, advice in (("~sync", "~sync/*"), ("~sync/*", "~sync")):
+    def test_a_refused_fetch_names_the_rules_that_it_needs(self):
+        for rules in ("~sync", "~sync/*"):
             user = ["reset", "on", ">pw", rules, "+@connection", "+@consume"]
             self.disque.command("ACL", "SETUSER", "shop", *user)
             self.worker = self.package.Worker(f"disque://shop:pw@{self.node.address}")
@@ -120,7 +120,7 @@ class Threads(WorkerTest):
             with self.assertRaises(disque.AccessDenied) as caught:
                 asyncio.run(self.worker.run()) if self.package is aio else self.worker.run()
             self.assertEqual(caught.exception.code, "NOPERM")
-            self.assertTrue(str(caught.exception).endswith(f"ACL user needs {advice}"), caught.exception)
+            self.assertTrue(str(caught.exception).endswith("ACL user needs ~sync ~sync/*"), caught.exception)
 
     def test_with_fair_a_new_customer_gets_one_of_the_next_slots(self):
         self.disque.set_policy("sync/*", fair=True, rate="1000/s")

@@ -235,11 +235,12 @@ class Threads(WorkerTest):
                 self.assertEqual(self.disque.call(queue, "", timeout=PATIENCE), queue.encode())
             stop()
 
-    def test_a_handler_on_a_name_with_a_star_gets_one_warning_and_that_queue(self):
-        self.worker.on("api.*")(lambda job: [job.queue, job.partition])
+    def test_a_handler_on_a_name_that_ends_with_a_star_is_refused(self):
+        with self.assertRaisesRegex(ValueError, "no pattern.*partitioned"):
+            self.worker.on("api.*")(lambda job: None)
+        self.worker.on("a*b")(lambda job: job.queue)
         self.start()
-        self.assertEqual(self.disque.call("api.*", "", timeout=PATIENCE), b'["api.*",null]')
-        self.assertEqual(sum("is no pattern" in line for line in self.logged), 1)
+        self.assertEqual(self.disque.call("a*b", "", timeout=PATIENCE), b"a*b")
 
 
 class Asyncio(Threads):

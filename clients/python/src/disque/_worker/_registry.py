@@ -109,7 +109,7 @@ class Functions[F: Callable[[Job], Any]]:
                 self._refuse_second(queue, function)
                 if isinstance(queue, str) and queue.endswith("*"):
                     advice = "For a queue per customer, use partitioned=True; Django's tasks have no partitions"
-                    log.warning("%r is no pattern: only the queue with exactly this name is served. %s", queue, advice)
+                    raise ValueError(f"{queue!r} is no pattern. {advice}")
                 self.by_queue[queue] = function
                 self._time_limits[queue] = time_limit
             return function
