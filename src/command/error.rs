@@ -80,6 +80,8 @@ pub enum CommandError {
     PreparedNotPositive,
     /// PATTERN of GETJOB does not end with a star.
     PatternForm,
+    /// The names after FROM include PATTERN and a prefix.
+    PatternAmongNames,
     /// The list of a GETJOB has something other than pairs of QUEUE or PATTERN and a text.
     SourceForm,
     /// COUNT of QREAD is out of range.
@@ -348,6 +350,9 @@ impl CommandError {
             CommandError::PatternForm => {
                 "ERR PATTERN takes the beginning of the queues' names and a star, such as news.*; \
                  to fetch from a queue that is called PATTERN, write QUEUE before each name instead of FROM"
+            }
+            CommandError::PatternAmongNames => {
+                "ERR FROM takes names or one PATTERN; for more, leave FROM out, as in QUEUE urgent PATTERN a.* PATTERN b.*"
             }
             CommandError::SourceForm => {
                 "ERR after the first QUEUE or PATTERN, GETJOB takes only further pairs of QUEUE name or PATTERN prefix*"

@@ -281,13 +281,18 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let GetJobOptions { count, with, lease, .. } = options;
     let first = match options.sources.ok_or(CommandError::Syntax)? {
         SourceList::Pairs(first) => first,
-        // `FROM PATTERN prefix*`. With any other number of arguments, PATTERN is the name of a queue.
+        // `FROM PATTERN prefix*`. In a longer list, PATTERN without a prefix is the name of a queue.
         SourceList::Names(first)
             if args.len() == first + 2 && args.at(first).eq_ignore_ascii_case(b"PATTERN") =>
         {
             first
         }
         SourceList::Names(first) => {
+            let is_pattern =
+                |at| args.at(at).eq_ignore_ascii_case(b"PATTERN") && args.at(at + 1).ends_with(b"*");
+            if (first..args.len() - 1).any(is_pattern) {
+                return Err(CommandError::PatternAmongNames);
+            }
             return Ok(Request::GetJob(GetJob { queues: args.list_from(first), count, wait, with, lease }));
         }
     };

@@ -40,6 +40,7 @@ use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// For how many round trips a pull brings jobs, so that quick workers spend little of their time waiting for pulls.
 const ROUND_TRIPS_PER_PULL: u64 = 8;
+/// The bound of that time, except between nodes that are so far apart that it would not last for two and a half round trips.
 const MAX_PULL_PERIOD: Millis = Millis(100);
 
 /// The routing state that all queues share. Each queue has its own state in its `Traffic`.
@@ -108,9 +109,11 @@ impl Routing {
         let all = if local.nodes.is_leaving() { NodeSet::EMPTY } else { local.coordinators.peers() };
         let prompt =
             all.without(local.nodes.passed_over_peers(local.store.now)).without(self.overdue_peers(local));
-        let period = Millis(ROUND_TRIPS_PER_PULL * local.nodes.longest_distance().0);
+        let round_trip = local.nodes.longest_distance().0;
+        let longest = MAX_PULL_PERIOD.max(Millis(round_trip * 5 / 2));
+        let pull_period = Millis(ROUND_TRIPS_PER_PULL * round_trip).clamp(reporting::HEAD_START, longest);
         let idle_late = all.without(prompt).without(self.outbox.with_open_request(u64::MAX));
-        Peers { all, prompt, idle_late, pull_period: period.clamp(reporting::HEAD_START, MAX_PULL_PERIOD) }
+        Peers { all, prompt, idle_late, pull_period }
     }
 
     /// Begins all watches anew, and has the peers do so that may have missed reports of this node. A new peer may have sent its
