@@ -10,6 +10,7 @@
 //! | the mode of a search | the upper half of `most` |
 //! | failure group | a queue row, whose name is a list of extras: texts with the tags 0 to 3, numbers with 4 to 8 |
 //! | activity | the first five numbers of a queue row |
+//! | changes | the row of the sum, and then for each queue its row and that of its activity |
 //! | fingerprints, report | the name of the only queue row |
 
 use crate::types::criteria::Criteria;
@@ -23,6 +24,9 @@ use crate::types::{Activity, Extras, JobId, JobSearch, Piece, QueueFigures, Unix
 const FIRST_QUEUE: u64 = 1 << 40;
 const FIRST_FAILURE: u64 = 2 << 40;
 const FIRST_ACTIVITY: u64 = 3 << 40;
+/// The seconds follow in eight bits, and the slot in 32.
+const FIRST_CHANGES: u64 = 4 << 40;
+const AFTER_CHANGES: u64 = 5 << 40;
 /// The cursor of each page of workers but the first is this number plus a connection slot.
 const MORE_WORKERS: u64 = 1 << 63;
 const FIRST_WORKERS: u64 = u64::MAX - 1;
@@ -52,6 +56,7 @@ impl PageRequest {
             | PageRequest::Queues { .. }
             | PageRequest::Failures { .. }
             | PageRequest::Activity { .. }
+            | PageRequest::Changes { .. }
             | PageRequest::Report(_) => None,
         };
         (self.cursor(), search)
@@ -72,6 +77,7 @@ impl PageRequest {
             PageRequest::Queues { slot } => FIRST_QUEUE + slot,
             PageRequest::Failures { slot } => FIRST_FAILURE + slot,
             PageRequest::Activity { slot } => FIRST_ACTIVITY + slot,
+            PageRequest::Changes { slot, seconds } => FIRST_CHANGES + (u64::from(seconds) << 32) + slot,
             PageRequest::Report(Report::Node) => NODE_REPORT,
             PageRequest::Report(Report::Workers(0)) => FIRST_WORKERS,
             PageRequest::Report(Report::Workers(slot)) => MORE_WORKERS + u64::from(slot),
@@ -87,6 +93,9 @@ impl PageRequest {
             (None, ..FIRST_QUEUE) => PageRequest::Tallies { slot: cursor },
             (None, FIRST_QUEUE..FIRST_FAILURE) => PageRequest::Queues { slot: cursor - FIRST_QUEUE },
             (None, FIRST_FAILURE..FIRST_ACTIVITY) => PageRequest::Failures { slot: cursor - FIRST_FAILURE },
+            (None, FIRST_CHANGES..AFTER_CHANGES) => {
+                PageRequest::Changes { slot: u64::from(cursor as u32), seconds: (cursor >> 32) as u8 }
+            }
             (None, NODE_REPORT) => PageRequest::Report(Report::Node),
             (None, FIRST_WORKERS) => PageRequest::Report(Report::Workers(0)),
             (None, _) if let Some(slot) = connection_slot => PageRequest::Report(Report::Workers(slot)),
@@ -111,6 +120,12 @@ impl Answer {
                 groups.iter().map(|(key, group)| named(failure_text(key, group))).collect(),
             ),
             Page::Activity(queues) => (Matches::default(), queues.into_iter().map(activity_row).collect()),
+            Page::Changes(queues, sum) => {
+                let rows = queues
+                    .into_iter()
+                    .flat_map(|(row, activity)| [row, activity_row((Box::default(), activity))]);
+                (Matches::default(), sum.map(|sum| *sum).into_iter().chain(rows).collect())
+            }
             Page::Report(text) => (Matches::default(), text.into_iter().map(named).collect()),
         };
         let next = self.next.as_ref().map_or(0, PageRequest::cursor);
@@ -134,6 +149,14 @@ impl Answer {
                 Page::Failures(rows.iter().filter_map(|row| parse_failure(&row.name)).collect())
             }
             PageRequest::Activity { .. } => Page::Activity(rows.into_iter().map(parse_activity).collect()),
+            PageRequest::Changes { .. } => {
+                let mut rows = rows.into_iter();
+                let sum = rows.next().map(Box::new);
+                Page::Changes(
+                    std::iter::from_fn(|| Some((rows.next()?, parse_activity(rows.next()?).1))).collect(),
+                    sum,
+                )
+            }
             PageRequest::Report(_) => Page::Report(rows.into_iter().next().map(|row| row.name)),
         };
         Answer {
@@ -291,6 +314,11 @@ mod tests {
                 PageRequest::Activity { slot: 7 },
                 (3 << 40) + 7,
                 Page::Activity(vec![(b"q"[..].into(), activity)]),
+            ),
+            (
+                PageRequest::Changes { slot: 7, seconds: 4 },
+                (4 << 40) + (4 << 32) + 7,
+                Page::Changes(vec![(QueueFigures::default(), activity)], Some(Box::default())),
             ),
             (PageRequest::Report(Report::Node), u64::MAX, Page::Report(Some(b"{}"[..].into()))),
             (PageRequest::Report(Report::Workers(0)), u64::MAX - 1, Page::Report(None)),

@@ -24,6 +24,9 @@ pub(crate) enum PageRequest {
     Failures { slot: u64 },
     /// The failure and duration counters of queues.
     Activity { slot: u64 },
+    /// The statistics and counters of the queues that have changed within so many seconds, or since the node was last
+    /// asked this by anyone.
+    Changes { slot: u64, seconds: u8 },
     /// Data that only the node's network layer has.
     Report(Report),
 }
@@ -58,6 +61,9 @@ pub(crate) enum Page {
     Failures(Vec<(FailureKey, FailureGroup)>),
     /// Each queue's name with its counters.
     Activity(Vec<(Box<[u8]>, Activity)>),
+    /// The changed queues, and the waiting and leased jobs of all queues in the page's slots. A node of 0.12.0 sends no
+    /// such sum.
+    Changes(Vec<(QueueFigures, Activity)>, Option<Box<QueueFigures>>),
     /// JSON text. It is `None` from the engine.
     Report(Option<Box<[u8]>>),
 }

@@ -138,6 +138,8 @@ pub(crate) struct Statistics {
     /// All jobs in backoff, including the snoozed ones.
     pub(crate) retrying: delayed::DelayedCounts,
     pub(crate) snoozed: delayed::Snoozed,
+    /// For each queue slot, a digest of its counters when the dashboard last sampled it, and when that last differed.
+    pub(crate) sampled: Vec<(u64, UnixMillis)>,
     /// When this node last dead-lettered a job of each schedule.
     pub(crate) schedule_deaths: std::collections::BTreeMap<Box<[u8]>, UnixMillis>,
 }

@@ -142,3 +142,22 @@ fn a_drain_adds_no_jobs() {
     };
     assert_eq!(nodes.iter().map(added).sum::<u64>(), 7);
 }
+
+#[test]
+fn the_history_follows_a_changed_queue_among_quiet_ones_and_their_removal() {
+    let [node, other] = Http::cluster(&["--http-page", "yes"]);
+    let mut client = other.server.connect();
+    (0..600).for_each(|at| _ = client.run(&format!("ADDJOB q{at} x 0 REPLICATE 1")));
+    let wait_for_waiting = |query: &str, jobs: u64| {
+        wait_until("the chart has the jobs", || {
+            let waiting = node.get(&format!("/api/plots{query}")).json()["waiting"].take();
+            waiting.as_array().and_then(|points| points.last()) == Some(&json!(jobs))
+        })
+    };
+    wait_for_waiting("", 600);
+    client.run("ADDJOBS q599 0 REPLICATE 1 BODIES a b");
+    wait_for_waiting("?queue=q599", 3);
+    wait_for_waiting("", 602);
+    client.run("DEBUG FLUSHALL");
+    wait_for_waiting("", 0);
+}

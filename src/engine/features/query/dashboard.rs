@@ -26,6 +26,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::ends::responsibility::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::dead_letter_source;
+use crate::engine::store::queue::Queue;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
 use crate::types::after;
 use crate::types::extras::{
@@ -130,7 +131,7 @@ pub(crate) fn answer_page(
     None
 }
 
-fn build_page(local: &Local, request: &PageRequest, reads: &BodyReads) -> Answer {
+fn build_page(local: &mut Local, request: &PageRequest, reads: &BodyReads) -> Answer {
     match *request {
         PageRequest::Jobs { ref search, .. } | PageRequest::Outcomes { ref search, .. }
             if let Some(id) = search.criteria.job_id() =>
@@ -145,6 +146,7 @@ fn build_page(local: &Local, request: &PageRequest, reads: &BodyReads) -> Answer
         PageRequest::Queues { slot } => page_of_queues(&local.store, slot),
         PageRequest::Failures { slot } => summaries::page_of_failures(local, slot),
         PageRequest::Activity { slot } => summaries::page_of_activity(&local.store, slot),
+        PageRequest::Changes { slot, seconds } => summaries::page_of_changes(&mut local.store, slot, seconds),
         // The network layer sends the report ahead of this page.
         PageRequest::Report(_) => Answer::last(Page::Report(None)),
     }
@@ -161,12 +163,15 @@ pub(super) fn queue_slots(store: &Store, first: u64) -> (Range<usize>, Option<u6
 /// nodes are added up.
 fn page_of_queues(store: &Store, first: u64) -> Answer {
     let (slots, next) = queue_slots(store, first);
-    let queues = slots.filter_map(|slot| store.queues.slot(slot)).map(|(id, queue)| {
-        let (jobs_in, jobs_out) = queue.throughput();
-        // `page_of_tallies` has already counted the delayed and the retrying jobs.
-        QueueFigures { jobs_in, jobs_out, delayed: 0, retrying: 0, ..global::statistics_of(store, id, queue) }
-    });
+    let queues =
+        slots.filter_map(|slot| store.queues.slot(slot)).map(|(id, queue)| own_figures(store, id, queue));
     Answer { page: Page::Queues(queues.collect()), next: next.map(|slot| PageRequest::Queues { slot }) }
+}
+
+pub(super) fn own_figures(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
+    let (jobs_in, jobs_out) = queue.throughput();
+    // `page_of_tallies` has already counted the delayed and the retrying jobs.
+    QueueFigures { jobs_in, jobs_out, delayed: 0, retrying: 0, ..global::statistics_of(store, id, queue) }
 }
 
 /// Builds a page of the counts that queues do not maintain: delayed jobs, retrying jobs, dead letters, and in-flight

@@ -4,20 +4,24 @@
 
 use std::collections::BTreeMap;
 
-use super::dashboard::{JOBS, queue_slots, reported_state, shown_part};
+use super::dashboard::{JOBS, own_figures, queue_slots, reported_state, shown_part};
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::features::schedules::health::schedule_of;
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::engine::store::derived::dead_letter_source;
-use crate::types::Activity;
+use crate::engine::store::queue::Queue;
 use crate::types::extras::ATTRIBUTES;
 use crate::types::failure::{self, FailureGroup, FailureKey, LastFailure};
 use crate::types::pages::{Answer, Page, PageRequest};
+use crate::types::{Activity, EndReason, Millis, QueueFigures, UnixMillis};
 
 /// A page of failure groups ends after this many failed jobs, or this many bytes of their extras and queue names.
 const FAILURES_PER_PAGE: usize = 1024;
 const BYTES_PER_PAGE: usize = 1 << 20;
+/// A page of changes ends after this many queue slots, or this many changed queues.
+const SLOTS_PER_PAGE: usize = 16_384;
+const CHANGES_PER_PAGE: usize = 256;
 
 /// Groups the dead letters and the retrying jobs in the job slots from `first` on.
 pub(super) fn page_of_failures(local: &Local, first: u64) -> Answer {
@@ -63,9 +67,53 @@ pub(super) fn page_of_activity(store: &Store, first: u64) -> Answer {
     let (slots, next) = queue_slots(store, first);
     let rows = slots.filter_map(|slot| {
         let (id, queue) = store.queues.slot(slot)?;
-        let failed = queue.arrivals().nacked + queue.arrivals().timed_out;
-        let activity = Activity::new(failed, queue.timing().map(|timing| &timing.durations));
+        let activity = activity_of(queue);
         (activity != Activity::default()).then(|| (store.queues.name(id).into(), activity))
     });
     Answer { page: Page::Activity(rows.collect()), next: next.map(|slot| PageRequest::Activity { slot }) }
+}
+
+/// Lists the queues from the slot `first` on whose counters have changed within `seconds`. A change is noticed only
+/// here, so that jobs pay nothing for it.
+pub(super) fn page_of_changes(store: &mut Store, first: u64, seconds: u8) -> Answer {
+    let (slots, since) = (store.queues.slots(), store.now - Millis::from_secs(seconds.into()));
+    store.statistics.sampled.resize(slots, (0, UnixMillis(0)));
+    let (mut slot, mut changed, mut sum) = (first as usize, Vec::new(), Box::<QueueFigures>::default());
+    while slot < slots.min(first as usize + SLOTS_PER_PAGE) && changed.len() < CHANGES_PER_PAGE {
+        if let Some((id, queue)) = store.queues.slot(slot) {
+            let (len, in_flight) = (queue.len() as u64, u64::from(store.queues.in_flight(id)));
+            (sum.len, sum.in_flight) = (sum.len + len, sum.in_flight + in_flight);
+            let topic_jobs = queue.ended().by(EndReason::Distributed);
+            let counters = [
+                queue.created().0,
+                len,
+                in_flight,
+                queue.jobs_in(),
+                queue.jobs_out(),
+                failures_of(queue),
+                topic_jobs,
+            ];
+            let digest = counters.into_iter().fold(0, |digest: u64, count| {
+                (digest.rotate_left(23) ^ count).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+            });
+            let (known, changed_at) = &mut store.statistics.sampled[slot];
+            if std::mem::replace(known, digest) != digest {
+                *changed_at = store.now;
+            }
+            if *changed_at >= since {
+                changed.push((own_figures(store, id, queue), activity_of(queue)));
+            }
+        }
+        slot += 1;
+    }
+    let next = (slot < slots).then_some(PageRequest::Changes { slot: slot as u64, seconds });
+    Answer { page: Page::Changes(changed, Some(sum)), next }
+}
+
+fn failures_of(queue: &Queue) -> u64 {
+    queue.arrivals().nacked + queue.arrivals().timed_out
+}
+
+fn activity_of(queue: &Queue) -> Activity {
+    Activity::new(failures_of(queue), queue.timing().map(|timing| &timing.durations))
 }

@@ -11,7 +11,6 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::json::state;
-use super::traffic::{ByNode, Counters};
 use crate::acl::User;
 use crate::engine::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
 use crate::net::http::App;
@@ -23,12 +22,12 @@ use crate::types::criteria::Criteria;
 use crate::types::extras::RUN_TIME;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::Search;
-use crate::types::{EndReason, FoundJob, JobId, NodeId, QueueFigures, UnixMillis};
+use crate::types::{FoundJob, JobId, NodeId, QueueFigures, UnixMillis};
 
 /// A scan of the cluster is cached for at least this long.
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
-/// Queue statistics are cached for this multiple of the scan's duration, because they are sampled continuously.
-const QUEUE_CACHE_FACTOR: u32 = 20;
+/// Queue statistics are cached for this multiple of the scan's duration, because open dashboards ask continuously.
+pub(super) const QUEUE_CACHE_FACTOR: u32 = 20;
 /// The most scans that one search across a user's queues may take.
 const MAX_SCOPES: usize = 32;
 
@@ -49,8 +48,6 @@ pub(in crate::net::http) struct Queues {
     /// The queues that `rows` leaves out, because they hold only dead letters. Empty in a restricted user's view.
     pub(in crate::net::http) dead_letter_queues: Vec<QueueFigures>,
     pub(super) totals: QueueFigures,
-    /// Empty in the view of a user who may not read all queues.
-    pub(super) counters: ByNode,
     pub(in crate::net::http) sources: Sources,
     pub(super) now: UnixMillis,
 }
@@ -67,7 +64,6 @@ impl Queues {
             totals: totals_of(&rows),
             rows,
             dead_letter_queues: Vec::new(),
-            counters: ByNode::new(),
             sources: self.sources,
             now: self.now,
         })
@@ -78,7 +74,7 @@ impl Queues {
     }
 }
 
-fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFigures {
+pub(super) fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFigures {
     let mut totals = QueueFigures::default();
     queues.into_iter().for_each(|queue| totals.add(queue));
     // Dead letters (`letters`) do not count as waiting jobs.
@@ -190,42 +186,18 @@ impl App {
         self.queue_cache.get_or_scan(QUEUE_CACHE_FACTOR, self.scan_queues()).await
     }
 
-    /// Scans every node for the statistics of its queues, and then for their failure and duration counters. With one
-    /// scan for both, a silent node is waited for only once.
+    /// Scans every node for the statistics of its queues.
     async fn scan_queues(&self) -> Result<(Queues, Sources), Unavailable> {
-        let mut queues: BTreeMap<Box<[u8]>, QueueFigures> = BTreeMap::new();
-        let (mut counters, mut complete) = (ByNode::new(), BTreeSet::new());
-        let take = |node, _: &_, page, next: &mut Option<PageRequest>| {
-            let of_node = counters.entry(node).or_default();
-            let mut count = |queue: &[u8], counted: Counters| {
-                if counted != Counters::default() {
-                    let sum = of_node.entry(queue.into()).or_default();
-                    *sum = sum.plus(counted);
-                }
-            };
-            match page {
-                Page::Queues(rows) => {
-                    for row in rows {
-                        count(&row.name, counters_of(&row));
-                        queues.entry(row.name.clone()).and_modify(|known| known.add(&row)).or_insert(row);
-                    }
-                    next.get_or_insert(PageRequest::Activity { slot: 0 });
-                }
-                Page::Activity(rows) => {
-                    for (queue, activity) in rows {
-                        count(&queue, Counters { activity, ..Counters::default() });
-                    }
-                    complete.extend(next.is_none().then_some(node));
-                }
-                _ => {}
+        let mut queues = BTreeMap::new();
+        let take = |_, _: &_, page, _: &mut _| {
+            if let Page::Queues(rows) = page {
+                rows.into_iter().for_each(|row| add_row(&mut queues, row));
             }
         };
         let (sources, now) = self.scan_nodes(PageRequest::Tallies { slot: 0 }, take).await?;
-        // Keep only complete counters, because the traffic is computed from their differences (`traffic.rs`).
-        counters.retain(|node, _| complete.contains(node));
         let totals = totals_of(queues.values());
         let (dead_letter_queues, rows) = queues.into_values().partition(holds_only_dead_letters);
-        Ok((Queues { rows, dead_letter_queues, totals, counters, sources, now }, sources))
+        Ok((Queues { rows, dead_letter_queues, totals, sources, now }, sources))
     }
 
     /// Returns whether some member runs an older release that supports only plain text search and no failure groups.
@@ -378,10 +350,9 @@ impl App {
     }
 }
 
-/// Returns the counters in a queue's statistics.
-fn counters_of(row: &QueueFigures) -> Counters {
-    let published = row.ended.by(EndReason::Distributed);
-    Counters { enqueued: row.jobs_in, published, delivered: row.jobs_out, ..Counters::default() }
+/// Adds a row to the sum of its queue.
+pub(super) fn add_row(queues: &mut BTreeMap<Box<[u8]>, QueueFigures>, row: QueueFigures) {
+    queues.entry(row.name.clone()).and_modify(|known| known.add(&row)).or_insert(row);
 }
 
 /// Disjoint names and `prefix*` patterns that cover all queues that the user may read.
@@ -404,7 +375,7 @@ fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
 }
 
 /// Whether a queue holds only dead letters. The dashboard hides it, and shows them under their source queue.
-fn holds_only_dead_letters(queue: &QueueFigures) -> bool {
+pub(super) fn holds_only_dead_letters(queue: &QueueFigures) -> bool {
     let is_meant_for_them = queue.letters > 0 || queue.name.ends_with(b".dead");
     let has_others = queue.len > queue.letters || queue.dead + queue.delayed + queue.retrying > 0;
     is_meant_for_them && !has_others && queue.in_flight + queue.blocked == 0

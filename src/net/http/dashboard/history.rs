@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::cluster::Queues;
+use super::cluster::{Cache, QUEUE_CACHE_FACTOR};
+use super::sampler::{Sampler, Snapshot};
 use super::traffic::{Counters, Interval};
 use crate::net::http::App;
 use crate::types::{QueueFigures, UnixMillis};
@@ -151,8 +152,8 @@ impl Ring {
 
     /// Adds a sample, which becomes a point if one is due at this resolution. Drops the series of all queues but
     /// `busiest`.
-    fn push(&mut self, sample: &Queues, traffic: &Interval, busiest: &[&QueueFigures]) {
-        let Resolution { period, points } = self.resolution;
+    fn push(&mut self, sample: &Snapshot, busiest: &[&QueueFigures]) {
+        let (Resolution { period, points }, traffic) = (self.resolution, &sample.traffic);
         // Samples arrive with some jitter, so a point is due half a sampling period early.
         let due = (period - FINE.period / 2).as_millis() as u64;
         let is_due = self.samples.back().is_none_or(|last| sample.now.0.abs_diff(last.time.0) >= due);
@@ -202,7 +203,6 @@ impl Ring {
 pub(in crate::net::http) struct History {
     fine: Ring,
     coarse: Ring,
-    previous: Option<Rc<Queues>>,
     /// The traffic between the last two samples.
     traffic: Interval,
     /// An exponential moving sum of each queue's traffic.
@@ -214,7 +214,6 @@ impl Default for History {
         History {
             fine: Ring::new(FINE),
             coarse: Ring::new(COARSE),
-            previous: None,
             traffic: Interval::default(),
             recent: HashMap::new(),
         }
@@ -256,23 +255,19 @@ impl History {
         &self.traffic
     }
 
-    fn push(&mut self, sample: Rc<Queues>) {
-        if let Some(previous) = &self.previous {
-            // The cache may return the same sample again.
-            if u128::from(sample.now.0.abs_diff(previous.now.0)) < FINE.period.as_millis() / 2 {
-                return;
-            }
-            self.traffic =
-                Interval::between(&previous.counters, &sample.counters, sample.now.since(previous.now));
+    fn push(&mut self, sample: &Snapshot) {
+        // The cache may return the same sample again.
+        if self.fine.samples.back().is_some_and(|last| last.time == sample.now) {
+            return;
         }
-        let busiest = self.busiest(&sample);
-        self.fine.push(&sample, &self.traffic, &busiest);
-        self.coarse.push(&sample, &self.traffic, &busiest);
-        self.previous = Some(sample);
+        self.traffic = sample.traffic.clone();
+        let busiest = self.busiest(sample);
+        self.fine.push(sample, &busiest);
+        self.coarse.push(sample, &busiest);
     }
 
     /// Chooses the queues that get a series. Among idle queues, those with failed or waiting jobs come first.
-    fn busiest<'a>(&mut self, sample: &'a Queues) -> Vec<&'a QueueFigures> {
+    fn busiest<'a>(&mut self, sample: &'a Snapshot) -> Vec<&'a QueueFigures> {
         self.recent.retain(|_, recent| {
             *recent *= DECAY;
             *recent >= NEGLIGIBLE
@@ -300,54 +295,46 @@ pub(in crate::net::http) async fn record(app: Rc<App>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     // The first tick completes at once.
     ticks.tick().await;
+    // The cache makes samples rarer while they take long.
+    let (mut sampler, cache) = (Sampler::default(), Cache::default());
     loop {
         ticks.tick().await;
         if !app.settings().dashboard {
             // Discard the history.
-            app.history.take();
-        } else if let Ok(sample) = app.cluster_queues().await {
-            app.history.borrow_mut().push(sample);
+            (_, sampler) = (app.history.take(), Sampler::default());
+            continue;
+        }
+        let charted = app.history.borrow().fine.queues.keys().cloned().collect();
+        if let Ok(sample) = cache.get_or_scan(QUEUE_CACHE_FACTOR, sampler.sample(&app, charted)).await {
+            app.history.borrow_mut().push(&sample);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::cluster::Sources;
     use super::*;
-    use crate::types::NodeId;
 
     /// The cluster after `number` periods, in each of which every queue gets one job.
-    fn sample(number: u64, queues: u64) -> Rc<Queues> {
-        sample_of(number, (0..queues).map(|at| at * 1000 + number))
+    fn sample(number: u64, queues: u64) -> Snapshot {
+        sample_of(number, (0..queues).map(|at| (at * 1000 + number, 1)))
     }
 
-    /// Queues q0, q1 and so on, with these numbers of jobs enqueued.
-    fn sample_of(number: u64, enqueued: impl Iterator<Item = u64>) -> Rc<Queues> {
-        let queue = |name: String, jobs_in| QueueFigures {
-            name: name.into_bytes().into(),
-            len: number,
-            jobs_in,
-            ..Default::default()
-        };
-        let rows: Vec<_> = enqueued.enumerate().map(|(at, jobs)| queue(format!("q{at}"), jobs)).collect();
-        let counters = rows
-            .iter()
-            .map(|row| (row.name.clone(), Counters { enqueued: row.jobs_in, ..Counters::default() }));
-        Rc::new(Queues {
-            counters: [(NodeId::from_bytes([1; 20]), counters.collect())].into(),
-            rows,
-            dead_letter_queues: Vec::new(),
-            totals: QueueFigures::default(),
-            sources: Sources::default(),
-            now: UnixMillis(number * 2000),
-        })
+    /// Queues q0, q1 and so on, with the jobs enqueued in all, and since the last sample.
+    fn sample_of(number: u64, enqueued: impl Iterator<Item = (u64, u64)>) -> Snapshot {
+        let mut sample = Snapshot { now: UnixMillis(number * 2000), ..Snapshot::default() };
+        for (at, (jobs_in, enqueued)) in enqueued.enumerate() {
+            let name: Box<[u8]> = format!("q{at}").into_bytes().into();
+            sample.traffic.queues.insert(name.clone(), Counters { enqueued, ..Counters::default() });
+            sample.rows.push(QueueFigures { name, len: number, jobs_in, ..Default::default() });
+        }
+        sample
     }
 
     #[test]
     fn short_ranges_stay_fine_and_long_ones_reach_back_six_hours() {
         let mut history = History::default();
-        (0..=12_000).for_each(|number| history.push(sample(number, 3)));
+        (0..=12_000).for_each(|number| history.push(&sample(number, 3)));
         let recent = history.total(Some(Duration::from_secs(300)));
         assert_eq!((recent.period, recent.points.len(), recent.points[0].enqueued), (FINE.period, 151, 3));
         let all = history.total(None);
@@ -363,7 +350,7 @@ mod tests {
     #[test]
     fn only_the_busiest_queues_have_a_series() {
         let mut history = History::default();
-        history.push(sample(1, 300));
+        history.push(&sample(1, 300));
         assert_eq!(history.fine.queues.len(), MAX_QUEUES);
         assert!(history.sum(None, |name| name == b"q0").points.is_empty());
         assert_eq!(history.sum(None, |name| name == b"q299").points.len(), 1);
@@ -373,7 +360,7 @@ mod tests {
     fn the_only_busy_queue_gets_a_series_whatever_the_others_have_had() {
         let mut history = History::default();
         for number in 0..2 {
-            history.push(sample_of(number, [number].into_iter().chain([1_000_000; 300])));
+            history.push(&sample_of(number, [(number, number)].into_iter().chain([(1_000_000, 0); 300])));
         }
         assert_eq!(history.sum(None, |name| name == b"q0").points[0].enqueued, 1);
     }

@@ -30,6 +30,7 @@ mod members;
 mod partitions;
 pub(super) mod policy;
 mod reports;
+mod sampler;
 mod schedules;
 pub(super) mod searches;
 pub(super) mod steps;

@@ -1,11 +1,8 @@
-//! Converts the counters of queues to the traffic between two samples of the cluster.
-//!
-//! Each node's counters are compared with that node's own earlier ones. A node that was silent for one of the two samples
-//! contributes nothing, so its lifetime totals never appear as a burst when it returns.
+//! The traffic between two samples of the cluster (`sampler.rs`).
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 
-use crate::types::{Activity, Millis, NodeId};
+use crate::types::{Activity, Millis};
 
 /// A queue's counters: either one node's totals since it started, or all nodes' increase during an [`Interval`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,6 +36,11 @@ impl Counters {
         self.combine(other, u64::saturating_add)
     }
 
+    /// The subtraction saturates, because counters start again from zero when a node restarts.
+    pub(super) fn growth_since(self, earlier: Counters) -> Counters {
+        self.combine(earlier, u64::saturating_sub)
+    }
+
     /// Returns the jobs that were enqueued in a queue, or published to a topic.
     pub(super) fn incoming(self) -> u64 {
         self.enqueued.saturating_add(self.published)
@@ -48,11 +50,8 @@ impl Counters {
 /// Counters by the name of their queue. Queues with nothing but zeros are left out.
 pub(super) type ByQueue = HashMap<Box<[u8]>, Counters>;
 
-/// The counters of each node that has reported all its queues.
-pub(super) type ByNode = BTreeMap<NodeId, ByQueue>;
-
 /// The traffic of the cluster between two samples.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Interval {
     /// Zero until there have been two samples.
     pub(super) length: Millis,
@@ -60,22 +59,6 @@ pub(super) struct Interval {
 }
 
 impl Interval {
-    pub(super) fn between(before: &ByNode, after: &ByNode, length: Millis) -> Interval {
-        let mut queues = ByQueue::new();
-        for (earlier, later) in after.iter().filter_map(|(node, later)| Some((before.get(node)?, later))) {
-            for (name, counters) in later {
-                // The subtraction saturates, because counters start again from zero when a node restarts.
-                let growth =
-                    counters.combine(earlier.get(name).copied().unwrap_or_default(), u64::saturating_sub);
-                if growth != Counters::default() {
-                    let sum = queues.entry(name.clone()).or_default();
-                    *sum = sum.plus(growth);
-                }
-            }
-        }
-        Interval { length, queues }
-    }
-
     pub(super) fn of(&self, queue: &[u8]) -> Counters {
         self.queues.get(queue).copied().unwrap_or_default()
     }
@@ -92,28 +75,5 @@ impl Interval {
     /// Converts a count of this interval to a rate. Returns `None` until there have been two samples.
     pub(super) fn per_second(&self, count: u64) -> Option<f64> {
         (self.length.0 > 0).then(|| count as f64 * 1000.0 / self.length.0 as f64)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// One queue, with this many enqueued jobs on each of these nodes.
-    fn sample(nodes: &[(u8, u64)]) -> ByNode {
-        let queue =
-            |enqueued| ByQueue::from([(b"q"[..].into(), Counters { enqueued, ..Counters::default() })]);
-        nodes.iter().map(|(node, enqueued)| (NodeId::from_bytes([*node; 20]), queue(*enqueued))).collect()
-    }
-
-    #[test]
-    fn the_counters_of_a_node_that_returns_or_restarts_are_not_traffic() {
-        let growth = |before, after| {
-            Interval::between(&sample(before), &sample(after), Millis(2000)).of(b"q").enqueued
-        };
-        assert_eq!(growth(&[(1, 10), (2, 3000)], &[(1, 15), (2, 3002)]), 7);
-        assert_eq!(growth(&[(1, 10)], &[(1, 15), (2, 3000)]), 5);
-        assert_eq!(growth(&[(1, 10), (3, 0)], &[(1, 15), (2, 3000)]), 5);
-        assert_eq!(growth(&[(1, 10), (2, 3000)], &[(1, 15), (2, 0)]), 5);
     }
 }
