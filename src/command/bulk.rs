@@ -18,6 +18,7 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
         "queue STATE state",
         ArgType::Text,
         "all waiting, delayed, retrying, working or dead jobs of a queue, or of a prefix followed by *, on all nodes; \
+         CANCEL also takes any, for all but the dead; \
          append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
          or CONTAINS text, WHERE filter, ERROR exception or IDS id,id,…",
     )
@@ -36,8 +37,9 @@ static OPTIONS: [OptionRow<InOptions>; 6] = [
         let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"working"];
         options.dead = value.eq_ignore_ascii_case(b"dead");
         let is_known = known.iter().any(|word| value.eq_ignore_ascii_case(word));
-        options.states = JobStates::default();
-        if options.dead || (is_known && options.states.insert(value)) {
+        let is_any = value.eq_ignore_ascii_case(b"any");
+        options.states = if is_any { JobStates::ANY } else { JobStates::default() };
+        if options.dead || is_any || (is_known && options.states.insert(value)) {
             Ok(())
         } else {
             Err(CommandError::BadOrderState)
@@ -102,7 +104,9 @@ pub(super) fn parse<'a>(args: &Args<'a>, order: Order) -> Result<Option<Request<
     let mut found = InOptions::default();
     options::parse(&OPTIONS, args, 3, &mut found, options::refuse)?;
     options::refuse_repeats(args, 3)?;
-    if !found.dead && found.states == JobStates::default() {
+    if !found.dead && found.states == JobStates::default()
+        || order == Order::Queue && found.states == JobStates::ANY
+    {
         return Err(CommandError::BadOrderState);
     }
     // All bodies would be searched in one batch, without the usual limit.
@@ -162,7 +166,9 @@ mod tests {
     fn the_state_must_be_named() {
         check_parsing("ENQUEUE IN q STATE retrying", "Queue q retrying \"\"");
         check_parsing("cancel in * find 7 state dead", "End * dead \"7\"");
-        for line in ["ENQUEUE IN q", "CANCEL IN q STATE done", "CANCEL IN q STATE active"] {
+        for line in
+            ["ENQUEUE IN q", "CANCEL IN q STATE done", "CANCEL IN q STATE active", "ENQUEUE IN q STATE any"]
+        {
             check_parsing(line, "-ERR STATE must be waiting, delayed, retrying, working or dead");
         }
         check_parsing("ENQUEUE IN q STATE dead now", "-ERR syntax error");

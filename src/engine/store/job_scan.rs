@@ -90,6 +90,21 @@ impl JobScan {
         found
     }
 
+    /// Like [`JobScan::visit`], but with `only_letters` it visits up to `slots` dead letters, and skips all other jobs.
+    pub(crate) fn visit_selected(
+        &mut self,
+        jobs: &JobTable,
+        (slots, only_letters): (usize, bool),
+        mut visit: impl FnMut(JobIndex, &Job) -> bool,
+    ) {
+        let Some(cursor) = self.cursor.filter(|_| only_letters) else {
+            return self.visit(jobs, slots, visit);
+        };
+        let mut letters = jobs.dead_letters_from(cursor as u32);
+        _ = letters.by_ref().take(slots).all(|index| visit(index, &jobs[index]));
+        self.cursor = letters.next().map(|index| index.0.into());
+    }
+
     /// Calls `visit` for each job in the next `slots` slots, until it returns false.
     pub(crate) fn visit(&mut self, jobs: &JobTable, slots: usize, visit: impl FnMut(JobIndex, &Job) -> bool) {
         // `JobTable::scan` returns 0 at the end of the table.

@@ -284,12 +284,17 @@ impl JobTable {
 
     /// Whether any job is a dead letter.
     pub(crate) fn has_dead_letters(&self) -> bool {
-        self.extras.dead_letter_count() > 0
+        !self.extras.dead_letters.is_empty()
     }
 
     /// Whether more than half of the jobs are dead letters.
     pub(crate) fn are_mostly_dead_letters(&self) -> bool {
-        self.extras.dead_letter_count() > self.len() / 2
+        self.extras.dead_letters.len() > self.len() / 2
+    }
+
+    /// Iterates over the dead letters from the slot `first` on.
+    pub(super) fn dead_letters_from(&self, first: u32) -> impl Iterator<Item = JobIndex> {
+        self.extras.dead_letters.range(JobIndex(first)..).copied()
     }
 
     /// The jobs that have this key, in the order of their IDs.

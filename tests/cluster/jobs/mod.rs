@@ -4,6 +4,7 @@ mod admission;
 pub mod after;
 mod after_graphs;
 mod after_outcomes;
+mod any_state;
 mod atomicity;
 mod batches;
 mod chains;

@@ -24,3 +24,16 @@ def idle(run: Run) -> None:
         time.sleep(REST_SECONDS)
     run.expect(sample.messages <= 2 * usual, f"more than twice the {usual} messages of the empty cluster")
     run.expect(run.total("aof_current_size") == size, "the AOF grows")
+
+
+@scenario(n=100_000)
+def redrive_beside_backlog(run: Run) -> None:
+    """Redrives one dead letter at a time, beside N jobs of another queue."""
+    redrives = 50
+    run.client.add_jobs("other", run.n)
+    run.client.add_jobs("q", 1)
+    with run.measure(redrives):
+        for _ in range(redrives):
+            [[_, job, _]] = run.client.call("GETJOB", "FROM", "q")
+            run.client.call("NACK", job, "DEAD")
+            run.client.call("ENQUEUE", "IN", "q", "STATE", "dead")

@@ -50,6 +50,9 @@ impl JobStates {
     /// The bit of `done`. Bits 0 to 6 are the numbers of `JobState` and `ActiveJob`.
     const DONE: u8 = 1 << 7;
 
+    /// The set of `CANCEL IN … STATE any`. A node of 0.12.0 takes it for waiting, delayed, retrying and working.
+    pub const ANY: JobStates = JobStates(1 << JobState::Active as u8 | 1 << JobState::Queued as u8);
+
     /// The names that JSCAN's STATE accepts, with their bits: four states, three substates, `done`, and two
     /// aliases.
     const WORDS: [(&'static str, u8); 10] = [

@@ -6,40 +6,31 @@
 //!
 //! An *operation* is one client's command, and a *task* is one node's part of it. A redrive is a hand-off, so its job
 //! is in transit until the other holders have confirmed it. A spilled body must be read before it can be searched.
+//!
+//! `CANCEL IN … STATE any` runs twice. A job without replicas can move to a node whose scan has passed it, but only to be
+//! delivered there. `task.rs` covers the jobs that have replicas.
 
 use std::collections::VecDeque;
 
 use super::error_group::GroupSearch;
 use super::mistakes;
-use super::moving::{self, MOST_IN_TRANSIT};
 use super::names::{self, KnownQueues, Meaning, NameReports};
+use super::task::{Leftovers, PAUSE, Task, run_batch};
 use super::turns::{BulkCall, Turn, Turns, UserName};
 use crate::bus::Message;
 use crate::engine::api::refusal::PartialCause;
 use crate::engine::api::request::Order;
-use crate::engine::api::spill::Purpose;
+use crate::engine::api::request::states::JobStates;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
-use crate::engine::features::after;
-use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
-use crate::engine::replication::adding::placement::replica_bytes;
-use crate::engine::replication::{Replicator, handoff};
-use crate::engine::runtime::{Bulk, Gather, Gathered, WaitsFor};
-use crate::engine::store::derived::dead_letter_source;
-use crate::engine::store::{BodyReads, Cause, Job, JobScan, Phase};
+use crate::engine::replication::Replicator;
+use crate::engine::runtime::{Gather, Gathered, WaitsFor};
+use crate::engine::store::{BodyReads, JobScan, Phase};
 use crate::types::search::{Mode, Search};
-use crate::types::{Ctime, JobId, JobImage, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Ctime, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// How many tasks run at the same time.
 const MOST_TASKS: usize = 100;
-/// The most jobs in one batch.
-const MOST_AT_ONCE: usize = 200;
-/// How many job slots one batch scans in a text search.
-const SLOTS_SEARCHED: usize = 2048;
-/// The time between two batches, in which clients and other messages are served.
-const PAUSE: Millis = Millis(1);
-/// After this time, a batch that waits for spilled bodies requests them again.
-const READ_TIMEOUT: Millis = Millis(10_000);
 /// How long a client waits at most.
 const TIMEOUT: Millis = Millis(60_000);
 /// The memory limit for queued tasks. It allows about 20,000 with short names and search texts.
@@ -51,7 +42,7 @@ const HAS_NO_QUEUE: u64 = 6;
 
 /// Why a node has skipped jobs. The numbers are part of the bus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Omission {
+pub(super) enum Omission {
     Busy = 0,
     Refused = 1,
     Unreadable = 2,
@@ -81,9 +72,9 @@ impl Omission {
 
 /// The result of one node, or the sum of the results reported so far.
 #[derive(Clone, Copy, Debug, Default)]
-struct Tally {
-    jobs: u64,
-    omission: Option<Omission>,
+pub(super) struct Tally {
+    pub(super) jobs: u64,
+    pub(super) omission: Option<Omission>,
 }
 
 /// An operation that began at this node.
@@ -98,44 +89,20 @@ struct Operation {
     if_none: Option<Refusal>,
     /// While it runs for the exact name: the command, its deadline, and what the nodes say about that name.
     maybe_prefix: Option<Box<(BulkCall, UnixMillis, NameReports)>>,
+    /// The run that follows this one.
+    again: Option<Box<Start>>,
 }
 
-/// A command that is to start, with its user, its deadline and the nodes that may be asked.
-type Start = (BulkCall, Option<UserName>, UnixMillis, NodeSet);
-
-/// This node's part of one operation.
-#[derive(Debug)]
-struct Task {
-    order: Order,
-    search: Search,
-    /// Runs before `scan`, and replaces the search's error by the pattern of its group.
-    group_search: Option<Box<GroupSearch>>,
-    scan: JobScan,
-    /// Jobs created after this time are skipped, so that a redriven job that fails again is not redriven again.
-    created_until: Ctime,
-    /// The redriven dead letters whose holders may not have confirmed the hand-off yet.
-    in_transit: Vec<JobId>,
-    done: Tally,
-    began: UnixMillis,
-    next_at: UnixMillis,
-    /// The node that gets the count, and its request ID.
-    asked_by: NodeId,
-    request: u64,
-}
-
-impl Task {
-    /// Continues the search for the failure group, and returns whether the group is known.
-    fn find_error_group(&mut self, local: &Local) -> bool {
-        if let Some(pattern) = self.group_search.as_mut().and_then(|group| group.advance(local, &self.search))
-        {
-            (self.search.criteria.error, self.group_search) = (pattern, None);
-        }
-        self.group_search.is_none()
-    }
-
-    fn bytes(&self) -> usize {
-        size_of::<Task>() + self.search.queue.as_deref().map_or(0, <[u8]>::len) + self.search.criteria.len()
-    }
+/// A run of a command that is to start.
+#[derive(Clone, Debug)]
+struct Start {
+    call: BulkCall,
+    user: Option<UserName>,
+    deadline: UnixMillis,
+    /// The nodes that may be asked.
+    nodes: NodeSet,
+    /// For a second run: how many jobs the first has handled.
+    handled: Option<u64>,
 }
 
 /// The bulk operations that have not finished.
@@ -147,8 +114,8 @@ pub(crate) struct BulkOperations {
     waiting_bytes: usize,
     counts: Gather<Operation>,
     turns: Turns,
-    /// The operations that are about to run again for a prefix.
-    for_prefixes: Vec<Start>,
+    /// The operations that are about to run again.
+    reruns: Vec<Start>,
     known_queues: KnownQueues,
 }
 
@@ -156,7 +123,7 @@ impl BulkOperations {
     /// `may_send` says whether the tasks' send window is open.
     pub(crate) fn next_deadline(&self, may_send: bool) -> Option<UnixMillis> {
         // Time 0 means at once.
-        let turn = (self.turns.is_due() || !self.for_prefixes.is_empty()).then_some(UnixMillis(0));
+        let turn = (self.turns.is_due() || !self.reruns.is_empty()).then_some(UnixMillis(0));
         let batches = self.tasks.iter().filter(|_| may_send).map(|task| task.next_at);
         batches.chain(self.counts.next_deadline()).chain(turn).min()
     }
@@ -208,22 +175,23 @@ impl BulkOperations {
             None => Turn::Now(call),
         };
         match turn {
-            Turn::Now(call) => {
-                self.start(local, replicator, (call, user, deadline, local.nodes.members()), out)
-            }
+            Turn::Now(call) => self.start(
+                local,
+                replicator,
+                Start { call, user, deadline, nodes: local.nodes.members(), handled: None },
+                out,
+            ),
             Turn::Later => {}
             Turn::Refused => answer(local, client, count_reply(0, Some(PartialCause::Busy)), out),
         }
     }
 
     /// Starts an operation on this node, and on those of `nodes` that can be reached.
-    fn start(
-        &mut self,
-        local: &mut Local,
-        replicator: &mut Replicator,
-        (call, user, deadline, nodes): Start,
-        out: &mut Effects,
-    ) {
+    fn start(&mut self, local: &mut Local, replicator: &mut Replicator, start: Start, out: &mut Effects) {
+        let is_any = start.call.search.states == JobStates::ANY.bits();
+        let again =
+            (is_any && start.handled.is_none() && !local.nodes.is_alone()).then(|| Box::new(start.clone()));
+        let Start { call, user, deadline, nodes, handled } = start;
         let maybe_prefix = (call.search.mode == Mode::ReportsUnknownName)
             .then(|| Box::new((call.clone(), deadline, NameReports::default())));
         let (BulkCall { client, order, search }, asked) =
@@ -231,7 +199,8 @@ impl BulkOperations {
         let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
         let named = (named > 0).then_some(named);
         let if_none = mistakes::refusal_if_none(&local.store, order, &search);
-        let operation = Operation { client, user, named, tally: Tally::default(), if_none, maybe_prefix };
+        let tally = Tally { jobs: handled.unwrap_or(0), omission: None };
+        let operation = Operation { client, user, named, tally, if_none, maybe_prefix, again };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
@@ -251,9 +220,12 @@ impl BulkOperations {
                 self.turns.end(&mut local.store, user);
                 answer(local, call.client, count_reply(0, Some(PartialCause::Busy)), out);
             }
-            Some((call, user, deadline)) => {
-                self.start(local, replicator, (call, Some(user), deadline, local.nodes.members()), out)
-            }
+            Some((call, user, deadline)) => self.start(
+                local,
+                replicator,
+                Start { call, user: Some(user), deadline, nodes: local.nodes.members(), handled: None },
+                out,
+            ),
             None => {}
         }
     }
@@ -281,6 +253,7 @@ impl BulkOperations {
             && local.store.jobs.len() as u64 > local.store.jobs.count_in(Phase::Ended);
         let task = Task {
             order,
+            leftovers: (search.states == JobStates::ANY.bits()).then_some(Leftovers::NONE),
             group_search: GroupSearch::new(&search).map(Box::new),
             search,
             scan: JobScan::START,
@@ -334,7 +307,7 @@ impl BulkOperations {
         while let Some(gathered) = self.counts.pop_overdue(local.store.now) {
             self.finish(local, gathered, out);
         }
-        if let Some(start) = self.for_prefixes.pop() {
+        if let Some(start) = self.reruns.pop() {
             self.start(local, replicator, start, out);
         }
     }
@@ -430,7 +403,8 @@ impl BulkOperations {
     /// Replies to a finished operation, or has it run again for a prefix. A plain count guarantees that no matching job
     /// was skipped; otherwise the reply is PARTIAL.
     fn finish(&mut self, local: &mut Local, gathered: Gathered<Operation>, out: &mut Effects) {
-        let (Operation { client, user, named, tally, if_none, maybe_prefix }, missing) = match gathered {
+        let (Operation { client, user, named, tally, if_none, maybe_prefix, again }, missing) = match gathered
+        {
             Gathered::Complete(operation) => (operation, 0),
             Gathered::Partial(operation, missing) => (operation, missing.len()),
         };
@@ -446,11 +420,21 @@ impl BulkOperations {
         let reply = match maybe_prefix.map(|pending| (meaning_of(&pending), *pending)) {
             Some((Meaning::Prefix, (mut call, deadline, reports))) if deadline > local.store.now => {
                 call.search.mode = Mode::Prefix;
-                self.for_prefixes.push((call, user, deadline, reports.without_queue));
+                self.reruns.push(Start { call, user, deadline, nodes: reports.without_queue, handled: None });
                 return local.store.agenda.work_by(local.store.now);
             }
             Some((Meaning::Unknown, _)) => Reply::Refused(Refusal::MemberTooOld),
             Some((Meaning::Prefix, _)) => count_reply(0, cause.or(Some(PartialCause::Busy))),
+            _ if let Some(mut start) =
+                again.filter(|start| cause.is_none() && start.deadline > local.store.now) =>
+            {
+                // The first run has settled what the name means.
+                if start.call.search.mode == Mode::ReportsUnknownName {
+                    start.call.search.mode = Mode::Plain;
+                }
+                self.reruns.push(Start { handled: Some(tally.jobs), ..*start });
+                return local.store.agenda.work_by(local.store.now);
+            }
             _ if let (0, None, Some(why)) = (tally.jobs, cause, if_none) => Reply::Refused(why),
             Some((Meaning::Queue, _)) | None => count_reply(tally.jobs, cause),
         };
@@ -459,127 +443,6 @@ impl BulkOperations {
         }
         answer(local, client, reply, out);
     }
-}
-
-/// Finds a task's next jobs, and enqueues or cancels them. `reads` has the spilled bodies that were read for this
-/// batch.
-fn run_batch(
-    local: &mut Local,
-    replicator: &mut Replicator,
-    task: &mut Task,
-    reads: &BodyReads,
-    out: &mut Effects,
-) {
-    let mut free = if local.nodes.is_alone() { u64::MAX } else { local.rt.windows.free(Bulk::ByState) };
-    if free == 0 {
-        task.next_at = task.next_at.min(local.store.now);
-        return;
-    }
-    task.next_at = local.store.now + PAUSE;
-    task.in_transit.retain(|id| handoff::is_in_transit(local, id));
-    if task.in_transit.len() >= MOST_IN_TRANSIT || !task.find_error_group(local) {
-        return;
-    }
-    // A text search scans a fixed number of slots, so that its retry after reading bodies scans no further than the
-    // first attempt.
-    let slots =
-        if task.search.criteria.is_empty() { local.store.agenda.scan_slots.take() } else { SLOTS_SEARCHED };
-    let (matcher, mut scan) = (JobMatcher::new(local, &task.search, reads), task.scan);
-    let is_wanted = |job: &Job| {
-        job.ctime <= task.created_until
-            && !(job.is_held() && handoff::is_replaced(&local.store, &job.id))
-            && matcher.sort_time_if_match(local, job).is_some()
-            && !local.store.is_purged(job)
-    };
-    let (mut found, is_redrive) = (Vec::new(), task.search.dead && matches!(task.order, Order::Queue));
-    if let Some(id) = task.search.criteria.job_id() {
-        // One job is looked up directly. The default scan is a finished one.
-        scan = JobScan::default();
-        // Also try the derived IDs, because a worker's log shows the ID from before the job became a dead letter.
-        let ids = [id].into_iter().chain(task.search.dead.then(|| id.later_ids()).into_iter().flatten());
-        found.extend(
-            ids.filter_map(|id| local.store.jobs.find(&id))
-                .find(|index| is_wanted(&local.store.jobs[*index])),
-        );
-    } else if !task.search.criteria.ids.is_empty() {
-        scan = JobScan::default();
-        let known = task.search.criteria.ids.iter().filter_map(|id| local.store.jobs.find(id));
-        found.extend(known.filter(|index| is_wanted(&local.store.jobs[*index])));
-    } else {
-        scan.visit(&local.store.jobs, slots, |index, job| {
-            if is_wanted(job) {
-                found.push(index);
-                free = free.saturating_sub(if is_redrive { replica_bytes(&local.store, index) } else { 0 });
-            }
-            found.len() < MOST_AT_ONCE && free > 0 && !matcher.is_exhausted()
-        });
-    }
-    // If bodies have to be read first, discard this attempt. `resume_bulk` repeats it from the same position.
-    if reads.fetch_missing(|| Purpose::Bulk { asked_by: task.asked_by, request: task.request }, out) {
-        task.next_at = local.store.now + READ_TIMEOUT;
-        return;
-    }
-    task.scan = scan;
-    let ids: Vec<JobId> = found.iter().map(|index| local.store.jobs[*index].id).collect();
-    // Each job costs at least a message about its new state.
-    local.rt.windows.count(Bulk::ByState, (ids.len() * JobImage::MIN_LEN) as u64);
-    if reads.has_failed() {
-        task.done.omission = Some(Omission::Unreadable);
-    }
-    match task.order {
-        Order::End if ids.is_empty() => {}
-        Order::End => task.done.jobs += replicator.cancel(local, &ids, out) as u64,
-        Order::Queue => {
-            for id in &ids {
-                match queue_now(local, replicator, id, task.search.dead, out) {
-                    Ok(is_queued) => task.done.jobs += u64::from(is_queued),
-                    Err(_) => task.done.omission = Some(Omission::Refused),
-                }
-            }
-            if task.search.dead {
-                task.in_transit.extend(ids.into_iter().filter(|id| handoff::is_in_transit(local, id)));
-            }
-        }
-    }
-}
-
-/// Enqueues a job, or redrives it if `is_letter`. Returns false if the job is not eligible, and an error if a dead
-/// letter's source queue refuses it.
-fn queue_now(
-    local: &mut Local,
-    replicator: &mut Replicator,
-    id: &JobId,
-    is_letter: bool,
-    out: &mut Effects,
-) -> Result<bool, Refusal> {
-    let Some(index) = local.store.jobs.find(id) else { return Ok(false) };
-    // Only the owner may queue a job, so take it over first. A job that awaits its commit or its fan-out is not
-    // taken.
-    if !local.store.jobs[index].is_owned()
-        && !matches!(local.store.jobs[index].phase, Phase::Prepared | Phase::AwaitingFanOut)
-        && !replicator.seize(local, index)
-    {
-        return Ok(false);
-    }
-    Ok(match local.store.jobs[index].phase {
-        Phase::Queued if is_letter => {
-            let source_queue = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
-            source_queue
-                .map(|to| moving::move_in_bulk(local, replicator, (index, &to), Bulk::ByState, out))
-                .transpose()?
-                .is_some()
-        }
-        Phase::Delayed
-        | Phase::BackingOff
-        | Phase::Suspended
-        | Phase::Leased
-        | Phase::Standby
-        | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
-        Phase::AwaitingJobs => after::enqueue(&mut local.store, index),
-        // A prepared job is committed only by an ENQUEUE that names its ID.
-        Phase::Prepared => false,
-        Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,
-    })
 }
 
 /// Returns the number of jobs, or PARTIAL if there is a `cause`.

@@ -11,4 +11,5 @@ pub(crate) mod purge_guard;
 pub(crate) mod purge_names;
 pub(crate) mod purge_retirement;
 pub(crate) mod shipments;
+mod task;
 pub(crate) mod turns;

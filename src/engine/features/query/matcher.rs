@@ -92,20 +92,34 @@ impl<'a> JobMatcher<'a> {
 
     /// Returns the time by which the job is sorted, or `None` if the search does not find it on this node.
     pub(crate) fn sort_time_if_match(&self, local: &Local, job: &Job) -> Option<Ctime> {
-        if self.queue.is_some_and(|queue| queue != job.queue) || job.queue == QueueId::NONE {
+        if !self.may_be_in_queue(job) {
             return None;
         }
         let (state, part) = reported_state(local, job, self.reachable)?;
-        let extras = local.store.jobs.extras(job);
         let selected_part = if self.is_for_dashboard { shown_part(&local.store, job, part) } else { part };
-        // Only a command that names their queue finds the records of periodic tasks.
-        let finds_records = self.queue.is_some() && !self.is_for_dashboard;
         let is_found = self.states.admits(state, selected_part)
             && (state, selected_part) != (JobState::Active, None)
+            && self.matches_in_any_state(local, job);
+        is_found.then(|| time_of(job, part, local.store.now))
+    }
+
+    /// Whether the search finds a job or replica, whatever its state, and whichever node is responsible for it.
+    pub(crate) fn matches_in_any_state(&self, local: &Local, job: &Job) -> bool {
+        // Only a command that names their queue finds the records of periodic tasks.
+        let finds_records = self.queue.is_some() && !self.is_for_dashboard;
+        self.may_be_in_queue(job)
             && (finds_records || !local.store.is_schedule_record(job))
             && self.admits_names(local, job)
-            && (self.search.criteria.is_empty() || self.meets_criteria(job, extras));
-        is_found.then(|| time_of(job, part, local.store.now))
+            && (self.search.criteria.is_empty() || self.meets_criteria(job, local.store.jobs.extras(job)))
+    }
+
+    /// Whether this node is the one that reports a job, so that each is counted once.
+    pub(crate) fn is_responsible(&self, local: &Local, job: &Job) -> bool {
+        reported_state(local, job, self.reachable).is_some()
+    }
+
+    fn may_be_in_queue(&self, job: &Job) -> bool {
+        self.queue.is_none_or(|queue| queue == job.queue) && job.queue != QueueId::NONE
     }
 
     /// Returns the patterns that select a job's last failure, if the job is of the search's queue. Another node may be

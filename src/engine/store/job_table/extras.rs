@@ -2,8 +2,9 @@
 //! the job has a row, so a job without extras costs no lookup.
 //!
 //! A job has either its own list of extras, or the two-byte ID of a list that it shares with other jobs. The table also
-//! maintains the indexes that depend on extras: keys, groups and long error texts.
+//! maintains the indexes that depend on extras: keys, groups, dead letters and long error texts.
 
+use std::collections::BTreeSet;
 use std::hash::BuildHasher as _;
 use std::num::NonZeroU32;
 
@@ -14,7 +15,7 @@ use super::groups::GroupIndex;
 use super::long_errors::{ERROR_TAGS, LongErrors, long_text_bytes};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::mark_of;
-use crate::engine::store::heap::{block_bytes, table_entry_bytes};
+use crate::engine::store::heap::{block_bytes, table_entry_bytes, tree_entry_bytes};
 use crate::engine::store::job::{Job, JobFlags};
 use crate::engine::store::sharded::{Hashed, ShardedTable};
 use crate::engine::store::slot_map::SlotMap;
@@ -36,8 +37,8 @@ pub(super) struct ExtrasTable {
     reservations: SlotMap<NonZeroU32>,
     /// The sum of `reservations`.
     reserved: usize,
-    /// How many of the jobs are dead letters.
-    dead_letters: usize,
+    /// The jobs that are dead letters.
+    pub(super) dead_letters: BTreeSet<JobIndex>,
     keys: ShardedTable<Keyed>,
     pub(super) groups: GroupIndex,
     pub(super) long_errors: LongErrors,
@@ -72,7 +73,7 @@ impl ExtrasTable {
             lists: CommonLists::new(hasher.clone()),
             reservations: SlotMap::default(),
             reserved: 0,
-            dead_letters: 0,
+            dead_letters: BTreeSet::new(),
             keys: ShardedTable::default(),
             groups: GroupIndex::new(hasher.clone()),
             long_errors: LongErrors::default(),
@@ -152,8 +153,11 @@ impl ExtrasTable {
         if before.has_any(&ERROR_TAGS) || after.has_any(&ERROR_TAGS) {
             self.long_errors.replace(index, long_text_bytes(self.at(index)), long_text_bytes(new));
         }
-        self.dead_letters += usize::from(after.has(DEAD_LETTER));
-        self.dead_letters -= usize::from(before.has(DEAD_LETTER));
+        match (before.has(DEAD_LETTER), after.has(DEAD_LETTER)) {
+            (false, true) => _ = self.dead_letters.insert(index),
+            (true, false) => _ = self.dead_letters.remove(&index),
+            _ => {}
+        }
     }
 
     /// Stores a job's list. It is shared unless `is_individual` is set, or the table of shared lists is full.
@@ -192,17 +196,14 @@ impl ExtrasTable {
 
     fn update_total_bytes(&mut self) {
         let lists = self.own.bytes() + self.own_bytes + self.common.bytes() + self.lists.bytes();
-        let indexes = self.keys.len() * table_entry_bytes::<Keyed>() + self.long_errors.index_bytes();
+        let indexes = self.keys.len() * table_entry_bytes::<Keyed>()
+            + self.dead_letters.len() * tree_entry_bytes::<JobIndex>()
+            + self.long_errors.index_bytes();
         self.bytes = lists + indexes + self.reserved_bytes();
     }
 
     pub(super) fn clear(&mut self) {
         *self = ExtrasTable::new(self.hasher.clone());
-    }
-
-    /// How many jobs are dead letters.
-    pub(super) fn dead_letter_count(&self) -> usize {
-        self.dead_letters
     }
 
     /// The jobs with this key, in no order.

@@ -192,7 +192,8 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.add("IN");
             words.bytes(search.queue.as_deref().unwrap_or(b"*"));
             words.add("STATE");
-            words.add(JobStates::from_bits(search.states).words().next().unwrap_or("dead"));
+            let states = JobStates::from_bits(search.states);
+            words.add(if states == JobStates::ANY { "any" } else { states.words().next().unwrap_or("dead") });
             let disque::bus::Criteria { find, contains, filter, error, ids, .. } = &search.criteria;
             let ids = &ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",").into_bytes();
             let conditions =
