@@ -120,7 +120,9 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         }
         QueueRequest::Cron(cron) => needs_of_cron(cron, see),
         // The engine treats the jobs of other queues as unknown, so that every node gives the same reply.
-        QueueRequest::ShowGlobal(_) => {}
+        QueueRequest::ShowGlobal(show) => {
+            show.key.iter().for_each(|key| see(Need::Queue(&key.queue, Right::Read)))
+        }
         // These are internal requests, for the dashboard and for permission checks.
         QueueRequest::AskPiece(_)
         | QueueRequest::AskPages(_)

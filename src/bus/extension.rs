@@ -35,6 +35,7 @@ const CAUSE: Tag = Tag(1101);
 const OTHER_JOB: Tag = Tag(1102);
 const ZONE: Tag = Tag(1103);
 const ENDED_JOBS: Tag = Tag(1104);
+const SUCCESSORS: Tag = Tag(1105);
 const LEVEL: Tag = Tag(1120);
 
 /// The limit on a decoded duration, about 35,000 years, so that adding it to a time cannot overflow.
@@ -92,10 +93,11 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         }
         Message::AskHeard { node } | Message::Heard { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::AskJobs { round, ref jobs } => (NO_JOB, with(round, BATCH_PART, &ids(jobs))),
-        Message::JobStates { round, ref unfinished, ref ended } => (
-            NO_JOB,
-            row(round, &Extras::NONE.with(BATCH_PART, &ids(unfinished)).with(ENDED_JOBS, &ids(ended))),
-        ),
+        Message::JobStates { round, ref unfinished, ref ended, ref successors } => {
+            let pairs = ids(&Vec::from_iter(successors.iter().flat_map(|(job, next)| [*job, *next])));
+            let lists = [(BATCH_PART, &ids(unfinished)[..]), (ENDED_JOBS, &ids(ended)), (SUCCESSORS, &pairs)];
+            (NO_JOB, row(round, &Extras::of(&lists[..if pairs.is_empty() { 2 } else { 3 }])))
+        }
         Message::JobLeft { job } => (job, plain(0)),
         frames::any!() | short_entries::any!() | long_entries::any!() => return None,
     })
@@ -163,6 +165,7 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
             round: number,
             unfinished: job_ids(&extras, BATCH_PART)?,
             ended: job_ids(&extras, ENDED_JOBS)?,
+            successors: id_pairs(&job_ids(&extras, SUCCESSORS).unwrap_or_default()),
         },
         extensions::JOBLEFT => Message::JobLeft { job },
         _ => return None,
@@ -175,6 +178,10 @@ fn ask_replicas(number: u64) -> Message<'static> {
 
 fn replica_status(number: u64, extras: &Extras<'_>) -> Option<Box<ReplicaStatus>> {
     Some(Box::new(ReplicaStatus::from_wire(number, node_ids(extras, NODE)?, node_ids(extras, UNVERIFIED)?)))
+}
+
+fn id_pairs(ids: &[JobId]) -> Vec<(JobId, JobId)> {
+    ids.as_chunks().0.iter().map(|&[first, second]| (first, second)).collect()
 }
 
 fn node_bytes(nodes: &[NodeId]) -> Vec<u8> {
@@ -218,7 +225,12 @@ mod tests {
             Message::Probe { follows_policies: true },
             Message::ProbeReply { follows_policies: true, reached: 63 },
             Message::AskJobs { round: 1 << 52, jobs: vec![job, other] },
-            Message::JobStates { round: 0, unfinished: Vec::new(), ended: vec![other] },
+            Message::JobStates {
+                round: 0,
+                unfinished: Vec::new(),
+                ended: vec![other],
+                successors: vec![(other, job)],
+            },
             Message::JobLeft { job },
             Message::About { zone: b"eu-1a".to_vec(), wall_time: UnixMillis(1 << 41), level: Level::OURS },
             Message::AskHeard { node: NodeId::from_bytes([7; 20]) },

@@ -6,12 +6,13 @@
 use super::arguments;
 use super::bulk::{self, IN_FORM};
 use super::error::CommandError;
-use super::job::{ID, IDS, KEY_FORM, is_key_form, parse_addjob, queue_and_key};
+use super::job::{ID, IDS, parse_addjob};
 use super::options::{self, OptionRow};
+use super::show::{KEY_FORM, is_key_form, queue_and_key};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use crate::engine::{
-    AddUnique, Attempt, Fenced, FencedAct, KeyRequest, NackReply, OnceAdded, Order, Request, Unique, WaitJob,
-    WorkerRequest,
+    AddUnique, Attempt, Fenced, FencedAct, KeyRequest, NackReply, OnceAdded, Order, QueueRequest, Request,
+    ShowGlobal, ShowPurpose, Unique, WaitJob, WorkerRequest,
 };
 use crate::types::extras::MAX_RESULT;
 use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
@@ -89,9 +90,14 @@ const THEN: ArgDoc = ArgDoc {
 pub(super) const CANCEL: CommandSpec = CommandSpec {
     name: "cancel",
     summary: "Cancels jobs on all nodes; WORKING then returns CANCELLED.",
-    options: &[KEY_FORM, IN_FORM],
+    options: &[KEY_FORM, BATCH_FORM, IN_FORM],
     runs: Runs::InEngine(parse_cancel),
     ..ACKJOB
+};
+
+const BATCH_FORM: ArgDoc = ArgDoc {
+    token: Some("BATCH"),
+    ..ArgDoc::optional("id", ArgType::Text, "a job with AFTER, and those of its members that have not ended")
 };
 
 pub(super) const FASTACK: CommandSpec = CommandSpec {
@@ -106,11 +112,26 @@ pub(super) const FASTACK: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-/// Parses the three forms of CANCEL: by key, by search (IN), and by IDs.
+/// Parses the forms of CANCEL: by key, by batch, by search (IN), and by IDs.
 fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if is_key_form(&args) {
         let (queue, key) = queue_and_key(args);
         return Ok(Request::Key(KeyRequest::Cancel { queue, key }));
+    }
+    if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"BATCH")) {
+        let id = args.get(2).filter(|_| args.len() == 3).ok_or(CommandError::WrongArity("cancel"))?;
+        let id = Some(arguments::job_id(id)?.ok_or(CommandError::BadJobId)?);
+        let purpose = ShowPurpose::CancelBatch;
+        let show = ShowGlobal {
+            purpose,
+            key: None,
+            id,
+            worker: false,
+            history: false,
+            follows: true,
+            restriction: None,
+        };
+        return Ok(Request::Queue(QueueRequest::ShowGlobal(Box::new(show))));
     }
     match bulk::parse(&args, Order::End)? {
         Some(request) => Ok(request),
@@ -209,9 +230,10 @@ fn parse_ackjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 struct WaitJobOptions {
     timeout: Option<Millis>,
     any: bool,
+    with_successor: bool,
 }
 
-static WAITJOB_OPTIONS: [OptionRow<WaitJobOptions>; 2] = [
+static WAITJOB_OPTIONS: [OptionRow<WaitJobOptions>; 3] = [
     OptionRow::value(
         "TIMEOUT",
         "ms-timeout",
@@ -226,11 +248,19 @@ static WAITJOB_OPTIONS: [OptionRow<WaitJobOptions>; 2] = [
     OptionRow::flag("ANY", "any", "reply as soon as one job has ended", |options| {
         options.any = true;
     }),
+    OptionRow::flag(
+        "WITHSUCCESSOR",
+        "withsuccessor",
+        "end each row with the ID of the job's successor, or null",
+        |options| {
+            options.with_successor = true;
+        },
+    ),
 ];
 
-static WAITJOB_DOCS: [ArgDoc; 3] = {
-    let [timeout, any] = options::docs(&WAITJOB_OPTIONS);
-    [timeout, any, ID.multiple()]
+static WAITJOB_DOCS: [ArgDoc; 4] = {
+    let [timeout, any, with_successor] = options::docs(&WAITJOB_OPTIONS);
+    [timeout, any, with_successor, ID.multiple()]
 };
 
 pub(super) const WAITJOB: CommandSpec = CommandSpec {
@@ -247,11 +277,11 @@ pub(super) const WAITJOB: CommandSpec = CommandSpec {
 };
 
 fn parse_waitjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    let mut options = WaitJobOptions { timeout: None, any: false };
+    let mut options = WaitJobOptions { timeout: None, any: false, with_successor: false };
     options::parse(&WAITJOB_OPTIONS, &args, 1, &mut options, |_, word| {
         if JobId::is_well_shaped(word) { Ok(()) } else { Err(CommandError::BadJobId) }
     })?;
-    let WaitJobOptions { timeout, any } = options;
+    let WaitJobOptions { timeout, any, with_successor } = options;
     let Some(first) = (1..args.len()).find(|at| JobId::is_well_shaped(args.at(*at))) else {
         return Err(CommandError::Syntax);
     };
@@ -260,7 +290,7 @@ fn parse_waitjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if !ids.iter().all(JobId::is_well_shaped) {
         return Err(CommandError::BadJobId);
     }
-    Ok(Request::WaitJob(WaitJob { ids, any, timeout }, Default::default()))
+    Ok(Request::WaitJob(WaitJob { ids, any, with_successor, timeout }, Default::default()))
 }
 
 #[cfg(test)]

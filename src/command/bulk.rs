@@ -169,7 +169,10 @@ mod tests {
         for line in
             ["ENQUEUE IN q", "CANCEL IN q STATE done", "CANCEL IN q STATE active", "ENQUEUE IN q STATE any"]
         {
-            check_parsing(line, "-ERR STATE must be waiting, delayed, retrying, working or dead");
+            check_parsing(
+                line,
+                "-ERR STATE must be waiting, delayed, retrying, working or dead, or for CANCEL also any",
+            );
         }
         check_parsing("ENQUEUE IN q STATE dead now", "-ERR syntax error");
     }

@@ -76,6 +76,8 @@ pub enum CommandError {
     TooManyBodies,
     /// ADDJOBS has DEDUP, or an option that depends on it.
     KeyForSeveral,
+    /// ADDJOBS has both KEYED and PREPARED.
+    PreparedWithKeys,
     /// PREPARED is not a positive duration.
     PreparedNotPositive,
     /// PATTERN of GETJOB does not end with a star.
@@ -306,14 +308,15 @@ impl CommandError {
             CommandError::KeyLength => KEY_LENGTH,
             CommandError::KeyMissing => "ERR WINDOW, REPLACE and WITHSTATE go with DEDUP key",
             CommandError::BodiesMissing => {
-                "ERR ADDJOBS queue ms-timeout [options] ends with BODIES body [body ...]"
+                "ERR ADDJOBS queue ms-timeout [options] ends with BODIES body [body ...], or KEYED key body [key body ...]"
             }
             CommandError::TooManyBodies => {
                 "ERR ADDJOBS takes at most 10000 bodies; send the others in another ADDJOBS"
             }
             CommandError::KeyForSeveral => {
-                "ERR DEDUP, WINDOW, REPLACE and WITHSTATE are about one job; add it with ADDJOB"
+                "ERR DEDUP, WINDOW, REPLACE and WITHSTATE are about one job; add it with ADDJOB, or give each job a key with KEYED"
             }
+            CommandError::PreparedWithKeys => "ERR KEYED cannot be combined with PREPARED",
             CommandError::PreparedNotPositive => "ERR PREPARED takes a time above zero, such as 30s or 10m",
             CommandError::ReadCount => {
                 "ERR COUNT of QREAD must be from 1 to 10000; read the next ones from the last ctime on"
@@ -364,7 +367,9 @@ impl CommandError {
             CommandError::BadCursor => "ERR invalid cursor or option name",
             CommandError::GlobalGoesWithCount => "ERR Of the options only COUNT goes with GLOBAL",
             CommandError::BadJobState => "ERR Invalid job state name",
-            CommandError::BadOrderState => "ERR STATE must be waiting, delayed, retrying, working or dead",
+            CommandError::BadOrderState => {
+                "ERR STATE must be waiting, delayed, retrying, working or dead, or for CANCEL also any"
+            }
             CommandError::SearchTextTooLong => "ERR CONTAINS takes at most 4096 bytes",
             CommandError::TooManySearchIds => "ERR IDS takes at most 200 IDs",
             CommandError::IdsWithConditions => "ERR IDS takes no other condition than STATE",

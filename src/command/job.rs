@@ -1,4 +1,4 @@
-//! The specifications and parsers of ADDJOB, ADDJOBS, SHOW, DELJOB and LOADJOB.
+//! The specifications and parsers of ADDJOB, ADDJOBS, DELJOB and LOADJOB.
 //!
 //! Each command is a `CommandSpec`, a row of the command table. Its parser turns the arguments, of which
 //! number 0 is the command's name, into a request for the engine. Options that the job itself carries are
@@ -12,11 +12,10 @@ use super::barrier::check_barrier;
 use super::defaults;
 use super::error::CommandError;
 use super::options::{self, OptionRow};
-use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
-use crate::engine::{
-    AddJob, AddJobs, AddUnique, KeyRequest, Query, QueueRequest, Replication, Request, ShowGlobal, Unique,
-};
+use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
+use crate::engine::{AddJob, AddJobs, AddUnique, BatchKeys, Replication, Request, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
+use crate::types::limits::BATCH_KEY_WINDOW;
 use crate::types::{Args, BodyArg, Extras, Millis, Span32, UnixMillis};
 
 /// The list of job IDs that many commands take.
@@ -49,7 +48,7 @@ pub(super) const ADDJOBS: CommandSpec = CommandSpec {
     name: "addjobs",
     arity: Arity::AtLeast(5),
     since: "0.2.0",
-    summary: "Adds several jobs atomically and returns their IDs once all are replicated.",
+    summary: "Adds several jobs, atomically unless they have keys, and returns their IDs once all are replicated.",
     complexity: "O(N) in the number of bodies",
     args: &[
         ArgDoc::required("queue", ArgType::Text, "the queue"),
@@ -62,19 +61,6 @@ pub(super) const ADDJOBS: CommandSpec = CommandSpec {
     options: &ADDJOBS_DOCS,
     runs: Runs::InEngine(parse_addjobs),
     ..ADDJOB
-};
-
-pub(super) const SHOW: CommandSpec = CommandSpec {
-    name: "show",
-    arity: Arity::Exactly(2),
-    beyond: 4,
-    flags: Flags::READONLY.union(Flags::FAST),
-    group: Group::Jobs,
-    summary: "Returns this node's state of a job, or with GLOBAL its status in the cluster. Null if it is unknown.",
-    args: &[ID.into_optional()],
-    options: &[WITH_WORKER, WITH_HISTORY, IN_CLUSTER, FOLLOW, KEY_FORM],
-    runs: Runs::InEngine(parse_show),
-    ..CommandSpec::BASE
 };
 
 pub(super) const DELJOB: CommandSpec = CommandSpec {
@@ -100,75 +86,6 @@ pub(super) const LOADJOB: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-const WITH_WORKER: ArgDoc = ArgDoc {
-    token: Some("WORKER"),
-    ..ArgDoc::optional("worker", ArgType::Flag, "include the worker that has the job")
-};
-
-const WITH_HISTORY: ArgDoc = ArgDoc {
-    token: Some("HISTORY"),
-    ..ArgDoc::optional("history", ArgType::Flag, "include the first and the last four failed attempts")
-};
-
-const IN_CLUSTER: ArgDoc = ArgDoc {
-    token: Some("GLOBAL"),
-    ..ArgDoc::optional("global", ArgType::Flag, "ask the node that knows best, and include the status")
-};
-
-const FOLLOW: ArgDoc = ArgDoc {
-    token: Some("FOLLOW"),
-    ..ArgDoc::optional(
-        "follow",
-        ArgType::Flag,
-        "with GLOBAL: show the latest job that redrives have made of it",
-    )
-};
-
-/// Documents `KEY queue key`, which identifies a job by its deduplication key instead of its ID.
-pub(super) const KEY_FORM: ArgDoc = ArgDoc {
-    name: "queue key",
-    kind: ArgType::Text,
-    token: Some("KEY"),
-    optional: true,
-    repeats: Repeats::Never,
-    summary: "instead of an ID, the job's queue and DEDUP key; works on any node",
-};
-
-/// Whether the command has the form `KEY queue key`.
-pub(super) fn is_key_form(args: &Args<'_>) -> bool {
-    args.len() == 4 && args.at(1).eq_ignore_ascii_case(b"KEY")
-}
-
-/// Returns the queue and the key of a command for which [`is_key_form`] is true.
-pub(super) fn queue_and_key(args: Args<'_>) -> (&[u8], &[u8]) {
-    let mut words = args.list_from(2).iter();
-    (words.next().unwrap_or_default(), words.next().unwrap_or_default())
-}
-
-fn parse_show(args: Args<'_>) -> Result<Request<'_>, CommandError> {
-    if is_key_form(&args) {
-        let (queue, key) = queue_and_key(args);
-        return Ok(Request::Key(KeyRequest::Show { queue, key }));
-    }
-    let has = |option: &[u8]| args.iter().skip(2).any(|word| word.eq_ignore_ascii_case(option));
-    let [worker, history, global] = [&b"WORKER"[..], b"HISTORY", b"GLOBAL"].map(has);
-    let follows = global && has(b"FOLLOW");
-    if args.len() != 2 + [worker, history, global, follows].into_iter().map(usize::from).sum::<usize>() {
-        return Err(CommandError::WrongArity("show"));
-    }
-    let id = arguments::job_id(args.at(1))?;
-    Ok(match global {
-        true => Request::Queue(QueueRequest::ShowGlobal(Box::new(ShowGlobal {
-            id,
-            worker,
-            history,
-            follows,
-            restriction: None,
-        }))),
-        false => Request::Query(Query::Show { id, worker, history }),
-    })
-}
-
 /// The options of ADDJOB with their defaults.
 struct AddJobOptions {
     replicate: Option<NonZeroU16>,
@@ -182,8 +99,9 @@ struct AddJobOptions {
     extras: Extras<'static>,
     /// DEDUP and the options that go with it.
     unique: Option<Box<Unique>>,
-    /// For ADDJOBS: the index of the first argument after BODIES, or 0 if there is no BODIES.
+    /// For ADDJOBS: the index of the first argument after BODIES or KEYED, or 0 if there is neither.
     first_body: usize,
+    is_keyed: bool,
 }
 
 impl AddJobOptions {
@@ -199,6 +117,7 @@ impl AddJobOptions {
         extras: Extras::NONE,
         unique: None,
         first_body: 0,
+        is_keyed: false,
     };
 
     #[inline(always)]
@@ -216,8 +135,8 @@ impl AddJobOptions {
     }
 }
 
-/// The options of ADDJOB, followed by BODIES, which only ADDJOBS takes.
-static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
+/// The options of ADDJOB, followed by BODIES and KEYED, which only ADDJOBS takes.
+static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
     OptionRow::value(
         "REPLICATE",
         "replicas",
@@ -409,18 +328,28 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 1] = [
             if fits { Ok(()) } else { Err(CommandError::TooManyAttributes) }
         },
     ),
-    OptionRow::rest("BODIES", "body", "one payload per job", |options, first| {
+    OptionRow::<AddJobOptions>::rest("BODIES", "body", "one payload per job", |options, first| {
         options.first_body = first;
-    }),
+    })
+    .or_another(),
+    OptionRow::<AddJobOptions>::rest(
+        "KEYED",
+        "key body",
+        "instead of BODIES, a DEDUP key and a payload per job",
+        |options, first| {
+            (options.first_body, options.is_keyed) = (first, true);
+        },
+    )
+    .or_another(),
 ];
 
 /// How many options ADDJOB has.
 const ADDJOB_OPTION_COUNT: usize = 22;
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
-/// The options of ADDJOBS: those of ADDJOB plus BODIES, without the four about a key, which it refuses.
-static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 3] =
-    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "WINDOW", "REPLACE", "WITHSTATE"]);
+/// The options of ADDJOBS: those of ADDJOB plus its own two, without the three about one key, which it refuses.
+static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 1] =
+    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     // The options start at argument 4, after `ADDJOB queue body ms-timeout`.
@@ -461,24 +390,47 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     options::parse(&ADDJOB_OPTIONS, &args, 3, &mut options, options::refuse)?;
     check_barrier(&args, 3, &options.extras)?;
     let first = options.first_body;
-    if first == 0 {
+    let words_per_job = 1 + usize::from(options.is_keyed);
+    if first == 0 || !(args.len() - first).is_multiple_of(words_per_job) {
         return Err(CommandError::BodiesMissing);
     }
-    if args.len() - first > MAX_BATCH_JOBS {
+    let jobs = (args.len() - first) / words_per_job;
+    if jobs > MAX_BATCH_JOBS {
         return Err(CommandError::TooManyBodies);
     }
-    check_after(&options.extras, args.len() - first)?;
-    if options.unique.is_some() {
-        return Err(CommandError::KeyForSeveral);
-    }
+    check_after(&options.extras, jobs)?;
+    let keys = batch_keys(&args, &options)?;
     let replication = options.replication()?;
     let timeout = arguments::timeout(args.at(2))?;
-    let (queue, bodies) = args.into_name_and_bodies(1, first);
+    let (queue, words) = args.into_name_and_bodies(1, first);
+    let bodies = words.into_iter().skip(words_per_job - 1).step_by(words_per_job).collect();
     let AddJobOptions { replicate, ttl, retry, delay, at, maxlen, extras, .. } = options;
     let body = BodyArg::Borrowed(b"");
     let model =
         AddJob { queue, body, timeout, replicate, ttl, retry, delay, maxlen, replication, at, extras };
-    Ok(Request::AddJobs(Box::new(AddJobs { model, bodies })))
+    Ok(Request::AddJobs(Box::new(AddJobs { model, bodies, keys })))
+}
+
+/// Returns the keys of an ADDJOBS, if it has KEYED.
+fn batch_keys(args: &Args<'_>, options: &AddJobOptions) -> Result<Option<BatchKeys>, CommandError> {
+    let Unique { key, window, replace, with_state, .. } =
+        options.unique.as_deref().cloned().unwrap_or_default();
+    if !key.is_empty() || replace || with_state || window.is_some() && !options.is_keyed {
+        return Err(CommandError::KeyForSeveral);
+    }
+    if !options.is_keyed {
+        return Ok(None);
+    }
+    // A prepared job takes its key only at its commit, so a repetition would not find it.
+    if options.extras.get(extras::PREPARED).is_some() {
+        return Err(CommandError::PreparedWithKeys);
+    }
+    let keys: Vec<Box<[u8]>> =
+        (options.first_body..args.len()).step_by(2).map(|at| args.at(at).into()).collect();
+    if keys.iter().any(|key| key.is_empty() || key.len() > MAX_KEY) {
+        return Err(CommandError::KeyLength);
+    }
+    Ok(Some(BatchKeys { keys, window: window.unwrap_or(BATCH_KEY_WINDOW) }))
 }
 
 /// Returns which arguments follow `word`, or `None` if it is not an option of ADDJOB.

@@ -41,7 +41,8 @@ impl CommandSpec {
             "any text",
             "ignored",
         ];
-        let is_shared = self.name == "addjobs" && argument.token.is_some_and(|token| token != "BODIES");
+        let is_shared = self.name == "addjobs"
+            && argument.token.is_some_and(|token| !["BODIES", "KEYED"].contains(&token));
         !is_shared && !SELF_EXPLANATORY.contains(&argument.summary)
     }
 

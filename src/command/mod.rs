@@ -36,6 +36,7 @@ pub mod reply;
 mod scan;
 mod sentinel;
 mod server;
+mod show;
 mod spec;
 mod table;
 #[cfg(test)]

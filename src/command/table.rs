@@ -35,7 +35,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     ack::ACKJOB,
     ack::FASTACK,
     job::DELJOB,
-    job::SHOW,
+    super::show::SHOW,
     job::LOADJOB,
     server::BGREWRITEAOF,
     queue::QLEN,

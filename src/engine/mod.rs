@@ -57,7 +57,7 @@ pub use api::reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
     Reply, ScheduleDetails,
 };
-pub(crate) use api::request::ShowGlobal;
+pub use api::request::ShowPurpose;
 pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
 pub use api::request::{
     ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, ClusterRequest, Failure, Fenced,
@@ -66,6 +66,7 @@ pub use api::request::{
     Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait, WaitJob, With,
     WorkerRequest,
 };
+pub(crate) use api::request::{BatchKeys, JobKey, ShowGlobal};
 pub use api::schedule::{
     CronRequest,
     definition::{Missed, Schedule},

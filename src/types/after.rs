@@ -3,7 +3,7 @@
 //! The jobs in the list are its members. The value of the extra is their IDs, 24 bytes each. Its tag is `AFTER` while
 //! the job waits and `MEMBERS` afterwards, because version 0.7.0 takes every job with `AFTER` for a waiting one.
 
-use super::extras::{AFTER, MEMBERS, REDRIVEN};
+use super::extras::{AFTER, MEMBERS, REDRIVEN, SUCCESSOR};
 use super::{Extras, JobId};
 
 /// The maximum number of members of one job.
@@ -22,11 +22,25 @@ pub(crate) fn members<'a>(extras: &'a Extras<'_>, first: usize) -> impl ExactSiz
 /// Returns the jobs that a waiting job waits for, from the one at `first` on. These are its members, and for a redriven
 /// job also the jobs that redrives make of them, most of which never exist.
 pub(crate) fn awaited<'a>(extras: &'a Extras<'_>, first: usize) -> impl Iterator<Item = JobId> + 'a {
-    let per_member = if is_redriven(extras) { 1 + FOLLOWED_REDRIVES } else { 1 };
+    let per_member = awaited_per_member(extras);
+    members(extras, first / per_member)
+        .flat_map(|member| awaited_for(extras, member))
+        .skip(first % per_member)
+}
+
+/// Returns the jobs that a waiting job waits for because of one member or successor.
+pub(crate) fn awaited_for(extras: &Extras<'_>, member: JobId) -> impl Iterator<Item = JobId> + use<> {
     // Every second ID is that of a dead letter.
-    let ids_of =
-        move |member: JobId| [member].into_iter().chain(member.later_ids()).step_by(2).take(per_member);
-    members(extras, first / per_member).flat_map(ids_of).skip(first % per_member)
+    [member].into_iter().chain(member.later_ids()).step_by(2).take(awaited_per_member(extras))
+}
+
+fn awaited_per_member(extras: &Extras<'_>) -> usize {
+    if is_redriven(extras) { 1 + FOLLOWED_REDRIVES } else { 1 }
+}
+
+/// Returns the job that continues the work of an ended job, from that job's outcome.
+pub(crate) fn successor_in(outcome: &Extras<'_>) -> Option<JobId> {
+    JobId::parse(outcome.get(SUCCESSOR)?).ok()
 }
 
 /// Returns the encoded members of a job that was added with AFTER.

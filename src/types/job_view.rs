@@ -50,6 +50,27 @@ impl JobStatus {
     }
 }
 
+/// How much of a job a view has. The numbers are sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Detail {
+    /// All of it.
+    Whole = 0,
+    /// No body, and an empty list in place of its members.
+    Brief = 1,
+    /// No body, but its members.
+    WithMembers = 2,
+    /// Only its queue, its status and what has replaced it.
+    Fate = 3,
+}
+
+impl Detail {
+    /// Decodes a detail. That of a later version counts as `Whole`.
+    pub(crate) fn from_number(number: u8) -> Detail {
+        let all = [Detail::Whole, Detail::Brief, Detail::WithMembers, Detail::Fate];
+        all.get(usize::from(number)).copied().unwrap_or(Detail::Whole)
+    }
+}
+
 /// The connection of the worker that has a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerFacts {

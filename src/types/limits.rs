@@ -42,6 +42,10 @@ pub fn is_client_name(name: &[u8]) -> bool {
 /// How long ACKJOB … THEN stays safe to repeat, even if the successor has already ended.
 pub(crate) const THEN_REPEATABLE: Millis = Millis(600_000);
 
+/// The window of the keys of an ADDJOBS that names none. It outlasts the default retries of a task that adds the batch.
+#[cfg(feature = "server")]
+pub(crate) const BATCH_KEY_WINDOW: Millis = Millis(3 * 3_600_000);
+
 /// The job that ACKJOB … THEN adds needs a deduplication key. If it has none, its key is this text followed
 /// by the ID of the acknowledged job.
 #[cfg(feature = "server")]

@@ -14,7 +14,7 @@ use super::super::words::{
     Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
 };
 use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
-use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
+use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
 use crate::types::limits::MAX_BULK_LEN;
 use crate::types::{
     BodyArg, Ctime, Extras, Form, FoundJob, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId,
@@ -135,8 +135,10 @@ impl<'a> Input<'a> {
         Ok(Some(match message_kind {
             kind::ASKSHOW => {
                 let (request_id, job, [follows]) = (self.number(u64::MAX)?, self.job_id()?, self.array()?);
-                Message::AskShow { request_id, job, follows: follows != 0 }
+                let detail = Detail::from_number(self.rest.first().copied().unwrap_or_default());
+                Message::AskShow { request_id, job, follows: follows != 0, detail }
             }
+            kind::ASKSHOWS => Message::AskShows { request_id: self.number(u64::MAX)?, jobs: self.job_ids() },
             kind::SHOWN => self.shown()?,
             kind::ASKPIECE => {
                 let (request_id, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);

@@ -59,7 +59,8 @@
 //! | 82 OPENJOBS  |                              | job IDs                                               |
 //! | 83 PULL      |                              | needed, extra, lowest priority: numbers; 2 bytes: 1 if awaited, 1 if first; queue: name |
 //! | 84 SUPPLY    |                              | priority, oldest, following: numbers; 2 bytes: availability, 1 if an answer; queue: name |
-//! | 85 ASKSHOW   |                              | request ID: number; job ID; 1 byte: 1 to follow redrives |
+//! | 85 ASKSHOW   |                              | request ID: number; job ID; 1 byte: 1 to follow redrives; optionally 1 byte: the detail |
+//! | 96 ASKSHOWS  |                              | request ID: number; job IDs                           |
 //! | 86 SHOWN     |                              | request ID; for each job: the job; term, and time to its requeue plus one or 0: numbers; 4 bytes: status, 1 if the body is left out, 1 if an owner follows, 1 if a worker follows; the owner's node ID; the worker's time of delivery, address and name |
 //! | 87 TRYPERMITS |                             | round, received, used, wanted: numbers; queue: name   |
 //! | 100 WANTJOBS, 101 HAVEJOBS |                | see `routing.rs`                                      |

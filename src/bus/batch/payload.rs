@@ -53,7 +53,10 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         | Message::TryPermits { .. }
         | Message::WantJobs { .. }
         | Message::HaveJobs { .. } => put_routing(message, to),
-        Message::AskShow { request_id, job, follows } => to.numbers(&[*request_id]).id(job).flag(*follows),
+        Message::AskShow { request_id, job, follows, detail } => {
+            to.numbers(&[*request_id]).id(job).flag(*follows).bytes(&[*detail as u8])
+        }
+        Message::AskShows { request_id, jobs } => to.numbers(&[*request_id]).each(jobs, Payload::id),
         Message::Shown { request_id, views } => to.numbers(&[*request_id]).each(views, Payload::view),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),

@@ -185,6 +185,8 @@ macro_rules! with_carried_rows {
                 unfinished: Vec<JobId>,
                 /// The jobs that the sender knows to have ended.
                 ended: Vec<JobId>,
+                /// Those of them that have a successor, each with its ID. Nodes of 0.12.0 send none.
+                successors: Vec<(JobId, JobId)>,
             } = JOBSTATES(59), Current, Immediate;
             /// The sender no longer holds a subscribed job, which may not have ended.
             JobLeft {

@@ -19,7 +19,7 @@ use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Report, Request, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
-use crate::types::job_view::JobView;
+use crate::types::job_view::{Detail, JobView};
 use crate::types::{
     Ctime, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece, PolicyRow,
     QueueFigures, UnixMillis,
@@ -379,12 +379,22 @@ with_carried_rows! {
         job: JobId,
         /// Whether the jobs and dead letters of three redrives are wanted too.
         follows: bool,
+        /// How much of each job is wanted. Nodes of 0.12.0 send all of it.
+        detail: Detail,
     } = ASKSHOW(85), Current, Immediate;
-    /// Answers ASKSHOW.
+    /// Like ASKSHOW, for the fates of several jobs and of their redrives. Subscribes to the unfinished ones, as ASKJOBS
+    /// does. Nodes of 0.12.0 do not answer.
+    AskShows {
+        /// The request ID.
+        request_id: u64,
+        /// The jobs.
+        jobs: Vec<JobId>,
+    } = ASKSHOWS(96), Current, Immediate;
+    /// Answers ASKSHOW and ASKSHOWS.
     Shown {
         /// The request ID.
         request_id: u64,
-        /// The jobs that the sender knows. Only the last can be unfinished.
+        /// The jobs that the sender knows. Of each chain, only the last can be unfinished.
         views: Vec<JobView<'a>>,
     } = SHOWN(86), Current, Immediate;
     /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once. Needs protocol level 2.

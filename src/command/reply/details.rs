@@ -12,7 +12,7 @@ use crate::engine::{
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};
-use crate::types::extras::{self, Audience, ExtraKind, ExtraRow, HISTORY, LAST_ERROR, Pairs};
+use crate::types::extras::{self, Audience, ENDED_IN, ExtraKind, ExtraRow, HISTORY, LAST_ERROR, Pairs};
 pub use crate::types::job_view::WorkerFacts;
 use crate::types::{Body, Millis, NodeId, QueueFigures};
 
@@ -55,6 +55,14 @@ pub(crate) fn status_with(
         ("error", error.map_or(Value::NullBulk, bulk)),
         ("silent", count(report.silent)),
     ];
+    if let Some(members) = report.members {
+        fields.extend([
+            ("members-open", count(members.open)),
+            ("members-succeeded", count(members.succeeded)),
+            ("members-failed", count(members.failed)),
+            ("members-unknown", count(members.unknown)),
+        ]);
+    }
     if report.with_worker {
         fields.extend(worker_fields(job, worker));
     }
@@ -180,7 +188,7 @@ fn typed_value(kind: ExtraKind, value: &[u8]) -> Value {
 fn job_fields(job: &JobDetails) -> [(&'static str, Value); 14] {
     [
         ("id", bulk(&job.id.text())),
-        ("queue", job.queue.as_deref().map_or(Value::NullBulk, bulk)),
+        ("queue", job.queue.as_deref().or(job.extras.get(ENDED_IN)).map_or(Value::NullBulk, bulk)),
         ("state", bulk(job.state_word().as_bytes())),
         ("repl", count(job.replicate)),
         ("ttl", count(job.ttl.secs_ceil())),

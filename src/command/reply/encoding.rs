@@ -7,7 +7,7 @@ use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
-use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, TOKEN};
+use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TOKEN, Tag};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
@@ -38,7 +38,9 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             list.iter().for_each(|schedule| details::schedule(schedule).encode(protocol, bytes));
         }
         Reply::Schedule(schedule) => details::schedule(schedule).encode(protocol, bytes),
-        Reply::Ends(jobs) => ends(jobs, protocol, bytes),
+        Reply::Ends { ends: jobs, with_successor } => {
+            ends(jobs, &[ENDED, RESULT, SUCCESSOR][..2 + usize::from(*with_successor)], protocol, bytes)
+        }
         Reply::Pause(state) => write::status(bytes, state.word().as_bytes()),
         Reply::Words(rows) => {
             write::array(bytes, rows.len());
@@ -148,7 +150,7 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
 
 /// Encodes the reply to WAITJOB. Each job has its ID, `done`, `open` or `unknown`, its end reason, and its
 /// result. A task's reason for having no result is left out, since a client would take it for the result.
-fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
+fn ends(jobs: &[(JobId, JobEnd)], fields: &[Tag], protocol: Protocol, out: &mut Vec<u8>) {
     write::array(out, jobs.len());
     for (id, end) in jobs {
         let (word, outcome) = match end {
@@ -156,10 +158,10 @@ fn ends(jobs: &[(JobId, JobEnd)], protocol: Protocol, out: &mut Vec<u8>) {
             JobEnd::Open => ("open", None),
             JobEnd::Unknown => ("unknown", None),
         };
-        write::array(out, 4);
+        write::array(out, 2 + fields.len());
         job_id(id, out);
         write::bulk(out, word.as_bytes());
-        for tag in [ENDED, RESULT] {
+        for &tag in fields {
             match outcome.and_then(|outcome| outcome.get(tag)) {
                 Some(value) if !value.starts_with(NO_RESULT.as_bytes()) => write::bulk(out, value),
                 _ => write::null(out, protocol),

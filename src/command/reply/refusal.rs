@@ -184,6 +184,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::IsReplaying => IS_REPLAYING,
         Refusal::OwnerUnanswered => OWNER_UNANSWERED,
         Refusal::JobUnanswered => JOB_UNANSWERED,
+        Refusal::MayNotCancel => "NOPERM this user may not write to the job's queue",
         Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",

@@ -10,13 +10,13 @@ use super::origin::Origin;
 use super::routes::{self, Routes};
 use super::targets;
 use crate::engine::api::request::AddJobs;
-use crate::engine::api::{AddJob, ClientId, Effects, Hold, Refusal, Replication, Reply};
+use crate::engine::api::{AddJob, ClientId, Effects, Hold, Refusal, Replication, Reply, Unique};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::replication::adding::create;
 use crate::engine::replication::adding::pending::Requester;
 use crate::engine::runtime::JobIndex;
-use crate::engine::store::{Draft, Usage};
+use crate::engine::store::{Draft, Store, Usage};
 use crate::types::{BodyArg, Ctime};
 
 /// Executes ADDJOB.
@@ -51,7 +51,18 @@ pub(crate) fn add(
     }
 }
 
-/// Executes ADDJOBS.
+/// Checks the options of a batch, and that all its jobs fit into memory. `unique` has the options of its keys.
+pub(crate) fn check_batch(
+    store: &Store,
+    model: &AddJob<'_>,
+    unique: Option<&Unique>,
+    usage: Usage,
+) -> Result<(), Refusal> {
+    targets::check_options(store, model, unique)?;
+    check_memory_for(store, &model.extras, usage)
+}
+
+/// Executes an ADDJOBS without keys.
 pub(crate) fn add_jobs(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -59,12 +70,10 @@ pub(crate) fn add_jobs(
     request: AddJobs<'_>,
     out: &mut Effects,
 ) {
-    let AddJobs { model, bodies } = request;
+    let AddJobs { model, bodies, .. } = request;
     let bytes: usize = bodies.iter().map(|body| body.len()).sum();
     let usage = Usage { jobs: bodies.len() as u64, bytes: bytes as u64 };
-    if let Err(refusal) = targets::check_options(&local.store, &model, None)
-        .and_then(|()| check_memory_for(&local.store, &model.extras, usage))
-    {
+    if let Err(refusal) = check_batch(&local.store, &model, None, usage) {
         return out.reply(client, Reply::Refused(refusal));
     }
     // In memory the jobs share their queue's name, but each AOF record repeats it.

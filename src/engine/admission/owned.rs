@@ -2,8 +2,8 @@
 //! one call of the engine. So a request that has to wait is copied: while the node joins its cluster, or
 //! while the fencing token of an ACKJOB … THEN is checked.
 
-use crate::engine::api::request::AddJobs;
 use crate::engine::api::request::nested::AddRequest;
+use crate::engine::api::request::{AddJobs, BatchKeys};
 use crate::engine::api::{AddJob, AddUnique, Unique};
 use crate::types::{BodyArg, Millis};
 
@@ -21,7 +21,7 @@ pub(crate) struct OwnedAdd {
 enum Form {
     Plain,
     Unique(Unique),
-    Batch(Vec<BodyArg<'static>>),
+    Batch(Vec<BodyArg<'static>>, Option<BatchKeys>),
 }
 
 impl OwnedAdd {
@@ -33,9 +33,9 @@ impl OwnedAdd {
         OwnedAdd { form: Form::Unique(unique), ..OwnedAdd::plain(job) }
     }
 
-    pub(crate) fn batch(AddJobs { model, bodies }: AddJobs<'_>) -> OwnedAdd {
+    pub(crate) fn batch(AddJobs { model, bodies, keys }: AddJobs<'_>) -> OwnedAdd {
         let bodies = bodies.into_iter().map(|body| BodyArg::Kept(body.into_body())).collect();
-        OwnedAdd { form: Form::Batch(bodies), ..OwnedAdd::plain(model) }
+        OwnedAdd { form: Form::Batch(bodies, keys), ..OwnedAdd::plain(model) }
     }
 
     pub(crate) fn job_mut(&mut self) -> &mut AddJob<'static> {
@@ -49,7 +49,7 @@ impl OwnedAdd {
 
     /// The bytes that the request counts for in memory accounting.
     pub(crate) fn bytes(&self) -> usize {
-        let bodies = if let Form::Batch(bodies) = &self.form { &bodies[..] } else { &[] };
+        let bodies = if let Form::Batch(bodies, _) = &self.form { &bodies[..] } else { &[] };
         size_of::<OwnedAdd>() + self.job.body.len() + bodies.iter().map(|body| body.len()).sum::<usize>()
     }
 
@@ -59,7 +59,7 @@ impl OwnedAdd {
         run(match self.form {
             Form::Plain => AddRequest::Job(job),
             Form::Unique(unique) => AddRequest::Unique(AddUnique { job, unique }),
-            Form::Batch(bodies) => AddRequest::Batch(AddJobs { model: job, bodies }),
+            Form::Batch(bodies, keys) => AddRequest::Batch(AddJobs { model: job, bodies, keys }),
         });
     }
 }

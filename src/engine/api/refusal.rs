@@ -135,6 +135,8 @@ pub enum Refusal {
     OwnerUnanswered,
     /// SHOW … GLOBAL has not found the job, and a node that may know it has not answered.
     JobUnanswered,
+    /// The user may read the job of CANCEL BATCH, but may not write to its queue.
+    MayNotCancel,
     /// GETJOB in a transaction would have to wait for another node's permit.
     PermitInTransaction,
     /// A member would ignore an option of the command.

@@ -81,7 +81,12 @@ pub enum Reply {
     /// CRON GET.
     Schedule(Box<ScheduleDetails>),
     /// WAITJOB: the jobs in the order in which they were named.
-    Ends(Vec<(JobId, JobEnd)>),
+    Ends {
+        /// The jobs, in the order of the request.
+        ends: Vec<(JobId, JobEnd)>,
+        /// Whether each row also has the job's successor.
+        with_successor: bool,
+    },
     /// PAUSE: the resulting state.
     Pause(PauseState),
     /// QSTAT of a queue that this paused topic holds back.
@@ -181,6 +186,19 @@ pub struct StatusReport {
     pub(crate) worker: Option<WorkerFacts>,
     /// How many nodes that might know better have not answered.
     pub(crate) silent: u32,
+    /// With BRIEF: what has become of the job's members, if it has any.
+    pub(crate) members: Option<MemberCounts>,
+}
+
+/// How many members of a job are in each state. A member has the state of its latest redrive or successor.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct MemberCounts {
+    pub(crate) open: u32,
+    pub(crate) succeeded: u32,
+    /// Those that have ended in any other way.
+    pub(crate) failed: u32,
+    /// Those that no node remembers, or that the user may not read.
+    pub(crate) unknown: u32,
 }
 
 /// The fields of SHOW for one job, in the order of the reply.

@@ -20,7 +20,8 @@ use super::policy::PolicyField;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
-pub(crate) use nested::ShowGlobal;
+pub use nested::ShowPurpose;
+pub(crate) use nested::{JobKey, ShowGlobal};
 pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;
@@ -151,6 +152,17 @@ pub struct AddJobs<'a> {
     pub model: AddJob<'a>,
     /// Their bodies, at least one.
     pub bodies: Vec<BodyArg<'a>>,
+    /// With KEYED: the jobs' keys.
+    pub keys: Option<BatchKeys>,
+}
+
+/// The deduplication keys of a batch.
+#[derive(Debug)]
+pub struct BatchKeys {
+    /// One for each body.
+    pub keys: Vec<Box<[u8]>>,
+    /// How long each stays reserved.
+    pub window: Millis,
 }
 
 /// A request to add a job with a deduplication key.
@@ -201,6 +213,13 @@ pub enum OnceAdded {
         schedule: Box<[u8]>,
         /// The scheduled time of the run.
         time: UnixMillis,
+    },
+    /// Records the job as one of an ADDJOBS with keys.
+    BatchPart {
+        /// The number of the batch.
+        batch: u64,
+        /// The job's position in it.
+        position: u32,
     },
 }
 
@@ -300,6 +319,8 @@ pub struct WaitJob<'a> {
     pub ids: ArgList<'a>,
     /// Whether the end of one of them is enough.
     pub any: bool,
+    /// Whether each row also has the job's successor.
+    pub with_successor: bool,
     /// How long to wait at most, above zero; `None` is for ever.
     pub timeout: Option<Millis>,
 }

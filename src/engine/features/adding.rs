@@ -33,6 +33,9 @@ impl FeatureSet {
             AddRequest::Batch(jobs) if is_joining => self.joining.hold(local, client, OwnedAdd::batch(jobs)),
             AddRequest::Unique(job) if is_joining => self.joining.hold(local, client, OwnedAdd::unique(job)),
             AddRequest::Job(job) => add::add_job(local, replicator, client, job, out),
+            AddRequest::Batch(jobs) if jobs.keys.is_some() => {
+                self.keyed_batches.begin(local, client, jobs, out)
+            }
             AddRequest::Batch(jobs) => add::add_jobs(local, replicator, client, jobs, out),
             AddRequest::Unique(job) => {
                 let cx = &mut Context { local, replicator, searches, out };
@@ -62,6 +65,9 @@ impl FeatureSet {
             }
             (OnceAdded::ScheduleRan { schedule, .. }, Err(why)) => {
                 self.schedules.schedule_failed(local, &schedule, why, out)
+            }
+            (OnceAdded::BatchPart { batch, position }, result) => {
+                self.keyed_batches.part_is_settled(local, (batch, position), result, out)
             }
             // The client has already received the refusal.
             (OnceAdded::EndJob { .. }, _) => {}

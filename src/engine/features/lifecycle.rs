@@ -16,6 +16,7 @@ impl FeatureSet {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         if event.may_follow_lost_messages() {
             self.waiting_jobs.messages_may_be_lost(&mut local.store);
+            self.statuses.tallies.messages_may_be_lost();
             self.commands.forwarded_commits.messages_may_be_lost(&mut local.store);
         }
         match *event {
@@ -50,6 +51,8 @@ impl FeatureSet {
                 self.commands.flush(local, out);
                 self.replays.clear();
                 self.waiting_jobs = Default::default();
+                self.statuses.tallies.jobs_were_flushed(&mut local.store);
+                self.keyed_batches = Default::default();
                 self.end_waits.forget_subscriptions(&mut local.store);
                 self.joining.jobs_were_flushed();
                 self.bulk.jobs_were_flushed();
@@ -157,6 +160,7 @@ impl FeatureSet {
             self.readings.next_deadline(),
             self.global_queries.next_deadline(),
             self.statuses.next_deadline(),
+            self.keyed_batches.next_deadline(),
             self.pages.next_deadline(),
             self.forwards.next_deadline(),
             self.commands.forwarded_commits.next_deadline(local),
@@ -195,7 +199,8 @@ impl FeatureSet {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
         self.global_queries.continue_requests(local, out);
-        self.statuses.time_out_inquiries(local, out);
+        self.statuses.continue_inquiries(local, replicator, out);
+        self.keyed_batches.continue_batches(local, replicator, searches, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);
         self.commands.forwarded_commits.continue_forwarding(local, out);

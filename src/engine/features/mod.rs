@@ -11,6 +11,7 @@ pub(crate) mod fencing;
 pub(crate) mod history;
 pub(crate) mod job_commands;
 pub(crate) mod joining;
+mod keyed_batches;
 pub(crate) mod lifecycle;
 pub(crate) mod overflow;
 pub(crate) mod prepared;
@@ -56,6 +57,8 @@ pub(crate) struct FeatureSet {
     /// ADDJOB … AFTER.
     pub(crate) waiting_jobs: WaitingJobs,
     renewal: after::Renewal,
+    /// ADDJOBS … KEYED.
+    keyed_batches: keyed_batches::KeyedBatches,
     pub(crate) schedules: Schedules,
     /// Bound queues with `idle-delete`.
     pub(crate) subscriptions: Subscriptions,

@@ -69,6 +69,7 @@ struct Wait {
     unchecked: BTreeSet<JobId>,
     /// Whether the end of any one job completes the wait.
     any: bool,
+    with_successor: bool,
     poll_at: UnixMillis,
     polls: u8,
     /// The last job that an unfinished poll has reached.
@@ -167,6 +168,7 @@ impl EndWaits {
             ended_bytes: 0,
             unchecked: unchecked.clone(),
             any: request.any,
+            with_successor: request.with_successor,
             poll_at: now,
             polls: 0,
             polled_to: None,
@@ -354,7 +356,10 @@ impl EndWaits {
         let sizes =
             wait.ids.iter().map(|id| ROW_BYTES + outcome(id).map_or(0, |outcome| outcome.bytes().len()));
         let reply = match wait.ended_bytes <= out.reply_limit() && out.fits_reply(sizes) {
-            true => Reply::Ends(wait.ids.iter().map(|id| (*id, end(id))).collect()),
+            true => Reply::Ends {
+                ends: wait.ids.iter().map(|id| (*id, end(id))).collect(),
+                with_successor: wait.with_successor,
+            },
             false => Reply::Refused(Refusal::ReplyTooLarge),
         };
         out.reply(client, reply);

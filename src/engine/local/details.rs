@@ -9,7 +9,7 @@ use crate::engine::store::job_fields::NewJob;
 use crate::engine::store::lifecycle::due::time_to_requeue;
 use crate::engine::store::outcomes::Outcome;
 use crate::types::extras::HISTORY;
-use crate::types::{Ctime, JobId, NodeId, NodeSet};
+use crate::types::{Ctime, Extras, JobId, NodeId, NodeSet};
 
 impl Local {
     pub(crate) fn show(&self, id: Option<JobId>) -> Reply {
@@ -23,6 +23,11 @@ impl Local {
 
     /// Returns the details of a job. A spilled body is left out, and `JobTable::request_bodies_for_reply` requests it.
     pub(crate) fn job_details(&self, job: &Job) -> JobDetails {
+        self.job_details_with(job, self.store.jobs.extras(job).without(HISTORY).to_static())
+    }
+
+    /// Like [`Local::job_details`], with these extras in place of the job's.
+    pub(crate) fn job_details_with(&self, job: &Job, extras: Extras<'static>) -> JobDetails {
         let queue = self.store.queues.name_of(job);
         let next_requeue = time_to_requeue(job, self.store.now);
         let remaining_ttl = job.expires_at().since(self.store.now);
@@ -44,7 +49,7 @@ impl Local {
             next_requeue,
             next_awake: Some(next_requeue.map_or(remaining_ttl, |requeue| requeue.min(remaining_ttl))),
             body: queue.and_then(|_| job.body().to_body()),
-            extras: self.store.jobs.extras(job).without(HISTORY).to_static(),
+            extras,
             in_flight: job.is_in_flight(),
             queue: queue.map(Into::into),
         }

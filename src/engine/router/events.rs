@@ -128,9 +128,8 @@ impl Engine {
             Event::Offered { queue, by } => delivery.offered_with_replica(local, queue, by, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
-            Event::Dependency(event) => {
-                features.waiting_jobs.on_event(local, replicator, &features.bulk, event, out)
-            }
+            Event::Dependency(event) => features.on_dependency(local, replicator, event, out),
+            Event::KeyedJobFound { client, show } => features.statuses.show_global(local, client, *show, out),
             Event::PurgeNameChecked { client, name, filter } => {
                 features.purge_named(local, client, (&name, filter), out)
             }

@@ -146,6 +146,7 @@ impl Engine {
             Message::AskFigures { .. }
             | Message::Figures { .. }
             | Message::AskShow { .. }
+            | Message::AskShows { .. }
             | Message::Shown { .. }
             | Message::AskPiece { .. }
             | Message::Piece { .. } => self.query_message(sender, message, out),
@@ -301,7 +302,7 @@ impl Engine {
                 features.retirement.ask_purged_message(local, &features.purges, (sender, digests), out)
             }
             Message::AskJobs { .. } | Message::JobStates { .. } | Message::JobLeft { .. } => {
-                features.waiting_jobs.on_message(local, sender, message, out)
+                features.on_awaited_jobs(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::AskReplicas { round, has_lost_jobs } => {
@@ -422,8 +423,11 @@ impl Engine {
                 let request = PageRequest::from_wire(cursor, search.as_deref());
                 dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
             }
-            Message::AskShow { request_id, job, follows } => {
-                status::answer_show(local, sender, request_id, (job, follows), out)
+            Message::AskShow { request_id, job, follows, detail } => {
+                status::answer_show(local, sender, request_id, (job, follows, detail), out)
+            }
+            Message::AskShows { request_id, jobs } => {
+                status::answer_shows(local, sender, request_id, jobs, out)
             }
             Message::Shown { request_id, views } => {
                 features.statuses.shown_message(local, sender, request_id, views, out)

@@ -423,6 +423,9 @@ impl Engine {
             QueueRequest::Global(request) => {
                 return features.global_queries.ask_all_nodes(local, client, request, out);
             }
+            QueueRequest::ShowGlobal(show) if show.key.is_some() => {
+                return searches.find_for_show(local, client, show);
+            }
             QueueRequest::ShowGlobal(show) => {
                 return features.statuses.show_global(local, client, *show, out);
             }

@@ -4,6 +4,7 @@
 
 use super::handles::QueueId;
 use crate::bus::Counts;
+use crate::engine::api::request::ShowGlobal;
 use crate::engine::api::{ClientId, OnceAdded, Refusal};
 use crate::types::{Ctime, EndReason, Filter, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
 
@@ -45,6 +46,8 @@ pub(crate) enum Event {
     /// The search for the key of a prepared job that is being committed has finished. `holder` is another job
     /// that has the key and keeps it, if any.
     KeyResolved { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
+    /// The job of a `SHOW KEY … GLOBAL` was found, and the request now has its ID.
+    KeyedJobFound { client: ClientId, show: Box<ShowGlobal> },
     /// The job with a key is about to be replaced, so its owner must suspend it.
     SuspendForKey { key: KeyMark, job: JobId },
     /// The result of `SuspendForKey`, from the job's owner or from a timeout.

@@ -133,6 +133,11 @@ impl Store {
         AwaitedState::after_end(why)
     }
 
+    /// Returns the job that continues the work of an ended job, if its outcome is here and names one.
+    pub(crate) fn successor_after(&self, id: &JobId) -> Option<JobId> {
+        after::successor_in(&self.outcomes.get(id)?.extras)
+    }
+
     /// Returns how much longer a job can live. If it may be on another node, that is the TTL in its ID, where 45 days
     /// or more count as none.
     pub(crate) fn longest_time_left(&self, id: &JobId) -> Millis {

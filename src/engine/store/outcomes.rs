@@ -2,7 +2,7 @@
 //!
 //! The job's own record is removed as usual. Its outcome is stored on every node that held the job, and in the AOF. A
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
-//! with a result, or if a client is waiting for its end.
+//! with a result or a successor, or if a client is waiting for its end.
 //!
 //! An outcome's contents are extras. An outcome with `RETAINED` *retains* the job with its body, which may be spilled
 //! to a file. `WINDOW` says how long the deduplication key stays reserved.
@@ -29,9 +29,10 @@ use super::topic_successors::TopicSuccessors;
 use crate::engine::api::ClientId;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, RESULT,
-    RESULT_DROPPED, RETAINED, SPILLED, WINDOW,
+    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, REPLACED_BY, RESULT,
+    RESULT_DROPPED, RETAINED, SPILLED, SUCCESSOR, Tag, WINDOW,
 };
+use crate::types::limits::THEN_REPEATABLE;
 use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
 pub(super) use eviction::EvictedFor;
 use expiry::{Expiry, ExpiryInfo};
@@ -40,6 +41,12 @@ use rows::{ROW_BYTES, Rows};
 
 /// How long an outcome is kept if no KEEP was given.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
+
+/// Returns how long this outcome is kept if no KEEP was given. One that names a successor must outlast its job's
+/// tombstone, which would say that nothing is left to wait for.
+pub(crate) fn default_keep(outcome: &Extras<'_>) -> Millis {
+    if outcome.get(SUCCESSOR).is_some() { THEN_REPEATABLE } else { SHORT_KEEP }
+}
 
 /// What every outcome counts against the memory limit apart from its extras: its row, its entry in the expiry index, and
 /// what the allocator adds to the extras on average.
@@ -361,7 +368,7 @@ impl Store {
         } else if is_from_key {
             self.tombstones.removed.insert_with(id, Some(why), self.now);
         }
-        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT]) {
+        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT, SUCCESSOR]) {
             return;
         }
         let result = extras.get(RESULT);
@@ -371,7 +378,7 @@ impl Store {
             return;
         }
         let keep = self.jobs.keep_of(index, self.now);
-        if keep.is_none() && result.is_none() && !is_waited_for {
+        if keep.is_none() && !tags.has_any(&[RESULT, SUCCESSOR]) && !is_waited_for {
             return;
         }
         if why == EndReason::Purged
@@ -382,13 +389,17 @@ impl Store {
             return;
         }
         let mut outcome = end_at(self.now, why, result);
+        if tags.has_any(&[SUCCESSOR, REPLACED_BY]) {
+            let links = extras.iter().filter(|(tag, _)| [SUCCESSOR, REPLACED_BY].contains(tag));
+            links.for_each(|(tag, job)| outcome.set(tag, job));
+        }
         self.note_purge(index, why, &mut outcome);
         self.jobs.note_key(index, &mut outcome, self.now);
         self.note_origin(index, &mut outcome);
         if keep.is_some() {
             self.note_retained(index, why, &mut outcome);
         }
-        self.keep_outcome(id, self.now + keep.unwrap_or(SHORT_KEEP), outcome);
+        self.keep_outcome(id, self.now + keep.unwrap_or_else(|| default_keep(&outcome)), outcome);
     }
 
     /// Copies the job's queue into its outcome. Permissions and the dashboard's lists depend on it. Also copies the mark
@@ -408,7 +419,7 @@ impl Store {
     }
 
     /// Stores an outcome, dropping a result that exceeds a tenant's quota. If the job already has an outcome, only adds
-    /// a missing result.
+    /// a missing result or successor.
     pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
         self.drop_result_beyond_quota(&mut extras);
         self.keep_admitted_outcome(id, until, extras);
@@ -422,12 +433,16 @@ impl Store {
         mut extras: Extras<'static>,
     ) {
         if let Some(known) = self.outcomes.get(&id) {
-            let Some(result) = extras.get(RESULT).filter(|_| known.extras.get(RESULT).is_none()) else {
+            let is_news = |tag: &Tag| extras.get(*tag).is_some() && known.extras.get(*tag).is_none();
+            if ![RESULT, SUCCESSOR].iter().any(is_news) {
                 return;
-            };
+            }
             let mut more = known.extras.clone();
-            more.remove(RESULT_DROPPED);
-            more.set(RESULT, result);
+            if is_news(&RESULT) {
+                more.remove(RESULT_DROPPED);
+            }
+            let news = extras.iter().filter(|(tag, _)| [RESULT, SUCCESSOR].contains(tag) && is_news(tag));
+            news.for_each(|(tag, value)| more.set(tag, value));
             (until, extras) = (until.max(known.until), more);
         }
         self.reclaim_for_outcome(&mut extras);

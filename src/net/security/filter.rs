@@ -69,7 +69,7 @@ pub(in crate::net) fn may_reveal_queues(reply: &Reply) -> bool {
         Reply::QueueScan { .. }
             | Reply::JobScan { .. }
             | Reply::JobScanAll { .. }
-            | Reply::Ends(_)
+            | Reply::Ends { .. }
             | Reply::Schedules(_)
             | Reply::IsTopic(_)
     )
@@ -93,8 +93,9 @@ pub(in crate::net) fn filter_reply(reply: &Reply, user: &User, engine: &Engine) 
         }
         Reply::IsTopic(bound) => Reply::IsTopic(filtered(bound, |queue| user.may_read(queue))),
         Reply::Schedules(all) => Reply::Schedules(filtered(all, |one| sees_schedule(user, one))),
-        Reply::Ends(ends) => {
-            Reply::Ends(ends.iter().map(|(id, end)| (*id, visible_end(user, end))).collect())
+        Reply::Ends { ends, with_successor } => {
+            let ends = ends.iter().map(|(id, end)| (*id, visible_end(user, end))).collect();
+            Reply::Ends { ends, with_successor: *with_successor }
         }
         _ => return None,
     })

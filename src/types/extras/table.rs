@@ -90,6 +90,10 @@ extras! {
     /// A job with REPLACE was added while a worker had this one, which is therefore not retried. The value is 1, in eight
     /// bytes.
     14: pub(crate) FOLLOWED, Dropped, Common;
+    /// In an outcome: the ID of the job that `ACKJOB … THEN` has added, as text.
+    15: pub(crate) SUCCESSOR, Dropped, Individual, shown(24, "successor", Text, 40, Observers);
+    /// In an outcome: the ID of the job for which REPLACE has cancelled this one, as text.
+    16: pub(crate) REPLACED_BY, Dropped, Individual, shown(25, "replaced-by", Text, 40, Observers);
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
     20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
     /// In a prepared job that is not committed yet: the time until its transaction status check.

@@ -280,12 +280,12 @@ fn a_batch_counts_its_members_by_outcome() {
     fail(&mut client, "q", &["DEAD"], "no");
     let body = json!({ "$after": members.each_ref().map(|id| json!(["q", id])), "$body": {} });
     let callback = query(&text(&client.run(&format!("ADDJOB report {body} 0"))));
-    let expected = json!({ "members": 4, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
+    let expected = json!({ "silent": 0, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
     let wait_for_counts = |id: &str, expected| wait_for(&node, &format!("/api/batch?id={id}"), "", expected);
     wait_for_counts(&callback, expected);
     let open = text(&client.run("ADDJOB other x 0 REPLICATE 1"));
     let waiting = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 2 {} {open}", members[0]))));
-    let expected = json!({ "members": 2, "truncated": false, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0 });
+    let expected = json!({ "silent": 0, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0 });
     wait_for_counts(&waiting, expected);
     client.run("ADDJOBS imports 0 GROUP run-7 BODIES a b");
     client.run("ADDJOB imports c 0 GROUP run-8");

@@ -47,6 +47,39 @@ fn a_user_sees_only_the_jobs_and_dead_letters_of_its_queues() {
 }
 
 #[test]
+fn a_user_counts_and_cancels_only_the_members_in_its_queues() {
+    let servers = start_cluster::<3>(&["--cluster-secret", "0123456789abcdef"]);
+    let mut operator = servers[0].connect();
+    operator.run("ACL SETUSER ann on >secret ~ann* %R~read %W~write +@all");
+    operator.run("ACL SETUSER bob on >secret %R~* +@all");
+    operator.run("ACL SETUSER eve on >secret ~eve +@all");
+    for server in &servers {
+        wait_until("it knows the users", || all_text(&server.connect().run("ACL USERS")).contains("eve"));
+        let members = ["ann.mail", "read", "write", "other"]
+            .map(|queue| text(&operator.run(&format!("ADDJOB {queue} x 0 REPLICATE 1 KEEP 600"))));
+        let callback =
+            text(&operator.run(&format!("ADDJOB ann x 0 REPLICATE 1 AFTER 4 {}", members.join(" "))));
+        let run = |user: &str, command: &str| log_in(server, user).run(&command.replace('$', &callback));
+        let counts = |user| {
+            ["members-open", "members-unknown"].map(|name| field(&run(user, "SHOW $ GLOBAL BRIEF"), name))
+        };
+        assert_eq!([counts("bob"), counts("ann")], [[4, 0], [2, 2]].map(|counts| counts.map(Value::Int)));
+        assert_eq!(
+            [run("eve", "SHOW $ GLOBAL BRIEF"), run("eve", "CANCEL BATCH $")],
+            [Value::NullBulk, Value::Int(0)]
+        );
+        for (user, command) in
+            [("bob", "CANCEL BATCH $"), ("eve", "SHOW KEY ann k GLOBAL"), ("eve", "ADDJOBS ann 0 KEYED k x")]
+        {
+            assert!(format!("{:?}", run(user, command)).contains("NOPERM"), "{command}");
+        }
+        assert_eq!(run("ann", "CANCEL BATCH $"), Value::Int(2));
+        let statuses = members.map(|id| text(&field(&operator.run(&format!("SHOW {id} GLOBAL")), "status")));
+        assert_eq!(statuses, ["cancelled", "waiting", "waiting", "waiting"]);
+    }
+}
+
+#[test]
 fn the_spilled_body_of_a_job_or_a_dead_letter_reaches_every_node() {
     let dirs = [Scratch::new(), Scratch::new()];
     let [(owner, mut client), (other, _)] = dirs.each_ref().map(|dir| spill::start(dir.path(), ""));

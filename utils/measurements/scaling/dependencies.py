@@ -6,6 +6,7 @@ import time
 from .frame import Client, Run, scenario, wait_until
 
 DIAMONDS = 20
+POLLS = 1000
 
 
 def _add_after(client: Client, queue: str, *members: bytes) -> bytes:
@@ -69,3 +70,19 @@ def many_for_one(run: Run) -> None:
         run.clients[1].pipeline([("ADDJOB", "waiting", "x", 0, "AFTER", 1, member)] * run.n)
         run.client.call("ACKJOB", member)
         _wait_for_length(run, "waiting", run.n)
+
+
+@scenario(n=1000, cluster=True)
+def progress(run: Run) -> None:
+    """One job waits for N members: the first count, further polls, and cancelling all."""
+    members = run.client.add_jobs("members", run.n, "KEEP", 3600)
+    callback = _add_after(run.clients[1], "waiting", *members)
+    with run.measure(run.n, "first"):
+        run.client.call("SHOW", callback, "GLOBAL", "BRIEF")
+    with run.measure(POLLS, "poll"):
+        for _ in range(POLLS):
+            run.client.call("SHOW", callback, "GLOBAL", "BRIEF")
+    with run.measure(run.n, "cancel", large_reply=True):
+        cancelled = run.client.call("CANCEL", "BATCH", callback)
+        run.wait_for_jobs(0)
+    run.expect(cancelled == run.n + 1, f"{cancelled} jobs were cancelled")

@@ -8,9 +8,11 @@
 
 use rand::Rng as _;
 
-use super::{KeyLookups, Known, SearchStage, conflicts, find_key, following, is_id_used, show};
+use super::{
+    KeyLookups, KeyOperation, Known, SearchStage, Waiter, conflicts, find_key, following, is_id_used, show,
+};
 use crate::bus::{KeyAnswer, KeyStage, Message};
-use crate::engine::api::{Effects, Outgoing};
+use crate::engine::api::{Effects, OnceAdded, Outgoing};
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -60,7 +62,10 @@ impl KeyLookups {
         }
         let rendezvous_key = RendezvousKey::within_queue(&search.queue, &search.key);
         // The first round asks the likeliest nodes to hold the job, and the second all the others.
-        let asked = if search.asked.is_empty() {
+        // One round for all keeps the jobs of a batch in their order.
+        let is_of_batch = matches!(search.waiters.front(), Some(Waiter { operation: KeyOperation::Add(add), .. })
+            if matches!(add.unique.once_added, Some(OnceAdded::BatchPart { .. })));
+        let asked = if search.asked.is_empty() && !is_of_batch {
             local.nodes.top_ranked(rendezvous_key, able, FIRST_ASKED)
         } else {
             able

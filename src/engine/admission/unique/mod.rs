@@ -32,7 +32,9 @@ mod backpressure;
 pub(crate) mod conflicts;
 pub(crate) mod following;
 mod lookup;
+mod queries;
 mod repeats;
+mod replies;
 pub(crate) mod resolve;
 pub(crate) mod show;
 
@@ -40,7 +42,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{admit, defaults, targets};
 use crate::bus::KeyStage;
-use crate::engine::api::request::KeyRequest;
+use crate::engine::api::request::ShowGlobal;
 use crate::engine::api::{AddJob, AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply, Unique};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -53,7 +55,8 @@ use crate::engine::timeouts::KEY_TIMEOUT;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::{JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
 use lookup::{find_key, is_id_used};
-use resolve::{answer_key, check_predecessor};
+use replies::answer_key;
+use resolve::check_predecessor;
 
 /// The operation that a request wants to perform on a key.
 #[derive(Debug)]
@@ -63,8 +66,8 @@ pub(super) enum KeyOperation {
     /// Give the key to this prepared job. A successor inherits the key, even if the window of an ended job
     /// covers it.
     Commit { job: JobId, replace: bool, is_successor: bool, client: Option<ClientId> },
-    /// Show the job that has the key.
-    Show,
+    /// Show the job that has the key, or pass its ID on to a SHOW … GLOBAL.
+    Show(Option<Box<ShowGlobal>>),
     /// Cancel the job that has the key.
     Cancel,
 }
@@ -288,7 +291,7 @@ impl Waiter {
     fn bytes(&self) -> usize {
         let job = match &self.operation {
             KeyOperation::Add(addition) => size_of::<AddRequest>() + addition.job.body.len(),
-            KeyOperation::Commit { .. } | KeyOperation::Show | KeyOperation::Cancel => 0,
+            KeyOperation::Commit { .. } | KeyOperation::Show(_) | KeyOperation::Cancel => 0,
         };
         size_of::<Waiter>() + job
     }
@@ -372,8 +375,7 @@ impl KeyLookups {
             job.extras.set(REPEATABLE, &limits::THEN_REPEATABLE.0.to_le_bytes());
         }
         if is_free {
-            let reply = self.add_alone(local, replicator, job, &unique, out);
-            return answer_key(client, reply, out);
+            return self.add_alone(local, replicator, client, AddUnique { job, unique }, out);
         }
         let queue: Box<[u8]> = job.queue.into();
         let deadline = replica_wait::replication_deadline(&local.store, job.timeout);
@@ -384,15 +386,6 @@ impl KeyLookups {
         }
         let operation = KeyOperation::Add(Box::new(addition));
         self.search(local, key, &queue, &name, Waiter::new(client, operation));
-    }
-
-    /// Executes SHOW KEY or CANCEL KEY.
-    pub(crate) fn ask_about_key(&mut self, local: &mut Local, client: ClientId, request: &KeyRequest<'_>) {
-        let (queue, name, operation) = match request {
-            KeyRequest::Show { queue, key } => (queue, key, KeyOperation::Show),
-            KeyRequest::Cancel { queue, key } => (queue, key, KeyOperation::Cancel),
-        };
-        self.search(local, KeyMark::new(queue, name), queue, name, Waiter::new(Some(client), operation));
     }
 
     /// Asks the other nodes about the key of a prepared job that `client` commits. [`Event::KeyResolved`]
@@ -530,7 +523,7 @@ impl KeyLookups {
                 return self.refuse_front(local, key, Refusal::NotReplicated, out);
             }
             KeyOperation::Add(addition) => addition.derived_id(local, &search.queue),
-            KeyOperation::Commit { .. } | KeyOperation::Show | KeyOperation::Cancel => None,
+            KeyOperation::Commit { .. } | KeyOperation::Show(_) | KeyOperation::Cancel => None,
         };
         let is_used = derived_id.is_some_and(|id| is_id_used(&local.store, &id));
         let is_new = matches!(&waiter.operation, KeyOperation::Add(addition) if addition.has_new_key())
@@ -573,5 +566,7 @@ impl KeyLookups {
 
 /// Whether a request only adds a job: it neither prepares it, nor replaces or follows another.
 fn is_plain_add(job: &AddJob<'_>, unique: &Unique) -> bool {
-    !unique.replace && unique.once_added.is_none() && job.extras.get(PREPARED).is_none()
+    !unique.replace
+        && matches!(unique.once_added, None | Some(OnceAdded::BatchPart { .. }))
+        && job.extras.get(PREPARED).is_none()
 }

@@ -10,6 +10,7 @@
 //! second job. A prepared job takes its key only at its commit. `KeyStage::Over` is an ended job whose window
 //! still reserves the key.
 
+use super::replies::{answer_key, key_reply, note_successor, once_added, refuse};
 use super::{
     AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, following,
     repeats, show,
@@ -43,7 +44,7 @@ impl KeyLookups {
             Some(KeyOperation::Add(_)) if search.derived_id == Some(known.id) => return true,
             Some(KeyOperation::Add(addition)) => addition,
             Some(KeyOperation::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
-            Some(KeyOperation::Show | KeyOperation::Cancel) | None => return true,
+            Some(KeyOperation::Show(_) | KeyOperation::Cancel) | None => return true,
         };
         // A successor may take the key over from its predecessor, although an ended job still reserves it. So
         // remember the ended job, and keep searching for the predecessor.
@@ -84,7 +85,7 @@ impl KeyLookups {
                     addition.unique.replace && search.derived_id != Some(id),
                 ),
                 KeyOperation::Commit { job, replace, .. } => (false, *replace && *job != id),
-                KeyOperation::Show | KeyOperation::Cancel => (true, false),
+                KeyOperation::Show(_) | KeyOperation::Cancel => (true, false),
             };
             if search.stage == SearchStage::Ready && !is_met {
                 return;
@@ -114,7 +115,9 @@ impl KeyLookups {
                     // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
                     let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
                     let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
-                    if !is_own {
+                    if is_own {
+                        note_successor(local, &addition, id);
+                    } else {
                         repeats::remember_reply(local, key, &addition.unique, id, out);
                     }
                     self.answer_known(local, replicator, client, id, &addition.unique, out)
@@ -122,7 +125,14 @@ impl KeyLookups {
                 KeyOperation::Commit { job, client, .. } => {
                     local.store.emit(Event::KeyResolved { job, client, holder: Some(id) })
                 }
-                KeyOperation::Show => {
+                KeyOperation::Show(Some(mut show)) => {
+                    show.id = Some(id);
+                    client
+                        .into_iter()
+                        .zip([show])
+                        .for_each(|(client, show)| local.store.emit(Event::KeyedJobFound { client, show }));
+                }
+                KeyOperation::Show(None) => {
                     let reply = match job {
                         Some(image) => Reply::Job(Box::new(show::details_of_image(&local.store, image))),
                         None => local.show(Some(id)),
@@ -153,6 +163,7 @@ impl KeyLookups {
         if let Some(id) = search.derived_id.filter(|_| search.is_used) {
             // The job for this cause has existed before, so it is not added again.
             if let (client, KeyOperation::Add(addition)) = self.pop_front(local, key) {
+                note_successor(local, &addition, id);
                 self.answer_known(local, replicator, client, id, &addition.unique, out);
             }
             return;
@@ -193,11 +204,16 @@ impl KeyLookups {
         match self.pop_front(local, key) {
             (_, KeyOperation::Commit { job, client, .. }) => {
                 if let Some(old) = replaced.filter(|_| is_prepared(&local.store, &job)) {
-                    replicator.cancel(local, &[old], out);
+                    replicator.cancel_replaced(local, old, job, out);
                 }
                 local.store.emit(Event::KeyResolved { job, client, holder: None });
             }
-            (client, KeyOperation::Show) => answer_key(client, Reply::NoSuchJob, out),
+            (client, KeyOperation::Show(Some(_)))
+                if !may_hold_it.intersection(local.nodes.possible_holders()).without(answered).is_empty() =>
+            {
+                answer_key(client, Reply::Refused(Refusal::JobUnanswered), out)
+            }
+            (client, KeyOperation::Show(_)) => answer_key(client, Reply::NoSuchJob, out),
             // CANCEL KEY. A node that has not answered may have the job.
             (Some(client), _) if silent > 0 => {
                 let cause = PartialCause::Unanswered(silent);
@@ -313,18 +329,19 @@ impl KeyLookups {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        job: AddJob<'_>,
-        unique: &Unique,
+        client: Option<ClientId>,
+        AddUnique { job, unique }: AddUnique<'_>,
         out: &mut Effects,
-    ) -> Reply {
+    ) {
         match admit::admit(local, replicator, Spec::of(job), Origin::Client) {
             Ok(draft) => {
                 debug_assert!(!create::needs_others(local, &draft), "admission refuses what needs a peer");
                 let id = replicator.create(local, draft, Requester::Nobody, out);
                 self.totals.added += 1;
-                key_reply(unique, id, true)
+                once_added(local, replicator, &unique, id, out);
+                answer_key(client, key_reply(&unique, id, true), out);
             }
-            Err(why) => Reply::Refused(why),
+            Err(why) => refuse(local, client, unique.once_added, why, out),
         }
     }
 
@@ -347,12 +364,13 @@ impl KeyLookups {
         let (client, operation) = self.pop_front(local, key);
 
         if let KeyOperation::Add(addition) = operation {
+            note_successor(local, &addition, id);
             once_added(local, replicator, &addition.unique, id, out);
             answer_key(client, key_reply(&addition.unique, id, true), out);
         }
 
         if let Some(old) = replaced {
-            replicator.cancel(local, &[old], out);
+            replicator.cancel_replaced(local, old, id, out);
         }
     }
 
@@ -394,7 +412,7 @@ impl KeyLookups {
                     search.map_or((None, None), |search| (search.replaced.take(), search.running.take()));
                 running.into_iter().for_each(|running| local.store.emit(Event::Followed(running)));
                 self.key_refused(local, key, Refusal::NotReplicated, out);
-                replaced.into_iter().for_each(|old| _ = replicator.cancel(local, &[old], out));
+                replaced.into_iter().for_each(|old| replicator.cancel_replaced(local, old, job, out));
             }
         }
     }
@@ -402,12 +420,9 @@ impl KeyLookups {
     /// Refuses the first waiting request.
     pub(super) fn refuse_front(&mut self, local: &mut Local, key: KeyMark, why: Refusal, out: &mut Effects) {
         let (client, operation) = self.abandon_front(local, key);
-        if let KeyOperation::Add(addition) = operation
-            && let Some(origin) = addition.unique.once_added
-        {
-            local.store.emit(Event::UniqueJobSettled { origin, result: Err(why) });
-        }
-        answer_key(client, Reply::Refused(why), out);
+        let origin =
+            if let KeyOperation::Add(addition) = operation { addition.unique.once_added } else { None };
+        refuse(local, client, origin, why, out);
     }
 
     /// Removes the first waiting request, and resumes the job that was suspended for it.
@@ -452,10 +467,6 @@ impl KeyLookups {
         once_added(local, replicator, unique, id, out);
         answer_key(client, key_reply(unique, id, false), out);
     }
-}
-
-fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
-    if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
 }
 
 /// Replaces the token of a THEN whose predecessor is unknown to all nodes that have answered.
@@ -536,31 +547,7 @@ pub(crate) fn resolve_key_here(
         None => JobId::parse(replaced).ok().filter(|id| !local.store.has_ended(id)),
     };
     if let Some(id) = replaced {
-        replicator.cancel(local, &[id], out);
+        replicator.cancel_replaced(local, id, local.store.jobs[index].id, out);
     }
     true
-}
-
-/// Performs the request's [`OnceAdded`] action, now that its job exists.
-pub(super) fn once_added(
-    local: &mut Local,
-    replicator: &mut Replicator,
-    unique: &Unique,
-    job: JobId,
-    out: &mut Effects,
-) {
-    match &unique.once_added {
-        None => {}
-        Some(OnceAdded::EndJob { id, result }) => {
-            local.store.journal.hold_replies(Hold::Policy);
-            replicator.ack_job(local, *id, result.as_deref(), out);
-        }
-        Some(origin) => local.store.emit(Event::UniqueJobSettled { origin: origin.clone(), result: Ok(job) }),
-    }
-}
-
-pub(super) fn answer_key(client: Option<ClientId>, reply: Reply, out: &mut Effects) {
-    if let Some(client) = client {
-        out.reply(client, reply);
-    }
 }

@@ -125,7 +125,7 @@ pub enum QueueRequest<'a> {
     },
     /// QLEN, QSTAT and QSCAN with GLOBAL: collects statistics from all nodes.
     Global(Global<'a>),
-    /// SHOW … GLOBAL: asks the node that knows best about a job.
+    /// SHOW … GLOBAL and CANCEL BATCH, which begin by asking the node that knows best about a job.
     ShowGlobal(Box<ShowGlobal>),
     /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
     #[cfg_attr(not(feature = "internals"), expect(dead_code))]
@@ -171,9 +171,33 @@ impl<'a> super::Request<'a> {
     }
 }
 
-/// SHOW … GLOBAL.
+/// Why a job is looked up in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ShowPurpose {
+    /// To show all of it.
+    Whole,
+    /// To show it without its body, and with counts in place of its members.
+    Brief,
+    /// To cancel it and its open members.
+    CancelBatch,
+}
+
+/// The KEY form of a command.
+#[derive(Debug)]
+pub struct JobKey {
+    /// The job's queue.
+    pub queue: Box<[u8]>,
+    /// Its deduplication key.
+    pub key: Box<[u8]>,
+}
+
+/// SHOW … GLOBAL, or CANCEL BATCH.
 #[derive(Debug)]
 pub struct ShowGlobal {
+    /// What is done with the job.
+    pub purpose: ShowPurpose,
+    /// The key from which `id` has yet to be found.
+    pub key: Option<JobKey>,
     /// The job, or `None` for a well-shaped ID that no job can have.
     pub id: Option<JobId>,
     /// Whether to include the worker that has the job.

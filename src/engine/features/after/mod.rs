@@ -8,6 +8,8 @@
 //!    reports when that job ends or leaves it.
 //! 3. When the watched jobs have ended, the walk goes on. At the end of the list the job is released.
 //!
+//! An awaited job that ends with a successor (`ACKJOB … THEN`) is replaced by that. Its outcome names the successor.
+//!
 //! A command that cancels or purges an awaited job may remove the waiting job too, and must not start it first. Such an end
 //! therefore counts only when the command has reached this node (`inquiries.rs`) and has finished here (`deferred.rs`).
 //!
@@ -24,11 +26,12 @@ mod waiters;
 
 use deferred::Deferred;
 use inquiries::Inquiries;
+use renewal::RENEWAL_REQUEST_ID;
 pub(super) use renewal::Renewal;
 use waiters::Waiters;
 
 use super::bulk::by_state::BulkOperations;
-use super::timers;
+use super::{FeatureSet, timers};
 use crate::bus::{Counts, Message};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Order;
@@ -62,6 +65,45 @@ pub(crate) struct WaitingJobs {
     reserved_bytes: usize,
 }
 
+impl FeatureSet {
+    /// Handles an event of the store about a waiting job or an awaited job.
+    pub(crate) fn on_dependency(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        event: Dependency,
+        out: &mut Effects,
+    ) {
+        if let Dependency::AwaitedGone { id, subscribers, .. } = event
+            && subscribers.contains(NodeIndex::MYSELF)
+        {
+            self.statuses.tallies.job_is_gone(id);
+        }
+        self.waiting_jobs.on_event(local, replicator, &self.bulk, event, out);
+    }
+
+    /// Handles ASKJOBS, JOBSTATES and JOBLEFT. The tallies of members subscribe to ends too.
+    pub(crate) fn on_awaited_jobs(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        message: Message<'_>,
+        out: &mut Effects,
+    ) {
+        match &message {
+            Message::AskJobs { round: RENEWAL_REQUEST_ID, jobs } => {
+                return jobs.iter().for_each(|id| self.renewal.renew(local, *id));
+            }
+            Message::JobStates { round: UNASKED, ended, .. } => {
+                ended.iter().for_each(|id| self.statuses.tallies.job_is_gone(*id))
+            }
+            Message::JobLeft { job } => self.statuses.tallies.job_is_gone(*job),
+            _ => {}
+        }
+        self.waiting_jobs.on_message(local, sender, message, out);
+    }
+}
+
 impl WaitingJobs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
         let work = self.waiters.has_work().then_some(UnixMillis(0));
@@ -71,8 +113,7 @@ impl WaitingJobs {
             .min()
     }
 
-    /// Handles an event of the store about a waiting job or an awaited job.
-    pub(crate) fn on_event(
+    fn on_event(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
@@ -99,9 +140,7 @@ impl WaitingJobs {
                 let state = AwaitedState::after_end(why);
                 if !subscribers.is_empty() {
                     let message = match state {
-                        AwaitedState::Ended => {
-                            Message::JobStates { round: UNASKED, unfinished: Vec::new(), ended: vec![id] }
-                        }
+                        AwaitedState::Ended => job_states(&local.store, UNASKED, Vec::new(), vec![id]),
                         _ => Message::JobLeft { job: id },
                     };
                     local.nodes.send_if_supported(subscribers, &message, out);
@@ -123,23 +162,17 @@ impl WaitingJobs {
         self.settle(&mut local.store);
     }
 
-    /// Handles ASKJOBS, JOBSTATES and JOBLEFT.
-    pub(crate) fn on_message(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        message: Message<'_>,
-        out: &mut Effects,
-    ) {
+    /// Handles JOBSTATES, JOBLEFT, and an ASKJOBS that is no renewal.
+    fn on_message(&mut self, local: &mut Local, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
+        if let Message::JobStates { successors, .. } = &message {
+            successors.iter().for_each(|(id, successor)| self.waiters.note_successor(*id, *successor));
+        }
         match message {
-            Message::AskJobs { round: renewal::RENEWAL_REQUEST_ID, jobs } => {
-                jobs.into_iter().for_each(|id| local.store.renew_awaited(id))
-            }
             Message::AskJobs { round, jobs } => answer(local, sender, round, jobs, out),
             Message::JobStates { round: UNASKED, ended, .. } => {
                 ended.into_iter().for_each(|id| self.awaited_has_ended(id))
             }
-            Message::JobStates { round, unfinished, ended } => {
+            Message::JobStates { round, unfinished, ended, .. } => {
                 ended
                     .into_iter()
                     .filter(|id| self.waiters.is_awaited(id))
@@ -253,9 +286,11 @@ fn answer(local: &mut Local, sender: NodeIndex, round: u64, jobs: Vec<JobId>, ou
             AwaitedState::Unknown => {}
         }
     }
-    local.nodes.send_if_supported(
-        NodeSet::only(sender),
-        &Message::JobStates { round, unfinished, ended },
-        out,
-    );
+    let message = job_states(&local.store, round, unfinished, ended);
+    local.nodes.send_if_supported(NodeSet::only(sender), &message, out);
+}
+
+fn job_states(store: &Store, round: u64, unfinished: Vec<JobId>, ended: Vec<JobId>) -> Message<'static> {
+    let successors = ended.iter().filter_map(|id| Some((*id, store.successor_after(id)?))).collect();
+    Message::JobStates { round, unfinished, ended, successors }
 }

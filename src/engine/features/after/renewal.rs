@@ -3,8 +3,10 @@
 //! A callback reads these outcomes when it runs, which after a failure can be days later. Each holder of such a job
 //! periodically *renews* them, and the owner has the nodes without a replica do the same. When the job is gone, the
 //! renewals stop and the outcomes expire.
+//!
+//! A node that renews an outcome with a successor has all nodes renew that too.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::bus::Message;
 use crate::engine::api::Effects;
@@ -18,6 +20,9 @@ pub(super) const RENEWAL_REQUEST_ID: u64 = 1;
 const BATCH: usize = 128;
 /// The time between two steps.
 const PAUSE: Millis = Millis(2);
+/// A node passes a successor on only once in this time, although several nodes tell it to. It is less than the time
+/// between two scans.
+const FOLLOW_INTERVAL: Millis = Millis(60_000);
 
 /// The scan for jobs that have awaited jobs.
 #[derive(Debug, Default)]
@@ -26,6 +31,9 @@ pub(crate) struct Renewal {
     /// The awaited jobs that are found but not yet renewed, and the nodes that must be sent each.
     awaited: VecDeque<(JobId, NodeSet)>,
     continue_at: UnixMillis,
+    /// The successors that were passed on, and when they are forgotten.
+    followed: BTreeSet<JobId>,
+    followed_until: UnixMillis,
 }
 
 impl Renewal {
@@ -49,8 +57,8 @@ impl Renewal {
             self.find_awaited(local);
         }
         let (mut jobs, mut nodes) = (Vec::new(), NodeSet::EMPTY);
-        for (awaited, others) in self.awaited.drain(..self.awaited.len().min(BATCH)) {
-            local.store.renew_awaited(awaited);
+        for (awaited, others) in Vec::from_iter(self.awaited.drain(..self.awaited.len().min(BATCH))) {
+            self.renew(local, awaited);
             jobs.extend((!others.is_empty()).then_some(awaited));
             nodes = nodes.union(others);
         }
@@ -59,6 +67,18 @@ impl Renewal {
             local.nodes.send_if_supported(nodes, &Message::AskJobs { round: RENEWAL_REQUEST_ID, jobs }, out);
         }
         self.continue_at = local.store.now + PAUSE;
+    }
+
+    /// Renews the outcomes of an awaited job at this node, and has its successor renewed at all nodes.
+    pub(crate) fn renew(&mut self, local: &mut Local, awaited: JobId) {
+        let Some(successor) = local.store.renew_awaited(awaited) else { return };
+        if self.followed_until <= local.store.now {
+            (self.followed, self.followed_until) = (BTreeSet::new(), local.store.now + FOLLOW_INTERVAL);
+        }
+        if self.followed.insert(successor) {
+            self.awaited.push_back((successor, local.nodes.members()));
+            local.store.agenda.work_by(self.continue_at.max(local.store.now));
+        }
     }
 
     /// Scans the next slots for a batch of awaited jobs, and schedules another scan if it finds any.

@@ -5,6 +5,8 @@
 //!
 //! If an awaited job runs at most once, the window grows to the whole list, because only a watch keeps such a job from being
 //! evicted while it runs.
+//!
+//! The successors of ended jobs are walked before the rest of the list.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -12,7 +14,8 @@ use super::inquiries::Inquiries;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::dependencies::AwaitedState;
-use crate::types::{JobId, after};
+use crate::types::extras::FOLLOWS;
+use crate::types::{Extras, JobId, after};
 
 /// How many awaited jobs one step checks. A window grows by at most so many.
 const BATCH: usize = 1024;
@@ -35,6 +38,17 @@ struct Waiter {
     unfinished: usize,
     /// Whether the window is to cover the whole list.
     watches_all: bool,
+    /// The jobs that replace ended awaited jobs, and have yet to be checked.
+    successors: Vec<JobId>,
+}
+
+impl Waiter {
+    /// Makes the job `own`, which has these extras, wait for a successor too. A job that only follows another with
+    /// its key does not, and a successor may have its predecessor as a member.
+    fn follow(&mut self, own: JobId, extras: &Extras<'_>, successor: Option<JobId>) {
+        let successor = successor.filter(|id| *id != own && extras.get(FOLLOWS).is_none());
+        self.successors.extend(successor.into_iter().flat_map(|id| after::awaited_for(extras, id)));
+    }
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +58,8 @@ pub(super) struct Waiters {
     watches: BTreeSet<(JobId, JobId)>,
     /// The awaited jobs that have ended, and whose waiting jobs are yet to be woken.
     ended: VecDeque<JobId>,
+    /// The successors that other nodes have reported for watched jobs.
+    successors: BTreeMap<JobId, JobId>,
     /// The jobs that are ready for their next window. Some may no longer wait.
     ready: VecDeque<JobId>,
 }
@@ -67,9 +83,20 @@ impl Waiters {
     pub(super) fn remove(&mut self, store: &mut Store, inquiries: &mut Inquiries, job: &JobId) {
         for awaited in self.by_job.remove(job).map_or(Vec::new(), |waiter| waiter.window) {
             if self.watches.remove(&(awaited, *job)) && !self.is_awaited(&awaited) {
-                store.outcomes.dependencies.unwatch(&awaited);
-                inquiries.forget(&awaited);
+                self.unwatch(store, inquiries, &awaited);
             }
+        }
+    }
+
+    fn unwatch(&mut self, store: &mut Store, inquiries: &mut Inquiries, awaited: &JobId) {
+        store.outcomes.dependencies.unwatch(awaited);
+        inquiries.forget(awaited);
+        self.successors.remove(awaited);
+    }
+
+    pub(super) fn note_successor(&mut self, awaited: JobId, successor: JobId) {
+        if self.is_awaited(&awaited) {
+            self.successors.insert(awaited, successor);
         }
     }
 
@@ -100,7 +127,8 @@ impl Waiters {
             // The event that says that a job no longer waits may still be on its way.
             let Some(index) = store.jobs.find_waiting(&job) else { continue };
             let Some(waiter) = self.by_job.get(&job) else { continue };
-            let is_at_end = after::awaited(store.jobs.extras_at(index), waiter.next).next().is_none();
+            let is_at_end = waiter.successors.is_empty()
+                && after::awaited(store.jobs.extras_at(index), waiter.next).next().is_none();
             if is_at_end && waiter.unfinished == 0 {
                 self.by_job.remove(&job);
                 complete.push(job);
@@ -117,16 +145,20 @@ impl Waiters {
             let Some(awaited) = self.ended.pop_front() else { return };
             let Some(job) = self.first_waiter_of(awaited) else { continue };
             self.watches.remove(&(awaited, job));
+            let successor =
+                self.successors.get(&awaited).copied().or_else(|| store.successor_after(&awaited));
             if self.is_awaited(&awaited) {
                 // Awaited jobs take turns, so that one with thousands of waiting jobs delays no other.
                 self.ended.push_back(awaited);
             } else {
-                store.outcomes.dependencies.unwatch(&awaited);
-                inquiries.forget(&awaited);
+                self.unwatch(store, inquiries, &awaited);
             }
             let waiter = self.by_job.get_mut(&job).expect("a job's watches are removed with it");
+            if let Some(index) = store.jobs.find(&job) {
+                waiter.follow(job, store.jobs.extras_at(index), successor);
+            }
             waiter.unfinished -= 1;
-            if waiter.unfinished == 0 {
+            if waiter.unfinished == 0 || waiter.watches_all && successor.is_some() {
                 self.ready.push_back(job);
             }
         }
@@ -137,15 +169,21 @@ impl Waiters {
         let job = store.jobs[index].id;
         let waiter = self.by_job.get_mut(&job).expect("the caller has found it");
         let size = if self.watches.len() < MANY_WATCHES { BATCH } else { SMALL_WINDOW };
-        let (extras, mut checked, mut window) = (store.jobs.extras_at(index), 0, Vec::new());
+        let (extras, mut checked, mut listed, mut window) = (store.jobs.extras_at(index), 0, 0, Vec::new());
         if waiter.next == 0 {
             waiter.watches_all = after::members(extras, 0).any(|awaited| !awaited.is_at_least_once());
         }
         waiter.watches_all &= self.watches.len() < MANY_WATCHES;
-        for awaited in after::awaited(extras, waiter.next).take(size) {
+        let mut list = after::awaited(extras, waiter.next).inspect(|_| listed += 1);
+        while checked < size
+            && let Some(awaited) = waiter.successors.pop().or_else(|| list.next())
+        {
             checked += 1;
             let is_unfinished = match store.awaited_state(&awaited) {
-                AwaitedState::Ended => continue,
+                AwaitedState::Ended => {
+                    waiter.follow(job, extras, store.successor_after(&awaited));
+                    continue;
+                }
                 AwaitedState::Unknown | AwaitedState::Removed if store.membership.is_alone => continue,
                 AwaitedState::Removed => {
                     inquiries.confirm_end(awaited);
@@ -162,6 +200,7 @@ impl Waiters {
                 break;
             }
         }
+        drop(list);
         window.iter().for_each(|awaited| store.outcomes.dependencies.watch(*awaited));
         if window.is_empty() || waiter.watches_all {
             self.ready.push_back(job);
@@ -169,7 +208,7 @@ impl Waiters {
         if waiter.unfinished == 0 {
             waiter.window.clear();
         }
-        (waiter.next, waiter.unfinished) = (waiter.next + checked, waiter.unfinished + window.len());
+        (waiter.next, waiter.unfinished) = (waiter.next + listed, waiter.unfinished + window.len());
         waiter.window.extend(window);
         waiter.window.shrink_to_fit();
         checked

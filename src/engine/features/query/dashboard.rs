@@ -30,7 +30,7 @@ use crate::engine::store::queue::Queue;
 use crate::engine::store::{BodyReads, Job, Phase, Store};
 use crate::types::after;
 use crate::types::extras::{
-    CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, LAST_ERROR, PRIORITY, RESULT, RUN_TIME,
+    CALLBACK_DATA, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, LAST_ERROR, PRIORITY, RESULT, RUN_TIME, SUCCESSOR,
 };
 use crate::types::failure::{self, LastFailure};
 use crate::types::ownership::Stage;
@@ -237,7 +237,9 @@ fn page_about_job(local: &Local, id: JobId, body_limit: usize, reads: &BodyReads
 /// also has the line of its last failure, which decides its failure group.
 fn page_of_states(store: &Store, ids: &[JobId]) -> Answer {
     let only = |extras: &Extras<'_>| {
-        let kept = extras.iter().filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER].contains(tag));
+        let kept = extras
+            .iter()
+            .filter(|(tag, _)| [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER, SUCCESSOR].contains(tag));
         let failure = extras.get(DEAD_LETTER).and_then(|_| LastFailure::of(extras));
         let line = failure.map(|last| failure::shortened(last.line));
         Extras::of(&kept.chain(line.as_deref().map(|line| (LAST_ERROR, line))).collect::<Vec<_>>())

@@ -11,9 +11,9 @@ use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::details::job_ids;
-use crate::engine::store::outcomes::{SHORT_KEEP, end_at};
-use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::extras::RESULT;
+use crate::engine::store::outcomes::{default_keep, end_at};
+use crate::engine::store::{JobFlags, Phase};
+use crate::types::extras::{REPLACED_BY, RESULT, SUCCESSOR, Tag};
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
 
 impl Replicator {
@@ -51,9 +51,20 @@ impl Replicator {
         // The job may have been dead-lettered while its worker was still running it.
         self.withdraw_dead_letter(local, &id, out);
         if let Some(result) = result {
-            set_result(local, id, result);
+            add_to_outcome(local, id, EndReason::Acknowledged, (RESULT, result));
         }
         self.end_by_id(local, id, EndReason::Acknowledged, out)
+    }
+
+    /// Records the successor of a job that is about to be acknowledged.
+    pub(crate) fn note_successor(local: &mut Local, id: JobId, successor: JobId) {
+        add_to_outcome(local, id, EndReason::Acknowledged, (SUCCESSOR, &successor.text()));
+    }
+
+    /// Cancels a job because the job `new` replaces it.
+    pub(crate) fn cancel_replaced(&mut self, local: &mut Local, id: JobId, new: JobId, out: &mut Effects) {
+        add_to_outcome(local, id, EndReason::Cancelled, (REPLACED_BY, &new.text()));
+        self.cancel(local, &[id], out);
     }
 
     /// Ends a job, whether or not this node has a record of it. Returns whether it was known here and had not ended.
@@ -181,17 +192,21 @@ impl Replicator {
     }
 }
 
-/// Stores a job's result, which becomes part of its outcome when it ends. If this node does not know the job, the
-/// result is kept for the nodes that do.
-fn set_result(local: &mut Local, id: JobId, result: &[u8]) {
+/// Stores a field of the outcome of a job that is about to end for the reason `why`. If this node does not know the job,
+/// it records an outcome, which is sent to the holders ahead of the END.
+fn add_to_outcome(local: &mut Local, id: JobId, why: EndReason, (tag, value): (Tag, &[u8])) {
     let store = &mut local.store;
-    match store.jobs.find(&id) {
-        Some(index) if store.jobs[index].phase != Phase::Ended => store.jobs.set_extra(index, RESULT, result),
-        _ if known_end(store, &id) == Some(EndReason::Dead) => record_foreign_outcome(store, id, result),
-        None if !local.nodes.is_alone() && !store.was_removed(&id) => {
-            record_foreign_outcome(store, id, result);
+    let is_foreign = match store.jobs.find(&id) {
+        Some(index) if store.jobs[index].phase != Phase::Ended => {
+            return store.jobs.set_extra(index, tag, value);
         }
-        _ => {}
+        _ if known_end(store, &id) == Some(EndReason::Dead) => why == EndReason::Acknowledged,
+        Some(_) => false,
+        None => !local.nodes.is_alone() && !store.was_removed(&id),
+    };
+    if is_foreign {
+        let outcome = end_at(store.now, why, None).with(tag, value);
+        store.keep_outcome(id, store.now + default_keep(&outcome), outcome);
     }
 }
 
@@ -218,10 +233,4 @@ fn end_unknown(local: &mut Local, id: JobId, why: EndReason, out: &mut Effects) 
         local.store.jobs.marks(index).flags_mut().insert(JobFlags::DONE);
     }
     collect::collect(local, index, out);
-}
-
-/// Records the result of a job that this node does not hold, so that it is sent to the holders ahead of the END.
-fn record_foreign_outcome(store: &mut Store, id: JobId, result: &[u8]) {
-    let outcome = end_at(store.now, EndReason::Acknowledged, Some(result));
-    store.keep_outcome(id, store.now + SHORT_KEEP, outcome);
 }

@@ -7,9 +7,9 @@ use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::runtime::Event;
-use crate::engine::store::outcomes::SHORT_KEEP;
+use crate::engine::store::outcomes::{SHORT_KEEP, default_keep};
 use crate::engine::store::{Job, Phase, Store};
-use crate::types::extras::{ENDED, RETAINED, SPILLED};
+use crate::types::extras::{ENDED, REPLACED_BY, RETAINED, SPILLED, SUCCESSOR};
 use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
 
 /// Sends `nodes` a job's outcome, if this node has one. RC1 keeps no outcomes, and is skipped.
@@ -41,11 +41,15 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             if let Some(why) = why.filter(|_| store.jobs[index].phase != Phase::Ended) {
                 store.note_retained(index, why, &mut extras);
             }
-            store.jobs.keep_of(index, store.now).unwrap_or(left)
+            match store.jobs.keep_of(index, store.now) {
+                // The sender could not tell whether a replaced job leaves an outcome.
+                None if extras.get(REPLACED_BY).is_some() && !store.outcomes.is_watched(id) => return,
+                keep => keep.unwrap_or(left),
+            }
         }
-        // This node does not hold the job, but one of its clients waits for the end.
-        None if store.outcomes.is_watched(id) => {
-            return store.keep_admitted_outcome(id, store.now + left.min(SHORT_KEEP), extras);
+        // This node does not hold the job, but a client waits for the end, or the END will leave a tombstone here.
+        None if store.outcomes.is_watched(id) || extras.get(SUCCESSOR).is_some() => {
+            return store.keep_admitted_outcome(id, store.now + left.min(default_keep(&extras)), extras);
         }
         // A late acknowledgement adds its result to the existing outcome.
         None if store.outcomes.get(&id).is_some() => Millis(0),

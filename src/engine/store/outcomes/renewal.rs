@@ -19,17 +19,19 @@ impl Store {
         self.agenda.work_by(at);
     }
 
-    /// Renews the outcomes of an awaited job and of the jobs that redrives have made of it.
-    pub(crate) fn renew_awaited(&mut self, awaited: JobId) {
+    /// Renews the outcomes of an awaited job and of the jobs that redrives have made of it. Returns the successor of
+    /// the last one, if it has any.
+    pub(crate) fn renew_awaited(&mut self, awaited: JobId) -> Option<JobId> {
         // Every second ID is that of a dead letter.
         for id in [awaited].into_iter().chain(awaited.later_ids()).step_by(2) {
             self.renew_outcome(id);
             let why =
                 self.outcomes.get(&id).and_then(|outcome| EndReason::from_name(outcome.extras.get(ENDED)?));
             if why == Some(EndReason::Acknowledged) || self.jobs.find_live(&id).is_some() {
-                return;
+                return self.successor_after(&id);
             }
         }
+        None
     }
 
     /// Extends an outcome that is about to expire. The extension grows with its age, so that it is rarely logged again.

@@ -6,12 +6,14 @@
 use serde_json::{Value, json};
 
 use super::jobs::{id_of, unknown_job};
-use super::json;
-use super::members::{Status, look_up, members_of};
+use super::{actions, json};
 use crate::net::http::App;
 use crate::net::http::caller::{Caller, queue_of};
 use crate::net::http::request::Request;
 use crate::net::http::response::Response;
+use crate::net::http::session::Session;
+use crate::resp::Reply;
+use crate::types::JobId;
 use crate::types::criteria::Criteria;
 use crate::types::extras::{BARRIER, GROUP};
 use crate::types::search::Search;
@@ -22,7 +24,7 @@ pub(super) async fn progress(request: &Request, caller: &Caller, app: &App) -> R
     if app.has_older_member().await? {
         return Err(Response::text(400, "a node of the cluster is too old to report on batches\n"));
     }
-    let replicas = app.replicas(Criteria::containing(&id.text()), |found| caller.sees(found)).await?;
+    let replicas = app.replicas(Criteria::finding(&id.text()), |found| caller.sees(found)).await?;
     let job = replicas.best().ok_or_else(unknown_job)?;
     if let Some(group) = job.job.extras.get(BARRIER).and(job.job.extras.get(GROUP)) {
         let criteria = Criteria { group: group.to_vec(), ..Criteria::default() };
@@ -32,16 +34,27 @@ pub(super) async fn progress(request: &Request, caller: &Caller, app: &App) -> R
         // The barrier is one of the matches.
         return Ok(json!({ "group": json::bytes(group), "unfinished": found.matches.saturating_sub(1) }));
     }
-    let (mut members, is_truncated) =
-        members_of(job).ok_or_else(|| Response::text(404, "this job waits for no batch\n"))?;
-    look_up(&mut members, |found| caller.sees(found), app).await?;
-    let count = |status| members.iter().filter(|member| member.status() == status).count();
+    count_members(id, caller, app).await
+}
+
+/// Returns the counts of `SHOW … BRIEF`, which the caller would get from any client.
+async fn count_members(id: JobId, caller: &Caller, app: &App) -> Result<Value, Response> {
+    let failed = |(code, why)| Response::text(code, why);
+    let mut session = Session::open(caller, app).await.map_err(failed)?;
+    let reply = session.ask(&[&b"SHOW"[..], &id.text(), b"GLOBAL", b"BRIEF"], app).await.map_err(failed)?;
+    if let Reply::Error(text) = &reply {
+        return Err(actions::refusal(text));
+    }
+    let fields = reply.elements().unwrap_or_default().as_chunks().0;
+    let number = |name: &str| match fields.iter().find(|[field, _]| field.bytes() == Some(name.as_bytes())) {
+        Some([_, Reply::Integer(number)]) => Ok(*number),
+        _ => Err(Response::text(404, "this job waits for no batch\n")),
+    };
     Ok(json!({
-        "members": members.len(),
-        "truncated": is_truncated,
-        "unfinished": count(Status::Retrying) + count(Status::Pending),
-        "succeeded": count(Status::Succeeded),
-        "failed": count(Status::Failed),
-        "unknown": count(Status::Unknown),
+        "unfinished": number("members-open")?,
+        "succeeded": number("members-succeeded")?,
+        "failed": number("members-failed")?,
+        "unknown": number("members-unknown")?,
+        "silent": number("silent")?,
     }))
 }

@@ -22,6 +22,9 @@ const MAX_FOLLOWED_IDS: usize = 64;
 /// It is given up after this many unknown IDs in a row. Like the packages, that looks three redrives ahead.
 const MAX_UNKNOWN_IDS: usize = 7;
 
+/// A member is followed through this many successors.
+const MAX_FOLLOWED_SUCCESSORS: usize = 1000;
+
 /// What has become of a member, in the order in which members are listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Status {
@@ -89,21 +92,49 @@ pub(super) fn members_of(found: &FoundJob<'_>) -> Option<(Vec<Member>, bool)> {
     (!members.is_empty() || callback::data_of(body).is_some()).then_some((members, is_truncated))
 }
 
-/// Finds each member, and follows it through dead-lettering and redrives. Each round tries the next ID of all members
-/// that may have one.
+/// Finds each job, and follows it through dead-lettering and redrives. Each round tries the next ID of all jobs that may
+/// have one.
 pub(super) async fn look_up(
     members: &mut [Member],
     is_shown: impl Fn(&FoundJob<'_>) -> bool,
     app: &App,
 ) -> Result<(), Unavailable> {
-    let mut open: Vec<_> = members.iter_mut().map(|member| (member.id, 0, member)).collect();
+    follow_redrives(members.iter_mut().map(|member| (member.id, member)).collect(), &is_shown, app).await
+}
+
+/// Like [`look_up`], but goes on to the successors, as AFTER does.
+pub(super) async fn look_up_with_successors(
+    members: &mut [Member],
+    is_shown: impl Fn(&FoundJob<'_>) -> bool,
+    app: &App,
+) -> Result<(), Unavailable> {
+    look_up(members, &is_shown, app).await?;
+    for _ in 0..MAX_FOLLOWED_SUCCESSORS {
+        let successor = |member: &Member| after::successor_in(&member.latest.as_ref()?.job.extras);
+        let mut open =
+            Vec::from_iter(members.iter_mut().filter_map(|member| Some((successor(member)?, member))));
+        if open.is_empty() {
+            break;
+        }
+        open.iter_mut().for_each(|(_, member)| member.latest = None);
+        follow_redrives(open, &is_shown, app).await?;
+    }
+    Ok(())
+}
+
+async fn follow_redrives(
+    first_ids: Vec<(JobId, &mut Member)>,
+    is_shown: &impl Fn(&FoundJob<'_>) -> bool,
+    app: &App,
+) -> Result<(), Unavailable> {
+    let mut open: Vec<_> = first_ids.into_iter().map(|(id, member)| (id, 0, member)).collect();
     // The IDs of jobs and of dead letters alternate.
     for next in [Derivation::DeadLetter, Derivation::Move].into_iter().cycle().take(MAX_FOLLOWED_IDS) {
         if open.is_empty() {
             break;
         }
         let is_dead_letter = next == Derivation::Move;
-        let mut states = app.states(&Vec::from_iter(open.iter().map(|(id, ..)| *id)), &is_shown).await?;
+        let mut states = app.states(&Vec::from_iter(open.iter().map(|(id, ..)| *id)), is_shown).await?;
         open.retain_mut(|(id, unknown, member)| {
             let found = states.remove(id);
             *unknown = if found.is_some() { 0 } else { *unknown + 1 };

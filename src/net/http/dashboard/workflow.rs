@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::consequences::Consequences;
 use super::jobs::{id_of, unknown_job};
 use super::json;
-use super::members::{Member, Status, describe, look_up, members_of};
+use super::members::{Member, Status, describe, look_up, look_up_with_successors, members_of};
 use super::steps::{Scope, Steps};
 use crate::net::http::App;
 use crate::net::http::caller::{Caller, queue_of, source_queue_of};
@@ -133,7 +133,7 @@ impl Graph<'_> {
                 self.app.replicas(Criteria::containing(&id.text()), |found| caller.sees(found)).await?;
             let Some((mut members, is_cut)) = replicas.best().and_then(members_of) else { continue };
             self.is_truncated |= is_cut;
-            look_up(&mut members, |found| caller.sees(found), self.app).await?;
+            look_up_with_successors(&mut members, |found| caller.sees(found), self.app).await?;
             let may_grow = levels > 0 && self.nodes.len() < MAX_NODES;
             let (nodes, added) =
                 self.add_neighbours(members.into_iter().map(neighbour).collect(), may_grow).await?;

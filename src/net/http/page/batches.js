@@ -11,7 +11,7 @@ import { ask, coded, count, counted, make, shown } from './words.js';
  * @returns {Promise<Element[]>}
  */
 export async function batchSection(job) {
-  const { group, members, unfinished, succeeded, failed, unknown, truncated } = await ask(
+  const { group, unfinished, succeeded, failed, unknown, silent } = await ask(
     `api/batch?id=${coded(job.id)}`,
   );
   if (group !== undefined) {
@@ -31,6 +31,7 @@ export async function batchSection(job) {
       ),
     ];
   }
+  const members = unfinished + succeeded + failed + unknown;
   const parts = [
     `${count(succeeded)} succeeded`,
     `${count(failed)} failed`,
@@ -42,7 +43,8 @@ export async function batchSection(job) {
     make(
       'p',
       {},
-      `Ended: ${count(members - unfinished)} of ${truncated ? 'the first ' : ''}${counted(members, 'member')}; ${parts.join(', ')}.`,
+      `Ended: ${count(members - unfinished)} of ${counted(members, 'member')}; ${parts.join(', ')}.`,
+      silent > 0 ? ` These counts may be out of date: ${counted(silent, 'node')} did not answer.` : '',
     ),
   ];
 }

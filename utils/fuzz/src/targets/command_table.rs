@@ -13,7 +13,8 @@ use disque::command::{
 use disque::engine::{
     AddJob, AddJobs, AddUnique, Attempt, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global,
     JScan, JScanReply, JobStates, KeyRequest, MoveJobs, NackReply, OnceAdded, Order, QConf, QScan, Query,
-    QueueRequest, ReplayJobs, Replication, Request, ScanBudget, TopicRequest, Wait, With, WorkerRequest,
+    QueueRequest, ReplayJobs, Replication, Request, ScanBudget, ShowPurpose, TopicRequest, Wait, With,
+    WorkerRequest,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
@@ -236,6 +237,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             let mut words = Words::new("WAITJOB");
             words.option("TIMEOUT", Some(wait.timeout.map_or(0, |timeout| timeout.0)));
             words.option("ANY", wait.any.then_some(""));
+            words.option("WITHSUCCESSOR", wait.with_successor.then_some(""));
             wait.ids.iter().for_each(|id| words.bytes(id));
             words
         }
@@ -273,9 +275,17 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
             with_text(words, "PROGRESS", progress.as_deref())
         }
+        Request::Queue(QueueRequest::ShowGlobal(show)) if show.purpose == ShowPurpose::CancelBatch => {
+            with_text(Words::new("CANCEL"), "BATCH", Some(&id_text(show.id)))
+        }
         Request::Queue(QueueRequest::ShowGlobal(show)) => {
-            let mut words = on_queue("SHOW", &id_text(show.id));
+            let mut words = Words::new("SHOW");
+            match &show.key {
+                Some(job) => [b"KEY", &*job.queue, &*job.key].into_iter().for_each(|word| words.bytes(word)),
+                None => words.bytes(&id_text(show.id)),
+            }
             let flags = [
+                ("BRIEF", show.purpose == ShowPurpose::Brief),
                 ("GLOBAL", true),
                 ("FOLLOW", show.follows),
                 ("WORKER", show.worker),
@@ -466,8 +476,12 @@ fn addjobs(add: &AddJobs<'_>) -> Words {
     words.bytes(add.model.queue);
     words.add(add.model.timeout.0);
     addjob_options(&mut words, &add.model);
-    words.add("BODIES");
-    add.bodies.iter().for_each(|body| words.bytes(body.bytes()));
+    words.option("WINDOW", add.keys.as_ref().map(|keys| format!("{}ms", keys.window.0)));
+    words.add(if add.keys.is_some() { "KEYED" } else { "BODIES" });
+    for (at, body) in add.bodies.iter().enumerate() {
+        add.keys.iter().for_each(|keys| words.bytes(&keys.keys[at]));
+        words.bytes(body.bytes());
+    }
     words
 }
 

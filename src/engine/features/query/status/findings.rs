@@ -11,7 +11,7 @@ use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::outcomes::Outcome;
 use crate::types::extras::{DEAD_LETTER, ENDED, ENDED_IN, Pairs};
 use crate::types::job_view::JobStatus;
-use crate::types::{EndReason, Extras, JobId, attempts};
+use crate::types::{EndReason, Extras, JobId, NodeSet, attempts};
 
 /// The latest job of a chain of which anything is known.
 #[derive(Clone, Copy, Debug)]
@@ -32,13 +32,7 @@ pub(super) enum Finding<'a> {
 impl<'a> Finding<'a> {
     /// Follows the chain of `first`, using the best view of each ID. `follows` says whether to continue with redriven
     /// jobs.
-    pub(super) fn of(
-        first: JobId,
-        follows: bool,
-        views: impl Iterator<Item = &'a View> + Clone,
-    ) -> Finding<'a> {
-        let best =
-            |id: JobId| views.clone().filter(|view| view.details.id == id).max_by_key(|view| view.rank());
+    pub(super) fn of(first: JobId, follows: bool, best: impl Fn(JobId) -> Option<&'a View>) -> Finding<'a> {
         let (mut ids, mut finding) = (chain(first, follows), Finding::Nothing);
         while let Some(id) = ids.next() {
             let job = best(id);
@@ -48,7 +42,7 @@ impl<'a> Finding<'a> {
                 Some(job) if !job.is_dead() => return Finding::Job(job),
                 _ => {}
             }
-            if let Some(letter) = ids.next().and_then(best).filter(|letter| !letter.has_ended()) {
+            if let Some(letter) = ids.next().and_then(&best).filter(|letter| !letter.has_ended()) {
                 return Finding::Letter { id, outcome: job, letter };
             }
             finding = job.map_or(finding, Finding::Dead);
@@ -74,6 +68,7 @@ impl<'a> Finding<'a> {
             worker: None,
             with_worker: false,
             silent: 0,
+            members: None,
         };
         Some(match self {
             Finding::Job(View { details, status, worker, .. })
@@ -93,6 +88,18 @@ impl<'a> Finding<'a> {
             Finding::Nothing => return None,
         })
     }
+}
+
+/// Returns those of the `missing` nodes that may have a job which no other node knows. A failed node's jobs are with
+/// the other holders, unless it has added them without replicas.
+pub(super) fn may_know(local: &Local, missing: NodeSet, job: JobId) -> NodeSet {
+    missing.filter(|node| local.nodes.possible_holders().contains(node) || job.is_from(&local.nodes.id(node)))
+}
+
+/// Whether a job that no node has reported in its `round`th round may still exist. An at-most-once job has no replicas,
+/// so it can move from a node that answers late to one that has answered early.
+pub(super) fn may_have_been_missed(job: JobId, round: u8) -> bool {
+    !job.is_at_least_once() && round == 1
 }
 
 /// Returns the details of a dead job that has left no outcome.

@@ -8,21 +8,29 @@
 //! `findings.rs` interprets the views. A view is *conclusive* if it comes from the owner or reports an end.
 //!
 //! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another *round*.
+//!
+//! With BRIEF, and for CANCEL BATCH, an inquiry that finds a job with members goes on to their tally (`tallies.rs`).
 
 mod findings;
+mod tallies;
+mod tally;
 mod views;
 
 use std::collections::BTreeMap;
 
 use crate::bus::Message;
-use crate::engine::api::request::ShowGlobal;
+use crate::engine::api::reply::StatusReport;
+use crate::engine::api::request::{ShowGlobal, ShowPurpose};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
+use crate::engine::replication::Replicator;
 use crate::engine::runtime::WaitsFor;
-use crate::types::extras::HISTORY;
-use crate::types::job_view::JobView;
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
-use findings::Finding;
+use crate::types::extras::{AFTER, HISTORY, MEMBERS};
+use crate::types::job_view::{Detail, JobView};
+use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
+use findings::{Finding, may_have_been_missed, may_know};
+pub(crate) use tallies::answer_shows;
+use tallies::{Poll, Tallies};
 use views::{View, local_views};
 
 /// How long a client waits for other nodes, in all rounds together.
@@ -37,6 +45,7 @@ struct Inquiry {
     request: ShowGlobal,
     /// The start of the chain. It advances along the redrives.
     first: JobId,
+    detail: Detail,
     deadline: UnixMillis,
     round: u8,
     asked: NodeSet,
@@ -50,6 +59,8 @@ enum Step {
     Ask(NodeSet),
     /// Begins another round, with the chain of this job.
     Repeat(JobId),
+    /// Ends with this report. The nodes might have known better.
+    Found(Box<StatusReport>, NodeSet),
     Reply(Reply),
 }
 
@@ -59,12 +70,13 @@ impl Inquiry {
     }
 
     fn next_step(&self, local: &Local) -> Step {
-        let own_views = local_views(local, self.first, self.request.follows);
+        let own_views = local_views(local, self.first, self.request.follows, self.detail);
         // Of equal views the last counts, and this node's is the freshest.
         let views = self.views.iter().chain(&own_views).filter(|view| self.may_see(view));
-        let finding = Finding::of(self.first, self.request.follows, views);
+        let best = |id| views.clone().filter(|view| view.details.id == id).max_by_key(|view| view.rank());
+        let finding = Finding::of(self.first, self.request.follows, best);
         if finding.basis().is_some_and(View::is_conclusive) {
-            return Step::Reply(self.reply(local, finding, NodeSet::EMPTY));
+            return self.conclude(local, finding, NodeSet::EMPTY);
         }
         if let Finding::Dead(job) = finding
             && job.details.id != self.first
@@ -79,8 +91,7 @@ impl Inquiry {
         };
         let (missing, able) = (needed.without(self.answered), local.nodes.current_members());
         let awaited = missing.intersection(able).intersection(local.nodes.query_recipients());
-        // An at-most-once job has no replicas, so it can move from a node that answers late to one that has answered early.
-        let may_have_moved = finding.basis().is_some() || !self.first.is_at_least_once() && self.round == 1;
+        let may_have_moved = finding.basis().is_some() || may_have_been_missed(self.first, self.round);
         let has_time = local.store.now < self.deadline;
         if !awaited.is_empty() && has_time {
             Step::Ask(awaited)
@@ -89,29 +100,27 @@ impl Inquiry {
         } else if missing.is_empty() && may_have_moved && has_time && self.round < MAX_ROUNDS {
             Step::Repeat(self.first)
         } else {
-            Step::Reply(self.reply(local, finding, missing))
+            self.conclude(local, finding, missing)
         }
     }
 
-    /// Builds the reply. The nodes in `missing` might have known better.
-    fn reply(&self, local: &Local, finding: Finding<'_>, missing: NodeSet) -> Reply {
+    /// Builds the report. The nodes in `missing` might have known better.
+    fn conclude(&self, local: &Local, finding: Finding<'_>, missing: NodeSet) -> Step {
         let Some(mut report) = finding.report(local) else {
-            // A failed node's jobs are with the other holders, unless it has added them without replicas.
-            let may_know = |node| {
-                local.nodes.possible_holders().contains(node) || self.first.is_from(&local.nodes.id(node))
-            };
-            return if missing.iter().any(may_know) {
-                Reply::Refused(Refusal::JobUnanswered)
-            } else {
-                Reply::NoSuchJob
-            };
+            return Step::Reply(match self.request.purpose {
+                _ if !may_know(local, missing, self.first).is_empty() => {
+                    Reply::Refused(Refusal::JobUnanswered)
+                }
+                ShowPurpose::CancelBatch => Reply::Int(0),
+                ShowPurpose::Whole | ShowPurpose::Brief => Reply::NoSuchJob,
+            });
         };
         (report.silent, report.with_worker) = (missing.len(), self.request.worker);
         for job in std::iter::once(&mut report.job).chain(&mut report.letter) {
             let history = job.extras.get(HISTORY).unwrap_or_default().to_vec();
             if self.request.history { job.extras.set(HISTORY, &history) } else { job.extras.remove(HISTORY) }
         }
-        Reply::Status(Box::new(report))
+        Step::Found(Box::new(report), missing)
     }
 }
 
@@ -122,14 +131,16 @@ pub(crate) struct StatusQueries {
     /// inquiries. All have the same timeout, so the first entry has the earliest deadline.
     open: BTreeMap<u64, Inquiry>,
     begun: u64,
+    pub(crate) tallies: Tallies,
 }
 
 impl StatusQueries {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.open.first_key_value().map(|(_, inquiry)| inquiry.deadline)
+        let oldest = self.open.first_key_value().map(|(_, inquiry)| inquiry.deadline);
+        oldest.into_iter().chain(self.tallies.next_deadline()).min()
     }
 
-    /// Handles `SHOW … GLOBAL`.
+    /// Handles `SHOW … GLOBAL` and `CANCEL BATCH`.
     pub(crate) fn show_global(
         &mut self,
         local: &mut Local,
@@ -138,11 +149,25 @@ impl StatusQueries {
         out: &mut Effects,
     ) {
         let Some(first) = request.id else { return out.reply(client, Reply::NoSuchJob) };
+        let detail = match request.purpose {
+            ShowPurpose::Whole => Detail::Whole,
+            _ if self.tallies.has(&first) => Detail::Brief,
+            _ => Detail::WithMembers,
+        };
         let (deadline, [asked, answered]) = (local.store.now + TIMEOUT, [NodeSet::EMPTY; 2]);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.begun += 1;
-        let inquiry =
-            Inquiry { client, request, first, deadline, round: 1, asked, answered, views: Vec::new() };
+        let inquiry = Inquiry {
+            client,
+            request,
+            first,
+            detail,
+            deadline,
+            round: 1,
+            asked,
+            answered,
+            views: Vec::new(),
+        };
         self.advance(local, self.begun << 8, inquiry, out);
     }
 
@@ -151,8 +176,8 @@ impl StatusQueries {
         loop {
             match inquiry.next_step(local) {
                 Step::Ask(nodes) => {
-                    let message =
-                        Message::AskShow { request_id, job: inquiry.first, follows: inquiry.request.follows };
+                    let (job, follows, detail) = (inquiry.first, inquiry.request.follows, inquiry.detail);
+                    let message = Message::AskShow { request_id, job, follows, detail };
                     local.nodes.send_if_supported(nodes.without(inquiry.asked), &message, out);
                     inquiry.asked = inquiry.asked.union(nodes);
                     local.store.agenda.work_by(inquiry.deadline);
@@ -167,11 +192,45 @@ impl StatusQueries {
                     // Count the round in the low byte, so that late answers to the previous one are ignored.
                     request_id = request_id & !0xff | (request_id + 1) & 0xff;
                 }
-                Step::Reply(reply) => {
-                    local.store.jobs.request_bodies_for_reply(&reply, out);
-                    return local.rt.blocked.answer(inquiry.client, reply, out);
-                }
+                Step::Found(report, missing) => return self.finish(local, inquiry, *report, missing, out),
+                Step::Reply(reply) => return local.rt.blocked.answer(inquiry.client, reply, out),
             }
+        }
+    }
+
+    /// Replies with a report, or passes it on to the tally of the job's members.
+    fn finish(
+        &mut self,
+        local: &mut Local,
+        Inquiry { client, request, detail, .. }: Inquiry,
+        mut report: StatusReport,
+        missing: NodeSet,
+        out: &mut Effects,
+    ) {
+        if request.purpose == ShowPurpose::Whole {
+            let reply = Reply::Status(Box::new(report));
+            local.store.jobs.request_bodies_for_reply(&reply, out);
+            return local.rt.blocked.answer(client, reply, out);
+        }
+        let job = request.id.expect("an inquiry begins with an ID");
+        let extras = &report.letter.as_ref().unwrap_or(&report.job).extras;
+        let has_members = after::list(extras).is_some();
+        if has_members && !self.tallies.has(&job) {
+            // The tally was dropped during the inquiry.
+            if detail == Detail::Brief && local.rt.blocked.remove(client).is_some() {
+                return self.show_global(local, client, request, out);
+            }
+            self.tallies.create(&mut local.store, job, after::members(extras, 0).collect());
+        }
+        // A node of 0.12.0 has sent the whole job.
+        for job in std::iter::once(&mut report.job).chain(&mut report.letter) {
+            job.body = None;
+            [AFTER, MEMBERS].into_iter().for_each(|tag| job.extras.remove(tag));
+        }
+        if has_members || request.purpose == ShowPurpose::CancelBatch {
+            self.tallies.poll(&mut local.store, job, Poll::new(client, request, report), missing);
+        } else {
+            local.rt.blocked.answer(client, Reply::Status(Box::new(report)), out);
         }
     }
 
@@ -184,26 +243,35 @@ impl StatusQueries {
         views: Vec<JobView<'_>>,
         out: &mut Effects,
     ) {
-        let Some(mut inquiry) = self.open.remove(&request_id) else { return };
+        let views = views.into_iter().map(|view| View::from_wire(&local.store, local.nodes.id(sender), view));
+        let views: Vec<View> = views.collect();
+        let Some(mut inquiry) = self.open.remove(&request_id) else {
+            return self.tallies.on_answer(&mut local.store, sender, request_id, views);
+        };
         inquiry.answered.insert(sender);
-        inquiry.views.extend(
-            views.into_iter().map(|view| View::from_wire(&local.store, local.nodes.id(sender), view)),
-        );
+        inquiry.views.extend(views);
         self.advance(local, request_id, inquiry, out);
     }
 
-    /// Replies to the inquiries whose time is over, with what they have found.
-    pub(crate) fn time_out_inquiries(&mut self, local: &mut Local, out: &mut Effects) {
+    /// Replies to the inquiries whose time is over, with what they have found, and continues the tallies.
+    pub(crate) fn continue_inquiries(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        out: &mut Effects,
+    ) {
         while let Some(oldest) =
             self.open.first_entry().filter(|oldest| oldest.get().deadline <= local.store.now)
         {
             let (request_id, inquiry) = oldest.remove_entry();
             self.advance(local, request_id, inquiry, out);
         }
+        self.tallies.continue_tallies(local, replicator, out);
     }
 
     /// Forgets a former member, whose index another node may get.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
+        self.tallies.forget_node(node);
         for inquiry in self.open.values_mut() {
             inquiry.asked.remove(node);
             inquiry.answered.remove(node);
@@ -216,10 +284,10 @@ pub(crate) fn answer_show(
     local: &mut Local,
     sender: NodeIndex,
     request_id: u64,
-    (job, follows): (JobId, bool),
+    (job, follows, detail): (JobId, bool, Detail),
     out: &mut Effects,
 ) {
-    let views =
-        local_views(local, job, follows).into_iter().map(|view| view.into_wire(&local.store, out)).collect();
+    let views = local_views(local, job, follows, detail).into_iter();
+    let views = views.map(|view| view.into_wire(&local.store, detail, out)).collect();
     local.nodes.send_if_supported(NodeSet::only(sender), &Message::Shown { request_id, views }, out);
 }

@@ -7,14 +7,19 @@ use crate::engine::api::reply::JobDetails;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::{Effects, Reply};
 use crate::engine::local::Local;
+use crate::engine::store::outcomes::Outcome;
 use crate::engine::store::{Job, Phase, Store};
-use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, REDRIVEN, RETAINED, SPILLED};
-use crate::types::job_view::{JobStatus, JobView, WorkerFacts};
+use crate::types::extras::{
+    AFTER, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, MEMBERS, REDRIVEN, RETAINED, SPILLED, SUCCESSOR, Tag,
+};
+use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
 use crate::types::ownership::Stage;
-use crate::types::{Body, EndReason, JobId, NodeId};
+use crate::types::{Body, EndReason, Extras, JobId, NodeId, after, callback};
 
 /// The longest body that a node sends with its view. Many clients that poll for large jobs would otherwise fill the links.
 const MAX_SENT_BODY: usize = 16 << 10;
+/// The most members of a callback that are counted. Their IDs must fit into the extras of a view.
+const MAX_COUNTED_MEMBERS: usize = 100_000;
 
 /// What one node knows about a job or its outcome.
 #[derive(Clone, Debug)]
@@ -51,7 +56,8 @@ impl View {
     /// Returns a key by which the better of two views of a job is the greater. An end beats an unfinished state. Any
     /// other end beats `dead`, because a worker can still complete a dead-lettered job. Then the later term wins.
     pub(super) fn rank(&self) -> impl Ord {
-        (self.has_ended(), !self.is_dead(), self.term, self.is_conclusive(), self.queue().is_some())
+        let ending = (self.has_ended(), !self.is_dead(), self.details.extras.get(SUCCESSOR).is_some());
+        (ending, self.term, self.is_conclusive(), self.queue().is_some())
     }
 
     pub(super) fn queue(&self) -> Option<&[u8]> {
@@ -59,10 +65,12 @@ impl View {
     }
 
     /// Converts a view of this node. If its body is on disk, the message waits until that has been read.
-    pub(super) fn into_wire(self, store: &Store, out: &mut Effects) -> JobView<'static> {
+    pub(super) fn into_wire(self, store: &Store, detail: Detail, out: &mut Effects) -> JobView<'static> {
         let View { mut details, status, owner, term, worker, .. } = self;
-        let (next_requeue, lacks_body) =
-            (details.next_requeue, job_with_long_body(store, &details.id).is_some());
+        let (next_requeue, lacks_body) = (
+            details.next_requeue,
+            detail != Detail::Whole || job_with_long_body(store, &details.id).is_some(),
+        );
         if lacks_body {
             details.body = Some(Body::copied(b""));
         }
@@ -99,11 +107,11 @@ pub(super) fn chain(first: JobId, follows: bool) -> impl Iterator<Item = JobId> 
     std::iter::once(first).chain(first.later_ids().take(if follows { usize::MAX } else { 1 }))
 }
 
-/// Returns this node's views of a chain, up to the first that is unfinished.
-pub(super) fn local_views(local: &Local, first: JobId, follows: bool) -> Vec<View> {
+/// Returns this node's views of a chain, up to the first that is unfinished. Only a dead job has a chain.
+pub(super) fn local_views(local: &Local, first: JobId, follows: bool, detail: Detail) -> Vec<View> {
     let mut views = Vec::new();
-    for view in chain(first, follows).filter_map(|id| local_view(local, id)) {
-        let is_last = !view.has_ended();
+    for view in chain(first, follows).filter_map(|id| local_view(local, id, detail)) {
+        let is_last = !view.has_ended() || view.details.id == first && !view.is_dead();
         views.push(view);
         if is_last {
             break;
@@ -112,8 +120,8 @@ pub(super) fn local_views(local: &Local, first: JobId, follows: bool) -> Vec<Vie
     views
 }
 
-fn local_view(local: &Local, id: JobId) -> Option<View> {
-    let Reply::Job(mut details) = show_with_history(local, Some(id)) else { return None };
+fn local_view(local: &Local, id: JobId, detail: Detail) -> Option<View> {
+    let mut details = details_of(local, id, detail)?;
     let (store, node) = (&local.store, local.nodes.me());
     if details.extras.get(ENDED).is_none() {
         // A record without a queue only passes on an ACKJOB or a CANCEL, of a job that may not exist.
@@ -121,7 +129,7 @@ fn local_view(local: &Local, id: JobId) -> Option<View> {
         let job = &store.jobs[index];
         let Some(outcome) = store.jobs.implied_outcome(index) else {
             let (status, owner) = (status_of(store, job), owner_of(local, job));
-            return Some(View { node, details: *details, status, owner, term: job.term(), worker: None });
+            return Some(View { node, details, status, owner, term: job.term(), worker: None });
         };
         details.extras.set(ENDED, outcome.get(ENDED)?);
         details.body = None;
@@ -129,7 +137,38 @@ fn local_view(local: &Local, id: JobId) -> Option<View> {
     details.extras.remove(RETAINED);
     details.extras.remove(SPILLED);
     let status = JobStatus::after_end(details.extras.get(ENDED)?);
-    Some(View { node, details: *details, status, owner: None, term: 0, worker: None })
+    Some(View { node, details, status, owner: None, term: 0, worker: None })
+}
+
+/// Returns the details of a job or its outcome. Copies no extra that is not wanted, since a list of members is long.
+fn details_of(local: &Local, id: JobId, detail: Detail) -> Option<JobDetails> {
+    const OF_FATE: [Tag; 6] = [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER, REDRIVEN, SUCCESSOR];
+    let is_wanted = |(tag, _): &(Tag, &[u8])| match detail {
+        Detail::Fate => OF_FATE.contains(tag),
+        _ => ![AFTER, MEMBERS, RETAINED].contains(tag),
+    };
+    let wanted = |extras: &Extras<'_>| Extras::of(&Vec::from_iter(extras.iter().filter(is_wanted)));
+    if detail == Detail::Whole {
+        let Reply::Job(details) = show_with_history(local, Some(id)) else { return None };
+        return Some(*details);
+    }
+    if let Some(Outcome { until, extras }) = local.store.outcomes.get(&id) {
+        return Some(local.outcome_details(id, &Outcome { until: *until, extras: wanted(extras) }));
+    }
+    let job = local.store.jobs.by_id(&id)?;
+    let (all, body) = (local.store.jobs.extras(job), job.body().bytes().unwrap_or_default());
+    let mut extras = wanted(all);
+    // A task's callback that was added without AFTER has its members only in its body.
+    let listed = || callback::members_of(body).map(|(_, id)| id);
+    match (detail, after::list(all)) {
+        (Detail::Brief, list) if list.is_some() || listed().next().is_some() => extras.set(MEMBERS, b""),
+        (Detail::WithMembers, Some(list)) => extras.set(MEMBERS, list),
+        (Detail::WithMembers, None) if listed().nth(MAX_COUNTED_MEMBERS).is_none() => {
+            after::set_members(&mut extras, &Vec::from_iter(listed()))
+        }
+        _ => {}
+    }
+    Some(local.job_details_with(job, extras))
 }
 
 /// Returns the status of an unfinished job. That of a replica may be out of date.
