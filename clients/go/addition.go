@@ -122,24 +122,44 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 		return list(reply)[:1], nil
 	case err == nil:
 		return []any{reply}, nil
-	case losses > 0 && !errors.Is(err, ErrReplyLost):
-		// The later failure is only quoted, so that the error is not ErrUnreachable too.
-		return nil, errors.Join(fmt.Errorf("%w, and the resend has failed: %v", ErrReplyLost, err), ctx.Err())
 	}
-	return nil, err
+	return nil, afterLosses(ctx, losses, err)
 }
 
 func (a *addition) sendMany(ctx context.Context) ([]any, error) {
-	words := append(a.appendWords(nil), "BODIES")
-	for _, data := range a.data {
+	words, hasKeys := a.appendWords(nil), a.keys != nil
+	if hasKeys {
+		words = append(words, "KEYED")
+	} else {
+		words = append(words, "BODIES")
+	}
+	for at, data := range a.data {
+		if hasKeys {
+			words = append(words, a.keys[at])
+		}
 		words = append(words, encodeBody(data, typedMark))
 	}
 	var reply any
+	var losses int
 	err := a.client.retry(ctx, func() (err error) {
 		reply, err = a.client.sendUnrepeatable(ctx, "ADDJOBS", slices.Concat([]any{a.queue, replicationTimeout(ctx)}, words)...)
+		if errors.Is(err, ErrReplyLost) {
+			losses++
+		}
 		return err
-	}, func(err error) bool { return isWorthResending(ctx, err) && !errors.Is(err, ErrReplyLost) })
-	return list(reply), err
+	}, func(err error) bool {
+		return isWorthResending(ctx, err) && (losses == 0 || hasKeys && losses < maxSendings)
+	})
+	return list(reply), afterLosses(ctx, losses, err)
+}
+
+// afterLosses returns the error of a call in which so many replies were lost.
+func afterLosses(ctx context.Context, losses int, err error) error {
+	if err == nil || losses == 0 || errors.Is(err, ErrReplyLost) {
+		return err
+	}
+	// The later failure is only quoted, so that the error is not ErrUnreachable too.
+	return errors.Join(fmt.Errorf("%w, and the resend has failed: %v", ErrReplyLost, err), ctx.Err())
 }
 
 // isWorthResending reports whether another node, or a later try, may accept the job. Shortly before the deadline, a

@@ -86,8 +86,11 @@ func (c *Capture) record(ctx context.Context, add *addition) (ids []string, err 
 	}
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	for _, data := range add.data {
+	for at, data := range add.data {
 		job := &capturedJob{id: madeUpID(), data: data, task: add.task, queue: add.queue, settings: add.settings}
+		if add.keys != nil {
+			job.settings.key = add.keys[at]
+		}
 		c.jobs, ids = append(c.jobs, job), append(ids, job.id)
 	}
 	return ids, nil

@@ -78,7 +78,8 @@ func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	return latest.status, nil
 }
 
-// Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or failed.
+// Cancel ends the job, and reports whether it is now cancelled. It is too late for a job that has succeeded or
+// failed, or was replaced.
 // The context of a running job ends with [ErrCancelled].
 func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err error) {
 	if capture := h.client.capture; capture != nil {

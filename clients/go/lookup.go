@@ -17,7 +17,14 @@ func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
 	var reply any
 	err := c.retry(ctx, func() (err error) {
 		route := route{blocks: showTimeout}
-		reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY")
+		// A server of 0.12.0 lacks BRIEF. The first command on a connection is sent before its version is known.
+		isOld := c.dialer.versions.needsTTL
+		if !isOld() {
+			reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY", "BRIEF")
+		}
+		if reply == nil && isOld() && (err == nil || hasCode(err, "ERR")) {
+			reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY")
+		}
 		return err
 	}, func(err error) bool { return isTemporary(err) && !hasCode(err, "PARTIAL") })
 	switch {
@@ -40,6 +47,9 @@ func findingOf(job fields, first string) finding {
 		found.id = first
 	}
 	found.reason, found.queue = job.text("ended"), job.text("queue")
+	if job.has("replaced-by") {
+		found.reason = "replaced"
+	}
 	for _, shown := range []fields{job, fieldsOf(job["letter"])} {
 		found.queue = cmp.Or(fieldsOf(shown["dead-letter"]).text("from"), found.queue)
 	}

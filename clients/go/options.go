@@ -80,6 +80,8 @@ type settings struct {
 	partition             string
 	replaces, isSynced    bool
 	isPartitioned         bool
+	// keys has a key for each job of a batch.
+	keys []string
 	// attributes has names and values in turn.
 	attributes []string
 
@@ -223,6 +225,13 @@ func Priority(priority int) Option {
 // Key makes a job unique: while an unfinished job of the task has this key, an enqueue returns that job.
 func Key(key string) Option {
 	return Option{"Key", forJobs, require(key != "", "it is empty"), func(s *settings) { s.key = key }}
+}
+
+// Keys gives each job of [Task.EnqueueMany] a [Key]. The call then adds only the jobs that are missing, so it is safe
+// to repeat within the [Window], which is three hours by default.
+func Keys(keys ...string) Option {
+	err := require(!slices.Contains(keys, ""), "one is empty")
+	return Option{"Keys", forJob, err, func(s *settings) { s.keys = append([]string{}, keys...) }}
 }
 
 // Window reserves a job's [Key] for this time, even if the job ends earlier.

@@ -39,6 +39,9 @@ func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data D
 	if err != nil {
 		return nil, err
 	}
+	if add.keys != nil {
+		return nil, errors.New("disque: Keys is an option of EnqueueMany; use Key")
+	}
 	handles, err := t.enqueue(ctx, add)
 	if err != nil {
 		return nil, err
@@ -46,14 +49,17 @@ func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data D
 	return handles[0], nil
 }
 
-// EnqueueMany adds a job for each element, all of up to 10,000 or none. It takes no [Key], and does not resend.
+// EnqueueMany adds a job for each element, all of up to 10,000 or none. It takes no [Key].
+// Only with [Keys] does it resend, and an error may then leave a part of the jobs.
 func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, data []Data, options ...Option) ([]*Handle[Result], error) {
 	add, err := t.prepare(client, data, options)
 	switch {
 	case err != nil:
 		return nil, err
 	case add.key != "":
-		return nil, errors.New("disque: EnqueueMany takes no Key, because a key names one job")
+		return nil, errors.New("disque: EnqueueMany takes no Key, because a key names one job; use Keys")
+	case add.keys != nil && len(add.keys) != len(data):
+		return nil, fmt.Errorf("disque: EnqueueMany needs one key for each job, not %d for %d", len(add.keys), len(data))
 	case len(data) > maxBodies:
 		return nil, fmt.Errorf("disque: EnqueueMany takes at most %d jobs, not %d", maxBodies, len(data))
 	case len(data) == 0:
@@ -86,7 +92,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if add.queue, err = queueOfPartition(add.task, chosen); err != nil {
 		return nil, err
 	}
-	if chosen.key == "" && (chosen.window > 0 || chosen.replaces) {
+	if chosen.key == "" && (chosen.window > 0 && chosen.keys == nil || chosen.replaces) {
 		return nil, errors.New("disque: Window and Replace need a Key")
 	}
 	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, earlierAttempts) ||

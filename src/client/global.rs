@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, Error, Fields, JobId, Resend, words};
+use super::{Client, Error, Fields, JobId, Reply, Resend, words};
 
 /// How long the server waits for other nodes.
 pub(super) const SERVER_WAIT: Duration = Duration::from_secs(1);
@@ -10,6 +10,7 @@ pub(super) const SERVER_WAIT: Duration = Duration::from_secs(1);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Follow {
     Nothing,
+    /// This leaves out the body, and counts the members.
     Redrives,
 }
 
@@ -21,12 +22,38 @@ pub(super) enum Answer {
 impl Client {
     pub(super) fn show_global(&mut self, id: &JobId, follow: Follow) -> Result<Answer, Error> {
         let mut command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
-        command.extend((follow == Follow::Redrives).then(|| b"FOLLOW".to_vec()));
-        match Fields::from_reply(&self.run(&command, Resend::Safe, SERVER_WAIT)?) {
+        let reply = match follow {
+            Follow::Nothing => self.run(&command, Resend::Safe, SERVER_WAIT)?,
+            Follow::Redrives => {
+                command.push(b"FOLLOW".to_vec());
+                self.run_with_option(&command, (command.len(), "BRIEF"), SERVER_WAIT)?
+            }
+        };
+        match Fields::from_reply(&reply) {
             Some(shown) => Ok(Answer::Job(shown)),
             // GLOBAL hides a job that this user may not read. A plain SHOW fails with the reason.
             None => self.run(&command[..2], Resend::Safe, Duration::ZERO).map(|_| Answer::Unknown),
         }
+    }
+
+    /// Runs a command that is safe to repeat. Inserts an option at the position `at`, unless a server of 0.12.0 is
+    /// known, which lacks it.
+    pub(super) fn run_with_option(
+        &mut self,
+        command: &[Vec<u8>],
+        (at, option): (usize, &str),
+        wait: Duration,
+    ) -> Result<Reply, Error> {
+        if !self.config.topology.needs_ttl() {
+            let mut newer = command.to_vec();
+            newer.insert(at, option.into());
+            match self.run(&newer, Resend::Safe, wait) {
+                // The command has opened the first connection to that server.
+                Err(Error::Refused { .. }) if self.config.topology.needs_ttl() => {}
+                outcome => return outcome,
+            }
+        }
+        self.run(command, Resend::Safe, wait)
     }
 }
 

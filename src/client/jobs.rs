@@ -136,16 +136,45 @@ impl Client {
         bodies: &[Body],
         options: &AddOptions,
     ) -> Result<Vec<JobId>, Error> {
+        let bodies = bodies.iter().map(|body| body.as_ref().to_vec());
+        self.add_batch(queue.as_ref(), ("BODIES", bodies.collect()), options, Resend::Unsafe)
+    }
+
+    /// Like [`Client::add_many`], for pairs of a key and a body. It adds only the jobs that are missing, so it is safe
+    /// to repeat within the [window](AddOptions::window), which is three hours by default. It is not atomic.
+    pub fn add_many_with_keys<Key: AsRef<[u8]>, Body: AsRef<[u8]>>(
+        &mut self,
+        queue: impl AsRef<[u8]>,
+        jobs: &[(Key, Body)],
+        options: &AddOptions,
+    ) -> Result<Vec<JobId>, Error> {
+        let pairs = jobs.iter().flat_map(|(key, body)| [key.as_ref().to_vec(), body.as_ref().to_vec()]);
+        let has_window = !options.words.windows(2).any(|pair| pair[0] == b"WINDOW" && pair[1] == b"0");
+        self.add_batch(
+            queue.as_ref(),
+            ("KEYED", pairs.collect()),
+            options,
+            if has_window { Resend::Safe } else { Resend::Unsafe },
+        )
+    }
+
+    fn add_batch(
+        &mut self,
+        queue: &[u8],
+        (token, jobs): (&str, Vec<Vec<u8>>),
+        options: &AddOptions,
+        resend: Resend,
+    ) -> Result<Vec<JobId>, Error> {
         rerun::refuse(options)?;
-        if bodies.is_empty() {
+        if jobs.is_empty() {
             return Ok(Vec::new());
         }
-        let mut words = vec![b"ADDJOBS".to_vec(), queue.as_ref().to_vec()];
+        let mut words = vec![b"ADDJOBS".to_vec(), queue.to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
         words.extend(options.words.iter().cloned());
-        words.push(b"BODIES".to_vec());
-        words.extend(bodies.iter().map(|body| body.as_ref().to_vec()));
-        let reply = self.run(&words, Resend::Unsafe, options.timeout)?;
+        words.push(token.into());
+        words.extend(jobs);
+        let reply = self.run(&words, resend, options.timeout)?;
         let ids = reply.elements().and_then(|ids| ids.iter().map(job_id).collect());
         ids.ok_or_else(|| unexpected(&words, &reply))
     }
@@ -274,12 +303,26 @@ impl Client {
     /// WAITJOB: waits until all these jobs have ended or the timeout expires, and returns their outcomes in the
     /// same order. Their completion records must outlive the call: see [`AddOptions::keep`].
     pub fn wait(&mut self, ids: &[JobId], timeout: Duration) -> Result<Vec<End>, Error> {
-        let millis = options::millis(timeout).max(1);
-        let mut words = vec![b"WAITJOB".to_vec(), b"TIMEOUT".to_vec(), millis.to_string().into_bytes()];
-        words.extend(ids.iter().map(|id| id.text().to_vec()));
+        let words = wait_command(ids, timeout);
         let reply = self.run(&words, Resend::Safe, timeout)?;
         let ends = reply.elements().and_then(|rows| rows.iter().map(end).collect());
         ends.ok_or_else(|| unexpected(&words, &reply))
+    }
+
+    /// Like [`Client::wait`], with the successor of each job that has one.
+    #[cfg(feature = "tasks")]
+    pub(super) fn wait_for_successors(
+        &mut self,
+        ids: &[JobId],
+        timeout: Duration,
+    ) -> Result<Vec<(End, Option<JobId>)>, Error> {
+        let words = wait_command(ids, timeout);
+        let reply = self.run_with_option(&words, (1, "WITHSUCCESSOR"), timeout)?;
+        let row = |row: &Reply| Some((end(row)?, row.elements()?.get(4).and_then(job_id)));
+        reply
+            .elements()
+            .and_then(|rows| rows.iter().map(row).collect())
+            .ok_or_else(|| unexpected(&words, &reply))
     }
 
     /// Adds a job and waits for its result, like a remote procedure call.
@@ -309,6 +352,16 @@ impl Client {
     /// CANCEL: ends jobs on all nodes. Their workers learn of it at the next renewal.
     pub fn cancel(&mut self, ids: &[JobId]) -> Result<u64, Error> {
         self.on_jobs("CANCEL", ids, Resend::Safe)
+    }
+
+    /// CANCEL BATCH: cancels a job with [`AddOptions::after`] and its open members, and returns how many jobs those were.
+    pub fn cancel_batch(&mut self, id: JobId) -> Result<u64, Error> {
+        const SERVER_TIMEOUT: Duration = Duration::from_secs(11);
+        let words = [b"CANCEL".to_vec(), b"BATCH".to_vec(), id.text().to_vec()];
+        match self.run(&words, Resend::Safe, SERVER_TIMEOUT)? {
+            Reply::Integer(count) => Ok(count.unsigned_abs()),
+            reply => Err(unexpected(&words, &reply)),
+        }
     }
 
     /// FASTACK: acknowledges jobs with fewer messages than [`Client::ack`]. During failures they may be delivered
@@ -436,9 +489,16 @@ pub(super) fn job_id(reply: &Reply) -> Option<JobId> {
     JobId::parse(reply.bytes()?).ok()
 }
 
+fn wait_command(ids: &[JobId], timeout: Duration) -> Vec<Vec<u8>> {
+    let millis = options::millis(timeout).max(1);
+    let mut words = vec![b"WAITJOB".to_vec(), b"TIMEOUT".to_vec(), millis.to_string().into_bytes()];
+    words.extend(ids.iter().map(|id| id.text().to_vec()));
+    words
+}
+
 /// Parses one row of a reply to WAITJOB.
 pub(super) fn end(reply: &Reply) -> Option<End> {
-    let [_, state, reason, result] = reply.elements()? else { return None };
+    let [_, state, reason, result, ..] = reply.elements()? else { return None };
     match state.bytes()? {
         b"open" => Some(End::Open),
         b"done" => {

@@ -8,9 +8,10 @@
 const { randomBytes } = require('node:crypto');
 
 const { Refused, ReplyLost } = require('./errors.js');
+const { refuseWrongType } = require('./option-types.js');
 const { wasAdmitted } = require('./replies.js');
 const { atMost } = require('./timing.js');
-const { duration } = require('./words.js');
+const { duration, textOrBytes } = require('./words.js');
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -123,4 +124,22 @@ async function send(cluster, adding, sendings) {
   }
 }
 
-module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob };
+/**
+ * Returns the keys of a batch as a list, if it has any.
+ *
+ * @param {unknown[]} jobs
+ * @param {Iterable<unknown> | null | undefined} keys
+ */
+function keysFor(jobs, keys) {
+  if (keys == null) return undefined;
+  if (textOrBytes(keys) !== undefined || !(Symbol.iterator in Object(keys))) throw new TypeError('keys must be a list of keys');
+  const list = [...keys];
+  if (list.length !== jobs.length) throw new TypeError(`there must be one key for each job, not ${list.length} for ${jobs.length}`);
+  return list.map((key) => {
+    if (key == null) throw new TypeError('each of the keys must be text');
+    refuseWrongType('keys', key, 'name');
+    return textOrBytes(key) ?? String(key);
+  });
+}
+
+module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob, keysFor };

@@ -4,7 +4,7 @@
 
 const { StringDecoder } = require('node:string_decoder');
 
-const { addJob } = require('./adding.js');
+const { addJob, keysFor } = require('./adding.js');
 const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
@@ -21,8 +21,10 @@ const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
+const { withOption } = require('./releases.js');
 const { end, fields, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
+const { SharedWaits } = require('./shared-waits.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
@@ -141,11 +143,13 @@ class Job {
 class Disque {
   #cluster;
   #policies;
+  #sharedWaits;
   #after = new AfterSupport();
 
   constructor(nodes, options) {
     this.#cluster = new Cluster(nodes ?? 'localhost:7711', checkedForConnection(options, CLIENT_OPTIONS));
     this.#policies = new PolicyCache(this.#cluster);
+    this.#sharedWaits = new SharedWaits(this.#cluster);
   }
 
   get [POLICIES]() {
@@ -189,15 +193,19 @@ class Disque {
 
   async addMany(queue, bodies, options) {
     CAPTURE.current?.refusePlainJob(queue);
-    options = checked(options, ADD_OPTIONS);
+    options = checked(options, [...ADD_OPTIONS, 'keys']);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
+    const keys = keysFor(encoded, options.keys);
     if (encoded.length === 0) return [];
+    const jobs = keys ? ['KEYED', ...keys.flatMap((key, at) => [key, encoded[at]])] : ['BODIES', ...encoded];
+    // Without a window, a job may have ended and freed its key before a resend arrives.
+    const repeatable = keys !== undefined && options.window !== 0;
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
     const sender = (options) => async (after, attributes) => {
-      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...after, ...attributeOptions({ attributes }), 'BODIES', ...encoded];
-      return (await this.#send(words, { lane: 'pipeline', patience: timeout, deadline })).map(String);
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...after, ...attributeOptions({ attributes }), ...jobs];
+      return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;
     return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#after.add({ queue, count, options, attributes }, sender(options))));
@@ -305,9 +313,14 @@ class Disque {
     const until = performance.now() + timeout;
     const ends = new Map();
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
-      const build = (wait) => ['WAITJOB', 'TIMEOUT', wait, ...open];
-      const { reply } = await this.#cluster.block(build, Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
-      for (const [at, id] of open.entries()) ends.set(id, { ...end(reply[at]), id });
+      const ask = (words) => this.#cluster.block((wait) => ['WAITJOB', 'TIMEOUT', wait, ...words, ...open], Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
+      // A job is asked for again if it got no connection of its own.
+      const row = ends.size === 1 && !call?.successors && (await this.#sharedWaits.wait(open[0], until, signal));
+      const rows = row ? [row] : (await (call?.successors ? withOption(this.#cluster, 'WITHSUCCESSOR', ask) : ask([]))).reply;
+      for (const [at, id] of open.entries()) {
+        ends.set(id, { ...end(rows[at]), id });
+        if (rows[at][4]) call.successors.set(id, String(rows[at][4]));
+      }
       if (!(performance.now() < until)) break;
     }
     return names.map((id) => ends.get(id));

@@ -267,8 +267,8 @@ export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
   /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
   add(queue: string, body: Body, options?: AddOptions & AfterOption): Promise<string>;
-  /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. */
-  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'window' | 'replace'> & AfterOption): Promise<string[]>;
+  /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. With `keys`, one for each body, it adds only those that are missing. */
+  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'replace'> & AfterOption & { keys?: Iterable<string> }): Promise<string[]>;
   /**
    * Adds a job that is delivered only if `transaction` resolves, and cancels it if that rejects. If the process dies in between, a status
    * check appears in `QUEUE.check` after `prepared` (30 seconds by default), so the transaction must be shorter than that.

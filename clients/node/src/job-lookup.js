@@ -5,6 +5,7 @@
 
 const { Refused, ReplyLost, Unsupported } = require('./errors.js');
 const { isSameId } = require('./ids.js');
+const { withOption } = require('./releases.js');
 const { fields, hasEnded } = require('./replies.js');
 
 /**
@@ -59,8 +60,8 @@ const showIfPermitted = (cluster, id, deadline) =>
   );
 
 /**
- * Resolves to the latest job that redrives have made of a job, or to that job itself. Without `needsState`, one that this user
- * may not read counts as unknown.
+ * Resolves to the latest job that redrives have made of a job, or to that job itself, without its body. Without
+ * `needsState`, one that this user may not read counts as unknown.
  *
  * @param {Cluster} cluster
  * @param {string} id
@@ -69,7 +70,7 @@ const showIfPermitted = (cluster, id, deadline) =>
  * @returns {Promise<Shown | null>}
  */
 async function latest(cluster, id, deadline, { needsState = false } = {}) {
-  const job = await ask(cluster, id, ['FOLLOW'], deadline).catch((error) =>
+  const job = await withOption(cluster, 'BRIEF', (brief) => ask(cluster, id, ['FOLLOW', ...brief], deadline)).catch((error) =>
     !needsState && isDenied(error) ? null : Promise.reject(error),
   );
   return job && { ...job, id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) };
@@ -96,7 +97,7 @@ function refuseOtherTask(job, task) {
  * @param {Deadline} deadline
  */
 async function checkTask(cluster, id, task, deadline) {
-  const job = await send(cluster, id, ['FOLLOW'], deadline).catch((error) =>
+  const job = await withOption(cluster, 'BRIEF', (brief) => send(cluster, id, ['FOLLOW', ...brief], deadline)).catch((error) =>
     [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
   );
   refuseOtherTask(job && { ...job, letter: fields(job.letter ?? null) }, task);

@@ -33,7 +33,7 @@ const NAMES = [
     `timeout enqueueTimeout delay retry lease ttl window keep prepared every replicate maxDeliveries maxAttempts maxLength
     priority count token poolSize maxBlocking connectTimeout replyTimeout rounds refresh grace renewInterval deployWindow`,
   ],
-  ['boolean', 'asynchronous sync replace rerun barrier onlyIfSucceeded dead json overlap eager discard'],
+  ['boolean', 'asynchronous sync replace rerun barrier onlyIfSucceeded dead json overlap eager discard batch'],
   ['text', 'cron tz missed direction'],
   ['name', 'key group'],
   ['record', 'attributes'],

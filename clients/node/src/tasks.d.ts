@@ -101,10 +101,13 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
     data: Data,
     options?: EnqueueOptions & CallOptions,
   ): Promise<Replaceable<Marker, TaskHandle<Result>, TaskHandle<Result>>>;
-  /** Enqueues up to 10,000 jobs with one command, all or none. */
+  /**
+   * Enqueues up to 10,000 jobs with one command, all or none. With `keys`, one for each item, it adds only the jobs that are
+   * missing, so it is safe to repeat within `window`, which is three hours by default.
+   */
   enqueueMany(
     items: Iterable<Data>,
-    options?: Omit<EnqueueOptions, 'key' | 'window' | 'replace'> & CallOptions,
+    options?: Omit<EnqueueOptions, 'key' | 'replace'> & CallOptions & { keys?: Iterable<string> },
   ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
@@ -125,7 +128,7 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   status(options?: CallOptions): Promise<TaskStatus>;
   /**
    * Ends the job, and resolves to whether it is now cancelled. It is not if it had already succeeded, failed or expired,
-   * or if no node remembers it.
+   * if it was replaced, or if no node remembers it.
    */
   cancel(options?: CancelOptions): Promise<boolean>;
 }
@@ -133,6 +136,21 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
 export interface CancelOptions extends CallOptions {
   /** If the job has failed, deletes its dead letter, so that no redrive runs it. That counts as a cancellation. */
   discard?: boolean;
+  /** For a callback, also cancels its open members. */
+  batch?: boolean;
+}
+
+/** How many members of a callback are in each state. A member has that of its latest redrive or successor. */
+export interface BatchProgress {
+  total: number;
+  open: number;
+  succeeded: number;
+  /** Those that were dead-lettered or cancelled, or have expired. */
+  failed: number;
+  /** Those that no node remembers, or that this user may not read. */
+  unknown: number;
+  /** Whether a node has not answered, so that the counts may be out of date. */
+  isPartial: boolean;
 }
 
 export interface TaskStatus {
@@ -154,6 +172,8 @@ export interface TaskStatus {
   attempt: number;
   /** Why the job was last given back: `Type: message`, and the stack trace in further lines. */
   error: string | null;
+  /** The progress of a callback's members, until the callback has ended and has no dead letter. */
+  batch?: BatchProgress;
 }
 
 /** A job as the function of a task gets it. */

@@ -126,40 +126,79 @@ fn check_success(members: &[Member], reasons: &Reasons) -> Result<(), Failure> {
     failed.or_else(unknown).map_or(Ok(()), |why| Err(Failure::from(why).for_good()))
 }
 
-/// Returns the latest job of each member, or `None` while one is unfinished. One that no node remembers has ended.
+/// Returns the latest job of each member, or `None` while one is unfinished. One that no node remembers has ended. Each
+/// gets the reason of its last successor in `reasons`.
 fn members_if_ended(
     client: &mut Client,
     job: &Job,
     reasons: &mut Reasons,
 ) -> Result<Option<Vec<Member>>, Error> {
+    let (mut ends, mut members) = (Ends::default(), job.0.batch.members.clone());
+    // The position of a member, and the job that stands for it. The next generation has the successors of these jobs.
+    let mut generation = Vec::from_iter(members.iter().map(|member| member.id).enumerate());
+    let mut is_first = true;
+    while !generation.is_empty() {
+        let ids = Vec::from_iter(generation.iter().map(|(_, id)| *id));
+        let Some(latest) = latest_jobs(client, job, ids, &mut ends)? else { return Ok(None) };
+        for ((at, id), last) in std::mem::take(&mut generation).into_iter().zip(latest) {
+            if is_first {
+                members[at].id = last;
+            }
+            let reason = ends.reasons.get(&last);
+            reasons.remove(&members[at].id);
+            reasons.extend(reason.map(|reason| (members[at].id, reason.clone())));
+            // Whether a redriven job has a successor is yet to be asked.
+            let redriven = reason.is_some_and(|reason| is_success(reason)).then_some(last);
+            let next = if last == id { ends.successors.get(&id).copied() } else { redriven };
+            generation.extend(next.filter(|next| *next != job.0.id).map(|next| (at, next)));
+        }
+        is_first = false;
+    }
+    Ok(Some(members))
+}
+
+/// What is known of the jobs that a callback waits for.
+#[derive(Default)]
+struct Ends {
+    reasons: Reasons,
+    successors: HashMap<JobId, JobId>,
+}
+
+/// Returns the latest job that redrives have made of each job, or `None` if the callback has to wait.
+fn latest_jobs(
+    client: &mut Client,
+    job: &Job,
+    ids: Vec<JobId>,
+    ends: &mut Ends,
+) -> Result<Option<Vec<JobId>>, Error> {
     // When the server releases a callback, the end of the last member may still be on its way to this node.
     let was_just_released = job.0.number == 1 && job.attribute(HELD_BY_SERVER.0).is_some();
     // The last members are the most likely to be unfinished.
-    for members in job.0.batch.members.rchunks(CHUNK) {
-        let ids = members.iter().map(|member| member.id).collect();
-        let open = still_open(client, ids, SHORT_WAIT, reasons)?;
+    for chunk in ids.rchunks(CHUNK) {
+        let open = still_open(client, chunk, SHORT_WAIT, ends)?;
         let Some(last) = open.last() else { continue };
         let is_shown_unfinished =
             !was_just_released && lookup::find(client, last).is_ok_and(|found| found.is_open());
-        if is_shown_unfinished || !still_open(client, open, LONG_WAIT, reasons)?.is_empty() {
+        if is_shown_unfinished || !still_open(client, &open, LONG_WAIT, ends)?.is_empty() {
             return Ok(None);
         }
     }
-    redrives::follow(client, job, reasons)
+    redrives::follow(client, job, ids, &mut ends.reasons)
 }
 
-/// Records in `reasons` how these jobs have ended, and returns the others.
+/// Records in `ends` how these jobs have ended, and returns the others.
 fn still_open(
     client: &mut Client,
-    ids: Vec<JobId>,
+    ids: &[JobId],
     timeout: Duration,
-    reasons: &mut Reasons,
+    ends: &mut Ends,
 ) -> Result<Vec<JobId>, Error> {
     let mut open = Vec::new();
-    for (end, id) in client.wait(&ids, timeout)?.into_iter().zip(ids) {
+    for ((end, successor), &id) in client.wait_for_successors(ids, timeout)?.into_iter().zip(ids) {
+        ends.successors.extend(successor.map(|successor| (id, successor)));
         match end {
             End::Open => open.push(id),
-            End::Done { reason, .. } => _ = reasons.insert(id, reason),
+            End::Done { reason, .. } => _ = ends.reasons.insert(id, reason),
             End::Unknown => {}
         }
     }

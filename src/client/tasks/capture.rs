@@ -2,7 +2,7 @@
 
 use std::sync::Mutex;
 
-use super::{State, lock};
+use super::{BatchProgress, State, lock};
 use crate::client::JobId;
 use crate::types::Millis;
 
@@ -14,14 +14,62 @@ struct Captured {
     queue: String,
     json: String,
     state: State,
+    members: Vec<JobId>,
+    /// Its key, if it was added in a batch with keys.
+    key: Option<String>,
 }
 
 impl Capture {
-    pub(super) fn add(&self, queue: &str, json: String, state: State) -> JobId {
+    pub(super) fn add(&self, queue: &str, json: String, state: State, members: Vec<JobId>) -> JobId {
         let mut jobs = lock(&self.0);
         let id = made_up_id(jobs.len() + 1);
-        jobs.push(Captured { id, queue: queue.to_owned(), json, state });
+        jobs.push(Captured { id, queue: queue.to_owned(), json, state, members, key: None });
         id
+    }
+
+    /// Adds a job of a batch, unless one has its key.
+    pub(super) fn add_once(&self, queue: &str, json: String, key: Option<String>) -> JobId {
+        let mut jobs = lock(&self.0);
+        if let Some(known) = jobs.iter().find(|job| key.is_some() && job.key == key && job.queue == queue) {
+            return known.id;
+        }
+        let id = made_up_id(jobs.len() + 1);
+        jobs.push(Captured {
+            id,
+            queue: queue.to_owned(),
+            json,
+            state: State::Waiting,
+            members: Vec::new(),
+            key,
+        });
+        id
+    }
+
+    /// Returns the members of a callback that has not ended.
+    fn members_of(&self, id: JobId) -> Vec<JobId> {
+        let jobs = lock(&self.0);
+        jobs.iter()
+            .find(|job| job.id == id && !job.state.has_ended())
+            .map_or(Vec::new(), |job| job.members.clone())
+    }
+
+    pub(super) fn progress(&self, id: JobId) -> Option<BatchProgress> {
+        let states = Vec::from_iter(self.members_of(id).into_iter().map(|member| self.state(member)));
+        let count = |state| states.iter().filter(|known| **known == state).count() as u64;
+        // No job runs here, so none succeeds.
+        let (failed, unknown) = (count(State::Cancelled), count(State::Unknown));
+        let open = states.len() as u64 - failed - unknown;
+        (!states.is_empty()).then_some(BatchProgress {
+            open,
+            succeeded: 0,
+            failed,
+            unknown,
+            is_partial: false,
+        })
+    }
+
+    pub(super) fn cancel_members(&self, id: JobId) {
+        self.members_of(id).into_iter().for_each(|member| self.set_state(member, State::Cancelled));
     }
 
     /// Returns the data of the jobs that a worker of this queue would get, oldest first.

@@ -61,7 +61,10 @@ impl<R> Handle<R> {
     /// Returns where the job stands, without waiting for it.
     pub async fn status(&self) -> Result<Status, Error> {
         match &self.disque.shared.capture {
-            Some(capture) => Ok(Status::of_state(capture.state(self.id()))),
+            Some(capture) => Ok(Status {
+                batch: capture.progress(self.id()),
+                ..Status::of_state(capture.state(self.id()))
+            }),
             None => {
                 let task = self.task_to_check();
                 self.call(move |client, id| lookup::status(client, id, task.as_deref())).await
@@ -72,14 +75,26 @@ impl<R> Handle<R> {
     /// Ends the job, and returns whether it is now cancelled. If it is running, its worker aborts it within about five
     /// seconds.
     ///
-    /// It is not cancelled if it had already succeeded, failed or expired, or if no node remembers it. A job that has
-    /// failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
+    /// It is not cancelled if it had already succeeded, failed or expired, if it was replaced, or if no node remembers
+    /// it. A job that has failed stays a dead letter, which a redrive would run; see [`Handle::discard`].
     pub async fn cancel(&self) -> Result<bool, Error> {
         if let Some(capture) = &self.disque.shared.capture {
             capture.set_state(self.id(), State::Cancelled);
             return Ok(capture.state(self.id()) == State::Cancelled);
         }
         Ok(is_cancelled(&self.call(cancel_latest).await?))
+    }
+
+    /// Like [`Handle::cancel`], and also cancels the open members of a callback. Needs servers of 0.13.0 or later.
+    pub async fn cancel_batch(&self) -> Result<bool, Error> {
+        let has_cancelled = match &self.disque.shared.capture {
+            Some(capture) => {
+                capture.cancel_members(self.id());
+                false
+            }
+            None => self.call(|client, id| client.cancel_batch(*id)).await? > 0,
+        };
+        Ok(self.cancel().await? || has_cancelled)
     }
 
     /// Cancels the job, or deletes its dead letter if it has failed, so that no redrive runs it. Returns false if there

@@ -1,7 +1,7 @@
 //! Asks the cluster what has become of a job.
 
 use super::error::is_ruled_out;
-use super::{State, Status, status};
+use super::{BatchProgress, State, Status, status};
 use crate::client::global::{Answer, Follow, is_unanswered};
 use crate::client::jobs::stored_result;
 use crate::client::{Client, End, Error, Fields, JobId};
@@ -46,6 +46,7 @@ impl Standing {
     pub(super) fn of_job(shown: &Fields) -> Standing {
         match letter_of(shown) {
             Some(letter) => Standing::DeadLetter(letter),
+            None if shown.get("replaced-by").is_some() => Standing::Ended("replaced".to_owned()),
             None => shown.text("ended").map_or(Standing::Unfinished, Standing::Ended),
         }
     }
@@ -71,9 +72,9 @@ pub(super) fn status(client: &mut Client, id: &JobId, task: Option<&str>) -> Res
         };
     task.map_or(Ok(()), |task| refuse_other_task(&shown, task))?;
     if status::has_ended(&shown) {
-        return Ok(
-            letter_of(&shown).map_or_else(|| status::of_ended(&shown), |letter| status::of_letter(&letter))
-        );
+        let ended =
+            letter_of(&shown).map_or_else(|| status::of_ended(&shown), |letter| status::of_letter(&letter));
+        return Ok(Status { batch: BatchProgress::of(&shown), ..ended });
     }
     let state = match shown.text("status").as_deref() {
         Some("prepared") => State::Prepared,

@@ -88,7 +88,7 @@ pub use handle::Handle;
 pub use job::Job;
 pub use periodic::Periodic;
 pub use producer::Disque;
-pub use status::{State, Status};
+pub use status::{BatchProgress, State, Status};
 pub use task::Task;
 pub use worker::Worker;
 

@@ -1,21 +1,22 @@
 //! Follows the failed members of a callback to the jobs that redrives have made of them.
 
 use super::Job;
-use super::callbacks::{Member, Reasons, is_success};
+use super::callbacks::{Reasons, is_success};
 use super::error::is_ruled_out;
 use super::lookup::{self, Latest, Standing, is_redriven};
 use crate::client::{Client, Error, Fields, JobId};
 
-/// Returns a callback's members, with the latest job of each redriven one, and adds their ends to `reasons`. Returns
+/// Returns the jobs that a callback waits for, with the latest job of each redriven one, and adds their ends to `reasons`. Returns
 /// `None` if the callback has to wait.
 pub(super) fn follow(
     client: &mut Client,
     job: &Job,
+    mut members: Vec<JobId>,
     reasons: &mut Reasons,
-) -> Result<Option<Vec<Member>>, Error> {
-    let (mut members, needs_success) = (job.0.batch.members.clone(), job.0.batch.only_if_succeeded);
+) -> Result<Option<Vec<JobId>>, Error> {
+    let needs_success = job.0.batch.only_if_succeeded;
     let may_be_redriven = |reason: Option<&String>| reason.map_or(needs_success, |reason| reason == "dead");
-    if !members.iter().any(|member| may_be_redriven(reasons.get(&member.id))) {
+    if !members.iter().any(|member| may_be_redriven(reasons.get(member))) {
         return Ok(Some(members));
     }
     let redriven_at = show(client, &job.0.id)?.filter(is_redriven).and_then(|own| own.number("ctime"));
@@ -23,14 +24,13 @@ pub(super) fn follow(
         return Ok(Some(members));
     }
     for member in &mut members {
-        if may_be_redriven(reasons.get(&member.id)) {
-            let Some(id) = latest_of(client, member.id, redriven_at.filter(|_| needs_success), reasons)?
-            else {
+        if may_be_redriven(reasons.get(member)) {
+            let Some(id) = latest_of(client, *member, redriven_at.filter(|_| needs_success), reasons)? else {
                 return Ok(None);
             };
-            member.id = id;
+            *member = id;
         }
-        if needs_success && !reasons.get(&member.id).is_some_and(|reason| is_success(reason)) {
+        if needs_success && !reasons.get(member).is_some_and(|reason| is_success(reason)) {
             break;
         }
     }

@@ -56,11 +56,47 @@ pub struct Status {
     pub progress: Option<String>,
     /// The error of the last attempt. For a job that has succeeded, why its result could not be stored.
     pub error: Option<String>,
+    /// The progress of a callback's members, until the callback has ended and has no dead letter.
+    pub batch: Option<BatchProgress>,
+}
+
+/// How many members of a callback are in each state. A member has that of its latest redrive or successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct BatchProgress {
+    /// Those that have not ended.
+    pub open: u64,
+    /// Those that a worker has finished.
+    pub succeeded: u64,
+    /// Those that were dead-lettered or cancelled, or have expired.
+    pub failed: u64,
+    /// Those that no node remembers, or that this user may not read.
+    pub unknown: u64,
+    /// Whether a node has not answered, so that the counts may be out of date.
+    pub is_partial: bool,
+}
+
+impl BatchProgress {
+    /// Returns the number of members.
+    pub fn total(&self) -> u64 {
+        self.open + self.succeeded + self.failed + self.unknown
+    }
+
+    pub(super) fn of(shown: &Fields) -> Option<BatchProgress> {
+        let count = |name| shown.number(name).map(i64::unsigned_abs);
+        Some(BatchProgress {
+            open: count("members-open")?,
+            succeeded: count("members-succeeded")?,
+            failed: count("members-failed")?,
+            unknown: count("members-unknown")?,
+            is_partial: count("silent")? > 0,
+        })
+    }
 }
 
 impl Status {
     pub(super) fn of_state(state: State) -> Status {
-        Status { state, attempt: 0, progress: None, error: None }
+        Status { state, attempt: 0, progress: None, error: None, batch: None }
     }
 }
 
@@ -86,7 +122,13 @@ pub(super) fn of_letter(letter: &Fields) -> Status {
 }
 
 pub(super) fn of_unfinished(shown: &Fields, state: State, attempt: u64) -> Status {
-    Status { state, attempt, progress: shown.text("progress"), error: shown.text("last-error") }
+    Status {
+        state,
+        attempt,
+        progress: shown.text("progress"),
+        error: shown.text("last-error"),
+        batch: BatchProgress::of(shown),
+    }
 }
 
 /// Returns why the last attempt has failed, also if its worker could not say so.

@@ -141,8 +141,31 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     ///
     /// The jobs have no key, so they are not sent again after [`Lost`](client::Error::Lost).
     pub async fn enqueue_many(self, disque: &Disque, data: &[A]) -> Result<Vec<Handle<R>>, Error> {
-        let jsons = data.iter().map(|each| self.encode(each)).collect::<Result<_, _>>()?;
-        let ids = add_many(disque, self.name, &self.declared, jsons).await?;
+        self.add_all(disque, data.iter(), None).await
+    }
+
+    /// Like [`Task::enqueue_many`], for pairs of a key and the data. It adds only the jobs that are missing, so it is
+    /// safe to repeat within three hours, and is sent again after a lost reply. An error may leave a part of the jobs.
+    pub async fn enqueue_many_with_keys<Key: AsRef<str>>(
+        self,
+        disque: &Disque,
+        jobs: &[(Key, A)],
+    ) -> Result<Vec<Handle<R>>, Error> {
+        let keys = jobs.iter().map(|(key, _)| key.as_ref().to_owned()).collect();
+        self.add_all(disque, jobs.iter().map(|(_, data)| data), Some(keys)).await
+    }
+
+    async fn add_all<'a>(
+        self,
+        disque: &Disque,
+        data: impl Iterator<Item = &'a A>,
+        keys: Option<Vec<String>>,
+    ) -> Result<Vec<Handle<R>>, Error>
+    where
+        A: 'a,
+    {
+        let jsons = data.map(|each| self.encode(each)).collect::<Result<_, _>>()?;
+        let ids = add_many(disque, self.name, &self.declared, jsons, keys).await?;
         Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
@@ -238,7 +261,7 @@ async fn add(
     }
     if let Some(capture) = &disque.shared.capture {
         let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
-        return Ok(capture.add(&queue, json, state));
+        return Ok(capture.add(&queue, json, state, batch.members.iter().map(|member| member.id).collect()));
     }
     let body = callbacks::wrap(json, &batch);
     if stated.is_rerun {
@@ -267,10 +290,12 @@ async fn add_many(
     task: &str,
     declared: &Declared,
     jsons: Vec<String>,
+    keys: Option<Vec<String>>,
 ) -> Result<Vec<JobId>, client::Error> {
     let queue = disque.queue_of(task);
     if let Some(capture) = &disque.shared.capture {
-        return Ok(jsons.into_iter().map(|json| capture.add(&queue, json, State::Waiting)).collect());
+        let mut keys = keys.into_iter().flatten();
+        return Ok(jsons.into_iter().map(|json| capture.add_once(&queue, json, keys.next())).collect());
     }
     if jsons.is_empty() {
         return Ok(Vec::new());
@@ -281,7 +306,12 @@ async fn add_many(
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
         let options = policies.defaults(client, &queue)?.apply(stated).timeout(caller.timeout);
         caller.announce_add(client.node().unwrap_or_default())?;
-        client.add_many(&queue, &bodies, &options)
+        match &keys {
+            None => client.add_many(&queue, &bodies, &options),
+            Some(keys) => {
+                client.add_many_with_keys(&queue, &Vec::from_iter(keys.iter().zip(&bodies)), &options)
+            }
+        }
     });
     adding.await
 }

@@ -7,6 +7,8 @@ The task is that of `queue`. An error is answered with a word, such as `refused`
 | --- | --- |
 | `status`, `result`, `cancel` | calls that method of the handle of `id` |
 | `enqueue` | enqueues the task with `options`, as a callback if there is an `id`, and answers with `{"id": ID}` |
+| `enqueue_many` | enqueues the task once for each of `keys`, and answers with the IDs |
+| `progress`, `cancel_batch` | answers with the counts in the status of the callback `id`; cancels it with its members |
 | `work` | runs a worker whose task has `options` until it has got one job, and answers with its `attempt` |
 | `length`, `call` | calls that method of the plain client; `call` waits for `timeout` |
 | `prepared` | adds a job with `keep`, whose transaction sends the commands in `steps` |

@@ -56,6 +56,15 @@ const METHODS = {
   status: async (...call) => summary(await handle(...call).status()),
   result: (...call) => handle(...call).result({ timeout: PATIENCE }),
   cancel: (...call) => handle(...call).cancel(),
+  progress: async (...call) => {
+    const { batch } = await handle(...call).status();
+    return batch && [batch.total, batch.open, batch.succeeded, batch.failed, batch.isPartial];
+  },
+  cancel_batch: (...call) => handle(...call).cancel({ batch: true }),
+  enqueue_many: async (disque, { queue, keys }) => {
+    const items = keys.map((value) => ({ value }));
+    return (await disque.task(queue, { enqueueTimeout: PATIENCE }).enqueueMany(items, { keys })).map(({ id }) => id);
+  },
   length: (disque, { queue }) => disque.length(queue),
   call: (disque, { queue, timeout }) => disque.call(queue, '', { timeout: 1000 * timeout }),
   enqueue,

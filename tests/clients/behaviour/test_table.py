@@ -146,7 +146,7 @@ def test_call_raises_at_its_timeout(language, ask, node, queue):
     assert ask(node.url, "call", queue, timeout=0.01) == ("unsupported" if language == "go" else "timeout")
 
 
-@pytest.mark.parametrize("name", ["waiting", "dead", "dead-unkept"])
+@pytest.mark.parametrize("name", ["waiting", "dead", "dead-unkept", "succeeded", "cancelled"])
 def test_a_handle_refuses_the_job_of_another_task(name, ask, node, queue):
     cell = TABLE["statuses"][name]
     id = live([node], queue, cell)

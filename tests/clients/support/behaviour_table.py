@@ -29,6 +29,8 @@ def follow(nodes, queue, id, steps):
     for step in steps:
         if step == "fetch":
             id = (node := next(places)).ask("GETJOB", "FROM", queue)[0][1].decode()
+        elif step == "checkpoint":
+            node.ask("ACKJOB", id, "THEN", "ADDJOB", queue, '{"value":null}', 0, "KEEP", 600)
         elif step in ("redrive", "discard"):
             words = ["ENQUEUE" if step == "redrive" else "CANCEL", "IN", queue, "STATE", "dead"]
             wait_until(lambda node=node, words=words: node.ask(*words), "there is a dead letter")

@@ -8,6 +8,7 @@ const { deliveryNumber } = require('../attempts.js');
 const { GiveUp, Snooze, Unsupported } = require('../errors.js');
 const { CLUSTER } = require('../internal.js');
 const { possiblyUnfinished } = require('../job-lookup.js');
+const { withCall } = require('../options.js');
 const { hasEnded, isOutage } = require('../replies.js');
 const { followRedrives, isSuccess } = require('./redrives.js');
 
@@ -16,6 +17,7 @@ const { followRedrives, isSuccess } = require('./redrives.js');
  * @typedef {import('../client.js').Job} Job
  * @typedef {import('./body.js').Batch} Batch
  * @typedef {import('./redrives.js').Reasons} Reasons
+ * @typedef {{ reasons: Reasons, successors: Map<string, string> }} Ends What is known of the jobs that a callback waits for.
  */
 
 /** How many members one WAITJOB names. */
@@ -38,19 +40,12 @@ const REMEMBERED_GROUPS = 1000;
  * @param {Batch} batch
  */
 async function checkBatch(disque, job, batch) {
-  const ids = batch.members.map(([, id]) => id);
-  /** @type {Reasons} */
-  const reasons = new Map();
   let why = 'the callback waits for its batch';
   try {
-    let end = ids.length;
-    // The last members are the most likely to be unfinished.
-    while (end > 0 && (await haveEnded(disque, job, batch, ids.slice(Math.max(0, end - CHUNK), end), reasons)))
-      end -= CHUNK;
-    const members = end <= 0 && (await followRedrives(disque[CLUSTER], job.id, batch, reasons));
-    if (members) {
-      requireSuccess({ ...batch, members }, reasons);
-      return members;
+    const found = await followMembers(disque, job, batch);
+    if (found) {
+      requireSuccess({ ...batch, members: found.members }, found.reasons);
+      return found.members;
     }
   } catch (error) {
     if (!isOutage(error) && !(error instanceof Unsupported)) throw error;
@@ -61,19 +56,65 @@ async function checkBatch(disque, job, batch) {
 }
 
 /**
- * Records in `reasons` how these jobs have ended. In a cluster, WAITJOB needs most of a second to tell a forgotten job from an
+ * Resolves to the members, and to how the last successor of each has ended. Resolves to null if the callback has to wait.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Batch} batch
+ */
+async function followMembers(disque, job, batch) {
+  /** @type {Ends} */
+  const ends = { reasons: new Map(), successors: new Map() };
+  /** @type {Reasons} */
+  const reasons = new Map();
+  /** @type {Batch['members'] | undefined} */
+  let members;
+  // The next generation has the successors of these jobs. `at` is the position of their member.
+  for (let generation = batch.members.map((member, at) => ({ member, at })); generation.length > 0; ) {
+    const latest = await latestJobs(disque, job, { ...batch, members: generation.map(({ member }) => member) }, ends);
+    if (!latest) return null;
+    const own = (members ??= latest);
+    generation = generation.flatMap(({ member: [queue, id], at }, index) => {
+      const [, last] = latest[index];
+      reasons.set(own[at][1], ends.reasons.get(last));
+      // Whether a redriven job has a successor is yet to be asked.
+      const next = last === id ? ends.successors.get(id) : isSuccess(ends.reasons.get(last)) && last;
+      return next && next !== job.id ? [{ member: /** @type {[string, string]} */ ([queue, next]), at }] : [];
+    });
+  }
+  return { members: members ?? [], reasons };
+}
+
+/**
+ * Resolves to the latest job that redrives have made of each member, or to null if the callback has to wait.
+ *
+ * @param {Disque} disque
+ * @param {Job} job
+ * @param {Batch} batch
+ * @param {Ends} ends
+ */
+async function latestJobs(disque, job, batch, ends) {
+  const ids = batch.members.map(([, id]) => id);
+  // The last members are the most likely to be unfinished.
+  for (let end = ids.length; end > 0; end -= CHUNK)
+    if (!(await haveEnded(disque, job, batch, ids.slice(Math.max(0, end - CHUNK), end), ends))) return null;
+  return followRedrives(disque[CLUSTER], job.id, batch, ends.reasons);
+}
+
+/**
+ * Records how these jobs have ended. In a cluster, WAITJOB needs most of a second to tell a forgotten job from an
  * open one. SHOW is quicker.
  *
  * @param {Disque} disque
  * @param {Job} job
  * @param {Batch} batch
  * @param {string[]} ids
- * @param {Reasons} reasons
+ * @param {Ends} ends
  */
-async function haveEnded(disque, job, { onlyIfSucceeded }, ids, reasons) {
+async function haveEnded(disque, job, { onlyIfSucceeded }, ids, { reasons, successors }) {
   /** @type {(some: string[], timeout: number) => Promise<string[]>} */
   const stillOpen = async (some, timeout) => {
-    const ends = await disque.wait(some, { timeout });
+    const ends = await disque.wait(some, withCall({ timeout }, { successors }));
     for (const { id, reason } of ends) reasons.set(id, reason);
     return ends.filter(({ state }) => state === 'open').map(({ id }) => id);
   };

@@ -32,10 +32,14 @@ const { Task } = require('./task.js');
  * @property {string} [key] The key that it has in the server, which differs from its option for a further job of `rerun`.
  * @property {number} reservedUntil The end of its `window`.
  * @property {boolean} [isReplaced]
+ * @property {string} [successor]
  */
 
 /** @type {Record<string, string>} The reasons that the server would give. */
 const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancelled' };
+
+/** The server's window for the keys of a batch. */
+const BATCH_WINDOW = 3 * 3_600_000;
 
 /** @param {Entry | undefined} entry */
 const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
@@ -64,7 +68,7 @@ class Capture {
     if (CAPTURE.current) throw new TypeError('tasks are already captured; call restore() at the end of each test');
     CAPTURE.current = {
       add: (queue, bodies, adding) => this.#add(queue, bodies, adding),
-      handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id)),
+      handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id), () => this.#members(id)),
       has: (id) => this.#entries.has(id),
       apply: (command, id) => this.#apply(command, id),
       refusePlainJob,
@@ -84,8 +88,10 @@ class Capture {
   }
 
   async run() {
-    // Iteration also reaches the jobs that these jobs enqueue. A callback is always newer than the members of its batch.
-    for (const entry of this.#entries.values()) if (this.#isDue(entry)) await this.#run(entry);
+    // Iteration also reaches the jobs that these jobs enqueue. A callback can be older than a member's successor.
+    const isDue = (/** @type {Entry} */ entry) => this.#isDue(entry);
+    while (this.#entries.values().some(isDue))
+      for (const entry of this.#entries.values()) if (isDue(entry)) await this.#run(entry);
   }
 
   restore() {
@@ -99,9 +105,17 @@ class Capture {
   /**
    * @param {string} queue
    * @param {string[]} bodies
-   * @param {Options} options
+   * @param {Options & { keys?: string[] }} all
+   * @param {Entry} [predecessor]
+   * @returns {Promise<string[]>}
    */
-  async #add(queue, bodies, options) {
+  async #add(queue, bodies, { keys, ...options }, predecessor) {
+    if (keys) {
+      const ids = [];
+      for (const [at, key] of keys.entries())
+        ids.push(...(await this.#add(queue, [bodies[at]], { window: BATCH_WINDOW, ...options, key })));
+      return ids;
+    }
     const { key, duplicate } = this.#takeKey(queue, options);
     if (duplicate && options.replace) throw new Refused(NOT_REPLACED);
     if (duplicate) return [duplicate.job.id];
@@ -123,6 +137,7 @@ class Capture {
       this.#entries.set(id, entry);
       return entry;
     });
+    if (predecessor) predecessor.successor = entries[0].job.id;
     if (this.#isEager) await this.#runEagerly(entries);
     return entries.map(({ job }) => job.id);
   }
@@ -181,9 +196,28 @@ class Capture {
       if ((entry.memberIds.length > 0 || followsItsKey(entry.job)) && this.#isDue(entry)) await this.#run(entry);
   }
 
+  /**
+   * Returns a job's last successor, or the job itself.
+   *
+   * @param {string} id
+   * @returns {Entry | undefined}
+   */
+  #last(id) {
+    let entry = this.#entries.get(id);
+    while (entry?.successor) entry = this.#entries.get(entry.successor);
+    return entry;
+  }
+
+  /** Returns the jobs that stand for the members of a callback, unless it has succeeded or was cancelled. @param {string} id */
+  #members(id) {
+    const entry = this.#entries.get(id);
+    const memberIds = isUnfinished(entry) || entry?.status.error ? entry?.memberIds : [];
+    return [...new Set(memberIds)].map((member) => this.#last(member));
+  }
+
   /** @param {Entry} entry */
   #isDue({ job, status, memberIds }) {
-    if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#entries.get(id)))) return false;
+    if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#last(id)))) return false;
     const runsWithKey = (/** @type {Entry} */ other) =>
       other.status.state === 'running' && other.job.queue === job.queue && other.job.options.key === job.options.key;
     return !(followsItsKey(job) && [...this.#entries.values()].some(runsWithKey));
@@ -215,8 +249,8 @@ class Capture {
         entry.result = ending?.result instanceof Then ? ending.result.result : ending?.result;
       }
     }
-    for (const { job, ending } of started) {
-      if (!ending?.failed) await this.#addSuccessor(ending?.result);
+    for (const { entry, job, ending } of started) {
+      if (!ending?.failed) await this.#addSuccessor(entry, ending?.result);
       else {
         errors.push(ending.error);
         if (!(ending.error instanceof Snooze)) await task.afterDeadLetter(job, ending.error);
@@ -262,7 +296,7 @@ class Capture {
     try {
       requireSuccess(
         batch,
-        new Map(entry.memberIds.map((member) => [member, REASONS[this.#entries.get(member)?.status.state ?? '']])),
+        new Map(entry.memberIds.map((member) => [member, REASONS[this.#last(member)?.status.state ?? '']])),
       );
       return { entry, job };
     } catch (error) {
@@ -270,14 +304,18 @@ class Capture {
     }
   }
 
-  /** @param {unknown} returned */
-  async #addSuccessor(returned) {
+  /**
+   * @param {Entry} predecessor
+   * @param {unknown} returned
+   */
+  async #addSuccessor(predecessor, returned) {
     if (!(returned instanceof Then)) return;
     const successor = await /** @type {any} */ (returned)[PREPARE]?.();
     await this.#add(
       returned.queue,
       successor?.bodies ?? [String(returned.body)],
       successor?.options ?? returned.options,
+      predecessor,
     );
   }
 }
@@ -285,13 +323,16 @@ class Capture {
 /** Has the methods of `TaskHandle`, but never waits. */
 class CapturedHandle {
   #find;
+  #members;
 
   /**
    * @param {string} queue
    * @param {string} id
    * @param {() => Entry | undefined} find
+   * @param {() => (Entry | undefined)[]} members
    */
-  constructor(queue, id, find) {
+  constructor(queue, id, find, members) {
+    this.#members = members;
     this.id = id;
     this.queue = queue;
     this.#find = find;
@@ -313,11 +354,17 @@ class CapturedHandle {
 
   /** @returns {Promise<TaskStatus>} */
   async status() {
-    return { state: 'unknown', progress: null, attempt: 0, error: null, ...this.#find()?.status };
+    const members = this.#members();
+    const [total, open, unknown] = [members, members.filter(isUnfinished), members.filter((entry) => !entry)].map(({ length }) => length);
+    const succeeded = members.filter((entry) => entry?.status.state === 'succeeded').length;
+    const batch = { total, open, succeeded, failed: total - open - succeeded - unknown, unknown, isPartial: false };
+    return { state: 'unknown', progress: null, attempt: 0, error: null, ...this.#find()?.status, ...(total ? { batch } : {}) };
   }
 
-  /** @param {{ discard?: boolean }} [options] */
+  /** @param {{ discard?: boolean, batch?: boolean }} [options] */
   async cancel(options) {
+    for (const member of options?.batch ? this.#members() : [])
+      if (member?.status.state === 'waiting') member.status.state = 'cancelled';
     const status = this.#find()?.status;
     // The error stands for the dead letter.
     if (options?.discard && status?.error) {
@@ -325,7 +372,7 @@ class CapturedHandle {
       return true;
     }
     if (status?.state === 'waiting') status.state = 'cancelled';
-    return status?.state === 'cancelled';
+    return status?.state === 'cancelled' && !this.#find()?.isReplaced;
   }
 }
 

@@ -4,7 +4,7 @@
 'use strict';
 
 const { Deadline } = require('../deadline.js');
-const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
+const { JobFailed, NoResult, Refused, ResultExpired, TimedOut, Unsupported } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const lookup = require('../job-lookup.js');
@@ -16,13 +16,15 @@ const { sleep } = require('../timing.js');
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
  * @typedef {import('../job-lookup.js').Shown} Shown
- * @typedef {{ id: string, ended?: string, letter?: Shown | null }} Latest The job that a cancellation was meant for.
+ * @typedef {{ id: string, ended?: string, letter?: Shown | null, isReplaced?: boolean }} Latest The job that a cancellation was meant for.
  */
 
 /** As for `Disque.wait`. */
 const DEFAULT_WAIT = 30_000;
 /** The time between two tries to wait for a job during an outage. */
 const OUTAGE_PAUSE = 250;
+/** The longest time that the server takes for CANCEL BATCH. */
+const BATCH_WAIT = 11_000;
 
 /** @type {Record<string, TaskStatus['state']>} By the reason for which a job has ended. Every other reason is a failure. */
 const FINAL_STATES = {
@@ -34,7 +36,7 @@ const FINAL_STATES = {
 };
 
 /** @param {Latest} latest */
-const isCancelled = ({ ended }) => ended === 'cancelled';
+const isCancelled = ({ ended, isReplaced }) => ended === 'cancelled' && !isReplaced;
 
 class TaskHandle {
   #disque;
@@ -133,18 +135,44 @@ class TaskHandle {
         progress: job.progress ?? null,
         attempt: job.attempt,
         error: job['last-error'] ?? null,
+        ...batchOf(job),
       };
     const [state, attempt] = [FINAL_STATES[job.ended] ?? 'failed', job.letter ? job.attempt : 0];
-    return { state, progress: null, attempt, error: errorOf(job.letter) ?? null };
+    return { state, progress: null, attempt, error: errorOf(job.letter) ?? null, ...batchOf(job) };
   }
 
-  /** @param {{ signal?: AbortSignal, discard?: boolean }} [options] */
+  /** @param {import('../tasks.d.ts').CancelOptions} [options] */
   async cancel(options) {
-    refuseUnknown(options, ['signal', 'discard']);
+    refuseUnknown(options, ['signal', 'discard', 'batch']);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal);
+    const hasCancelled = options?.batch && isJobId(this.id) && (await this.#cancelBatch(deadline));
+    return (await this.#cancelOrDiscard(options?.discard, deadline)) || Boolean(hasCancelled);
+  }
+
+  /**
+   * Resolves to how many jobs it has cancelled.
+   *
+   * @param {Deadline} deadline
+   */
+  async #cancelBatch(deadline) {
+    try {
+      /** @type {import('../cluster.js').SendOptions} */
+      const sending = { lane: 'lookup', patience: BATCH_WAIT, repeatable: true, deadline };
+      return await this.#disque[CLUSTER].send(['CANCEL', 'BATCH', this.id], sending);
+    } catch (error) {
+      if (!(error instanceof Refused && error.code === 'BADID')) throw error;
+      throw new Unsupported('cancelling a batch needs servers of 0.13.0 or later');
+    }
+  }
+
+  /**
+   * @param {boolean | undefined} discard
+   * @param {Deadline} deadline
+   */
+  async #cancelOrDiscard(discard, deadline) {
     const latest = await this.#cancelLatest(deadline);
     if (isCancelled(latest)) return true;
-    if (!(options?.discard && isJobId(this.id))) return false;
+    if (!(discard && isJobId(this.id))) return false;
     // The dead letter may exist although this user cannot see it.
     if (await this.#sendCancel(deadLetterId(latest.id), deadline)) return true;
     if (!latest.letter) return false;
@@ -171,7 +199,7 @@ class TaskHandle {
       .latest(cluster, id, deadline)
       .catch((error) => (error instanceof lookup.Unanswered ? null : Promise.reject(error)));
     if (!job) return { id, ended: wasUnfinished ? 'cancelled' : undefined };
-    if (hasEnded(job)) return { id: job.id, ended: job.ended, letter: job.letter };
+    if (hasEnded(job)) return { id: job.id, ended: job.ended, letter: job.letter, isReplaced: 'replaced-by' in job };
     if (job.id !== id) await this.#sendCancel(job.id, deadline);
     return { id: job.id, ended: 'cancelled' };
   }
@@ -206,6 +234,17 @@ class TaskHandle {
       }
     }
   }
+}
+
+/**
+ * @param {Shown} job
+ * @returns {Pick<TaskStatus, 'batch'>}
+ */
+function batchOf(job) {
+  if (!('members-open' in job)) return {};
+  const [open, succeeded, failed, unknown] = ['open', 'succeeded', 'failed', 'unknown'].map((name) => job[`members-${name}`]);
+  const total = open + succeeded + failed + unknown;
+  return { batch: { total, open, succeeded, failed, unknown, isPartial: job.silent > 0 } };
 }
 
 /**

@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { resendWindow } = require('../adding.js');
+const { keysFor, resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
 const { CAPTURE, DECLARATION, PREPARE, SERIALIZE } = require('../internal.js');
@@ -105,9 +105,11 @@ class Task {
   async enqueueMany(items, options) {
     if (textOrBytes(items) !== undefined || !(Symbol.iterator in Object(items)))
       throw new TypeError('enqueueMany needs a list of data');
-    const request = this.#call([...items], options);
+    const request = this.#call([...items], options, ['keys']);
     refuseRerun(request.options);
-    const { bodies, options: adding } = await this.#prepare(request);
+    const keys = keysFor(request.jsons, options?.keys);
+    const { bodies, options: prepared } = await this.#prepare(request);
+    const adding = keys ? { ...prepared, keys } : prepared;
     /** @type {string[]} */
     const ids = await (CAPTURE.current?.add(request.queue, bodies, adding) ??
       this.#disque.addMany(request.queue, bodies, adding));
@@ -169,9 +171,10 @@ class Task {
    * @param {unknown[]} items
    * @param {Options} [options]
    * @returns {Request}
+   * @param {string[]} [others] Further options that are not the job's.
    */
-  #call(items, options) {
-    const request = this.#request(items, options, ['signal']);
+  #call(items, options, others = []) {
+    const request = this.#request(items, options, ['signal', ...others]);
     request.deadline = Deadline.ofTask(request.options.timeout, options?.signal);
     return request;
   }

@@ -33,7 +33,7 @@ from .errors import (
     Unsupported,
     WorkerStuck,
 )
-from .handles import TaskHandle, TaskStatus
+from .handles import BatchProgress, TaskHandle, TaskStatus
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
 from .tasks import Task, current_batch
@@ -80,6 +80,7 @@ __all__ = [
     "Task",
     "TaskHandle",
     "TaskStatus",
+    "BatchProgress",
     "Then",
     "Tls",
     "TooLate",

@@ -132,10 +132,19 @@ class Disque:
         return await self._run(self._core.length(queue))
 
     async def add_many(
-        self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]
+        self,
+        queue: str,
+        bodies: Iterable[str | bytes],
+        *,
+        keys: Iterable[str | bytes] | None = None,
+        timeout: float = 5.0,
+        **options: Unpack[AddOptions],
     ) -> list[str]:
-        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. Options as for `add`, except `key`."""
-        return await self._run(_features.add_many(self._core, queue, bodies, timeout, options))
+        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. Options as for `add`, except `key`.
+
+        With `keys`, one for each body, it adds only the jobs that are missing, so it is safe to repeat within `window`.
+        """
+        return await self._run(_features.add_many(self._core, queue, bodies, keys, timeout, options))
 
     @asynccontextmanager
     async def prepared(

@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Literal
 
-from ._client import _captured, _rerun, _resending, _tracing
+from ._client import _captured, _releases, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._client._plan import Plan
@@ -201,9 +201,12 @@ class Core:
             sending.id = successor
         return successor
 
-    def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False) -> Call[list[End]]:
-        """A job without KEEP that ends between two commands is forgotten, so it gets a connection while there are any."""
-        exclusive = not kept and len(self._exclusive_waits) < EXCLUSIVE_WAITS
+    def wait(self, ids: Sequence[str], timeout: float, *, kept: bool = False, successors: dict[str, str] | None = None) -> Call[list[End]]:
+        """A job without KEEP that ends between two commands is forgotten, so it gets a connection while there are any.
+
+        `successors` gets the successor of each job that has one.
+        """
+        exclusive = successors is not None or (not kept and len(self._exclusive_waits) < EXCLUSIVE_WAITS)
         until = time.monotonic() + timeout
         ends: dict[str, End] = {}
         pending = list(ids)
@@ -212,15 +215,20 @@ class Core:
         try:
             while pending:
                 wait = max(0.001, min(until - time.monotonic(), timeout if exclusive else SHARED_WAIT))
-                words: list[Word] = ["WAITJOB", "TIMEOUT", milliseconds(wait), *pending]
-                rows = yield from self.command(words, patience=wait, repeatable=True, exclusive=exclusive)
-                for id, (_, state, reason, result) in zip(pending, rows, strict=True):
+                send = partial(self._wait_once, pending, wait, exclusive)
+                rows = yield from send([]) if successors is None else _releases.with_option(self.pool.topology, "WITHSUCCESSOR", send)
+                for id, (_, state, reason, result, *successor) in zip(pending, rows, strict=True):
                     ends[id] = End(_text(id), _text(state), _text(reason or ""), None if result is None else bytes(result))
+                    if successors is not None and any(successor):
+                        successors[id] = _text(successor[0])
                 pending = [id for id in pending if ends[id].state == "open" and time.monotonic() < until]
         finally:
             if exclusive:
                 self._exclusive_waits.discard(ticket)
         return [ends[id] for id in ids]
+
+    def _wait_once(self, ids: Sequence[str], wait: float, exclusive: bool, options: list[str]) -> Call[Any]:
+        return self.command(["WAITJOB", "TIMEOUT", milliseconds(wait), *options, *ids], patience=wait, repeatable=True, exclusive=exclusive)
 
     def call(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[bytes | None]:
         # Nobody waits for the result longer than this.

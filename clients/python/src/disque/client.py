@@ -159,10 +159,19 @@ class Disque:
         return self._run(self._core.length(queue))
 
     def add_many(
-        self, queue: str, bodies: Iterable[str | bytes], *, timeout: float = 5.0, **options: Unpack[AddOptions]
+        self,
+        queue: str,
+        bodies: Iterable[str | bytes],
+        *,
+        keys: Iterable[str | bytes] | None = None,
+        timeout: float = 5.0,
+        **options: Unpack[AddOptions],
     ) -> list[str]:
-        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. It takes the options of `add` except `key`."""
-        return self._run(_features.add_many(self._core, queue, bodies, timeout, options))
+        """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. It takes the options of `add` except `key`.
+
+        With `keys`, one for each body, it adds only the jobs that are missing, so it is safe to repeat within `window`.
+        """
+        return self._run(_features.add_many(self._core, queue, bodies, keys, timeout, options))
 
     @contextmanager
     def prepared(

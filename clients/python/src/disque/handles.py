@@ -7,12 +7,12 @@ from typing import Any, cast
 from . import _markers
 from ._client import _status
 from ._client._options import Duration, seconds
-from ._client._status import Snapshot, State
+from ._client._status import BatchProgress, Snapshot, State
 from ._tasks import _cancelling, _capture
 from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
 
-__all__ = ["TaskHandle", "TaskStatus"]
+__all__ = ["BatchProgress", "TaskHandle", "TaskStatus"]
 
 
 @dataclass(frozen=True)
@@ -26,6 +26,8 @@ class TaskStatus:
     attempt: int = 0
     #: Why the last attempt failed: `Type: message`, followed by the stack trace.
     error: str | None = None
+    #: The progress of a callback's members, until the callback has ended and has no dead letter.
+    batch: BatchProgress | None = None
 
     @property
     def is_finished(self) -> bool:
@@ -92,7 +94,7 @@ class TaskHandle[R]:
             return _public(self._capture._look(self.id))
         client = self._producer.blocking()
         with deadline(self._timeout):
-            return _public(client._run(_status.look(client._core, self.id, task=self._task)))
+            return _public(client._run(_status.look(client._core, self.id, task=self._task, with_body=False)))
 
     async def astatus(self) -> TaskStatus:
         """Like `status`, for a coroutine."""
@@ -100,29 +102,30 @@ class TaskHandle[R]:
             return self.status()
         client = self._producer.asyncio()
         with deadline(self._timeout):
-            return _public(await client._run(_status.look(client._core, self.id, task=self._task)))
+            return _public(await client._run(_status.look(client._core, self.id, task=self._task, with_body=False)))
 
-    def cancel(self, *, discard: bool = False) -> bool:
+    def cancel(self, *, discard: bool = False, batch: bool = False) -> bool:
         """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
 
-        Returns false if the job had already succeeded, failed or expired, or if no node remembers it. A failed job
-        stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result is true.
+        Returns false if the job had already succeeded, failed or expired, if it was replaced, or if no node remembers it.
+        A failed job stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result is
+        true. With `batch`, the open members of a callback are cancelled too.
 
         Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """
         if self._capture:
-            return self._capture._cancel(self.id, discard=discard)
+            return self._capture._cancel(self.id, discard=discard, batch=batch)
         client = self._producer.blocking()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, batch=batch, is_kept=self._is_kept)
         with deadline(self._timeout):
             return client._run(cancelling)
 
-    async def acancel(self, *, discard: bool = False) -> bool:
+    async def acancel(self, *, discard: bool = False, batch: bool = False) -> bool:
         """Like `cancel`, for a coroutine."""
         if self._capture:
-            return self.cancel(discard=discard)
+            return self.cancel(discard=discard, batch=batch)
         client = self._producer.asyncio()
-        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, is_kept=self._is_kept)
+        cancelling = _cancelling.cancel(client._core, self.id, discard=discard, batch=batch, is_kept=self._is_kept)
         with deadline(self._timeout):
             return await client._run(cancelling)
 
@@ -150,4 +153,4 @@ class TaskHandle[R]:
 
 
 def _public(job: Snapshot) -> TaskStatus:
-    return TaskStatus(job.state, job.progress, job.attempt, job.error)
+    return TaskStatus(job.state, job.progress, job.attempt, job.error, job.batch)

@@ -21,7 +21,7 @@ from ._tasks._chunks import Chunking
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
 from ._tasks._failure_text import headline
 from ._tasks._final_failure import FinalFailure, Hook
-from ._tasks._producer import Producer, deadline
+from ._tasks._producer import Keys, Producer, deadline
 from ._tasks._task_options import DEFAULTS, TaskOptions
 from ._tasks._threads import threads
 from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
@@ -137,21 +137,23 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         with deadline(options.get("timeout")):
             return self._handle(await self._producer.aadd(self, self.queue, body, options))
 
-    def enqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+    def enqueue_many(self, calls: Iterable[Arguments], *, keys: Keys = None) -> list[TaskHandle[R_co]]:
         """Enqueue up to 10,000 jobs in one command, all or none, and return their handles in order.
 
-        Each call is a tuple of arguments, or a dict of them. Raises what `enqueue` does. The jobs have no key, so they
-        are not sent again after `ReplyLost`.
+        Each call is a tuple of arguments, or a dict of them. Raises what `enqueue` does.
+
+        With `keys`, one for each call, it adds only the jobs that are missing, so it is safe to repeat within `window`,
+        which is three hours by default. Only then is it sent again after a lost reply, and an error may leave a part.
         """
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, keys, options)]
 
-    async def aenqueue_many(self, calls: Iterable[Arguments]) -> list[TaskHandle[R_co]]:
+    async def aenqueue_many(self, calls: Iterable[Arguments], *, keys: Keys = None) -> list[TaskHandle[R_co]]:
         """Like `enqueue_many`, for a coroutine."""
         bodies, options = self._bodies(calls), self._add_options()
         with deadline(options.get("timeout")):
-            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, options)]
+            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, keys, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
@@ -213,7 +215,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         if self.options.get("rerun"):
             refuse_rerun()
         if self.options.get("key") is not None:
-            raise ValueError("enqueue_many takes no key, since all its jobs would share it")
+            raise ValueError("enqueue_many takes no key, since all its jobs would share it; give it keys")
         bodies = []
         for call in calls:
             if not isinstance(call, (tuple, Mapping)):

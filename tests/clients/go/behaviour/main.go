@@ -16,6 +16,7 @@ const patience = time.Minute
 
 type request struct {
 	URL, Method, Queue, ID, Does string
+	Keys                         []string
 	Options                      struct {
 		MaxAttempts        int `json:"max_attempts"`
 		Backoff            []time.Duration
@@ -60,6 +61,13 @@ func (r *request) answer() (any, error) {
 		return task.Find(client, r.ID).Result(ctx)
 	case r.Method == "cancel":
 		return task.Find(client, r.ID).Cancel(ctx)
+	case r.Method == "enqueue_many":
+		handles, err := task.EnqueueMany(ctx, client, make([]data, len(r.Keys)), disque.Keys(r.Keys...), disque.EnqueueTimeout(patience))
+		var ids []string
+		for _, handle := range handles {
+			ids = append(ids, handle.ID())
+		}
+		return ids, err
 	case r.Method == "work":
 		return r.work(ctx, client)
 	case r.Method != "enqueue" || r.ID != "":

@@ -3,9 +3,11 @@
 import logging
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
+from itertools import batched, chain
 from typing import Any
 
-from .._connection._protocol import Call, Word, to_fields, to_text
+from .._connection import _deadline
+from .._connection._protocol import Call, ConnectionFailed, Request, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
 from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
@@ -17,21 +19,33 @@ log = logging.getLogger("disque")
 
 #: Extra seconds for a command that visits every job on every node.
 SCAN_TIMEOUT = 60.0
+#: How many dead letters one pipeline reads.
+SHOWS_AT_ONCE = 100
 
 
 def add_many(
-    core: Core, queue: str, bodies: Iterable[str | bytes], timeout: float, options: AddOptions
+    core: Core,
+    queue: str,
+    bodies: Iterable[str | bytes],
+    keys: Iterable[str | bytes] | None,
+    timeout: float,
+    options: AddOptions,
 ) -> Call[list[str]]:
     if isinstance(bodies, (str, bytes)):
         raise TypeError("bodies must be a list of bodies, not one body")
-    if not (bodies := list(bodies)):
+    bodies = list(bodies)
+    keys = None if keys is None else keys_for(bodies, keys)
+    if not bodies:
         return []
+    jobs = ["BODIES", *bodies] if keys is None else ["KEYED", *chain.from_iterable(zip(keys, bodies, strict=True))]
+    # Without a window, a job may have ended and freed its key before a resend arrives.
+    is_repeatable = keys is not None and ((window := options.get("window")) is None or bool(window))
     _captured.refuse_plain_job(queue)
     timeout = add_timeout(timeout)
 
     def send(options: AddOptions) -> Call[Any]:
-        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), "BODIES", *bodies]
-        return core.command(words, patience=timeout)
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), *jobs]
+        return core.command(words, patience=timeout, repeatable=is_repeatable)
 
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
@@ -40,6 +54,14 @@ def add_many(
             queue, options, lambda all: core.after.add(queue, bodies, all, send)
         )
         return [to_text(id) for id in ids]
+
+
+def keys_for(bodies: Sequence[object], keys: Iterable[str | bytes]) -> list[str | bytes]:
+    if isinstance(keys, (str, bytes)):
+        raise TypeError("keys must be a list of keys, not one key")
+    if len(keys := list(keys)) != len(bodies):
+        raise ValueError(f"there must be one key for each job, not {len(keys)} for {len(bodies)}")
+    return keys
 
 
 def prepare(
@@ -296,14 +318,27 @@ def _newest_letters(
     depth = count
     while True:
         rows = (yield from core.command(["QPEEK", dead_queue, -depth], repeatable=True, node=node)) or []
-        for id in [row[1] for row in rows if row[1] not in seen]:
-            seen.add(id)
-            letter = _dead_letter(to_fields((yield from core.command(["SHOW", id], repeatable=True, node=node))))
+        ids = [row[1] for row in rows if row[1] not in seen]
+        seen.update(ids)
+        for fields in (yield from _show_all(core, node, ids)):
+            letter = _dead_letter(fields)
             if letter and is_origin(letter.queue):
                 found[letter.id] = letter
         if len(found) >= count or len(rows) < depth:
             return found
         depth *= 4
+
+
+def _show_all(core: Core, node: Address | None, ids: Sequence[bytes]) -> Call[list[Mapping[str, Any]]]:
+    shown: list[Mapping[str, Any]] = []
+    for some in batched(ids, SHOWS_AT_ONCE, strict=False):
+        requests = [Request(["SHOW", id], core.pool.reply_timeout, _deadline.current.get(), is_repeatable=True) for id in some]
+        yield from core.pool.exchange(requests, node)
+        try:
+            shown += [to_fields(request.result()) for request in requests]
+        except ConnectionFailed as error:
+            raise ReplyLost(f"no reply to SHOW: {error}") from None
+    return shown
 
 
 def _replicated_letters(

@@ -12,7 +12,7 @@ from typing import Any
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import GLOBAL_WAIT, Core
 from ..errors import Refused, ReplyLost, Unsupported
-from . import _ids
+from . import _ids, _releases
 
 log = logging.getLogger("disque")
 
@@ -32,13 +32,15 @@ def show(core: Core, id: str) -> Call[Fields]:
     return _ask(core, id)
 
 
-def latest(core: Core, id: str, *, needs_state: bool) -> Call[Fields]:
+def latest(core: Core, id: str, *, needs_state: bool, with_body: bool = False) -> Call[Fields]:
     """Return the latest job that redrives have made of a job, or that job itself.
 
     Without `needs_state`, one that this user may not see counts as unknown.
     """
     try:
-        return (yield from _ask(core, id, "FOLLOW"))
+        if with_body:
+            return (yield from _ask(core, id, "FOLLOW"))
+        return (yield from _releases.with_option(core.pool.topology, "BRIEF", lambda brief: _ask(core, id, "FOLLOW", *brief)))
     except Refused as error:
         if needs_state or error.code != "NOPERM":
             raise
@@ -62,7 +64,8 @@ def check_task(core: Core, id: str, task: str | None) -> Call[None]:
     """Like `refuse_other_task`, for a job that this user can look up."""
     if task is not None and _ids.is_id(id):
         with suppress(Refused, Unanswered, Unsupported):
-            refuse_other_task((yield from _send(core, id, "FOLLOW")), task)
+            job = yield from _releases.with_option(core.pool.topology, "BRIEF", lambda brief: _send(core, id, "FOLLOW", *brief))
+            refuse_other_task(job, task)
 
 
 def is_unfinished(job: Mapping[str, Any]) -> bool:

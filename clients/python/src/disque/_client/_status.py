@@ -29,6 +29,24 @@ _END_STATES: Mapping[str, State] = {
 
 
 @dataclass(frozen=True)
+class BatchProgress:
+    """How many members of a callback are in each state. A member has that of its latest redrive or successor."""
+
+    open: int
+    succeeded: int
+    #: Those that were dead-lettered or cancelled, or have expired.
+    failed: int
+    #: Those that no node remembers, or that this user may not read.
+    unknown: int
+    #: Whether a node has not answered, so that the counts may be out of date.
+    is_partial: bool = False
+
+    @property
+    def total(self) -> int:
+        return self.open + self.succeeded + self.failed + self.unknown
+
+
+@dataclass(frozen=True)
 class Snapshot:
     """What is known about a job at one moment."""
 
@@ -47,6 +65,7 @@ class Snapshot:
     ended_at: float | None = None
     #: If the job was redriven, the ID of its latest job, which the other fields describe.
     redriven_as: str | None = None
+    batch: BatchProgress | None = None
 
 
 class Latest(NamedTuple):
@@ -57,9 +76,15 @@ class Latest(NamedTuple):
     reason: str | None
     #: The `ctime` of its dead letter, while that waits for a redrive.
     dead_since: int | None = None
+    #: Whether it was cancelled for a job with its key, which runs instead.
+    is_replaced: bool = False
+
+    @property
+    def is_cancelled(self) -> bool:
+        return self.reason == "cancelled" and not self.is_replaced
 
 
-def look(core: Core, id: str, *, if_unanswered: State = "unknown", task: str | None = None) -> Call[Snapshot]:
+def look(core: Core, id: str, *, if_unanswered: State = "unknown", task: str | None = None, with_body: bool = True) -> Call[Snapshot]:
     """Where a job stands, or the job that a redrive has made of it.
 
     A caller that would take an unknown job for a forgotten one gives `if_unanswered`: a silent node may have the job.
@@ -67,20 +92,20 @@ def look(core: Core, id: str, *, if_unanswered: State = "unknown", task: str | N
     if not _ids.is_id(id):
         return Snapshot("unknown")
     try:
-        job = yield from _lookup.latest(core, id, needs_state=True)
+        job = yield from _lookup.latest(core, id, needs_state=True, with_body=with_body)
     except _lookup.Unanswered:
         return Snapshot(if_unanswered)
     _lookup.refuse_other_task(job, task)
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
-    return replace(snapshot, redriven_as=None if found == id else found)
+    return replace(snapshot, redriven_as=None if found == id else found, batch=_batch_of(job))
 
 
 def follow_redrives(core: Core, id: str) -> Call[Latest]:
     """A job that this user may not read counts as unknown."""
     job = yield from _lookup.latest(core, id, needs_state=False)
     reason = None if _lookup.is_unfinished(job) else to_text(job.get("ended", b""))
-    return Latest(_lookup.id_of(job, id), reason, job.get("letter", {}).get("ctime"))
+    return Latest(_lookup.id_of(job, id), reason, job.get("letter", {}).get("ctime"), "replaced-by" in job)
 
 
 def show(core: Core, id: str) -> Call[dict[str, Any]]:
@@ -116,7 +141,7 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
             # A short WAITJOB also calls a forgotten job open. The user may not run SHOW, or a node may be too old.
             with suppress(Refused, Unsupported):
                 if timeout < UNKNOWN_AFTER:
-                    return (yield from look(core, id, if_unanswered="waiting"))
+                    return (yield from look(core, id, if_unanswered="waiting", with_body=False))
             return Snapshot("waiting")
         ended = Snapshot(_end_state(end.reason), end.reason, end.result)
         if end.reason == "acknowledged" and end.result is None:
@@ -156,6 +181,13 @@ def _of_ended(job: Mapping[str, Any]) -> Snapshot:
         return snapshot
     error = _text(letter, "last-error") or f"dead-lettered: {to_text(origin['reason'])}"
     return replace(snapshot, error=error, attempt=job["attempt"], body=letter["body"])
+
+
+def _batch_of(job: Mapping[str, Any]) -> BatchProgress | None:
+    if "members-open" not in job:
+        return None
+    counts = {name: job[f"members-{name}"] for name in ("open", "succeeded", "failed", "unknown")}
+    return BatchProgress(**counts, is_partial=job["silent"] > 0)
 
 
 def _end_state(reason: str) -> State:

@@ -3,6 +3,7 @@
 The server has usually held the callback until then (see `_after`). Otherwise the worker snoozes it.
 """
 
+import itertools
 import json
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
@@ -39,6 +40,19 @@ class Batch(NamedTuple):
 
     members: Sequence[Member] = ()
     only_if_succeeded: bool = False
+
+
+class _Ends(NamedTuple):
+    """What is known of the jobs that a callback waits for, by their IDs."""
+
+    reasons: dict[str, str]
+    successors: dict[str, str]
+
+    def next_after(self, id: str, latest: str) -> str | None:
+        """The job to check after this one. Whether a redriven job has a successor is yet to be asked."""
+        if latest == id:
+            return self.successors.get(id)
+        return latest if self.reasons.get(latest) in _redrives.SUCCESSES else None
 
 
 _NO_BATCH = Batch()
@@ -82,17 +96,31 @@ def is_barrier(body: bytes) -> bool:
 
 def check(core: Core, job: Job, batch: Batch) -> Call[Exception | None]:
     """Return the error that keeps a callback from running now, if there is one."""
-    # The jobs that were added last usually end last, so they are checked first.
-    ids = [member.id for member in reversed(batch.members)]
-    reasons: dict[str, str] = {}
-    for start in range(0, len(ids), CHUNK):
-        if not (yield from _have_ended(core, job, batch, ids[start : start + CHUNK], reasons)):
+    # The member for which each job stands. The next generation has the successors of these jobs.
+    generation = {member.id: member.id for member in batch.members}
+    ends = _Ends({}, {})
+    members: list[Member] = []
+    reason_of_member: dict[str, str] = {}
+    while generation:
+        if (latest := (yield from _latest_jobs(core, job, batch, list(generation), ends))) is None:
             return Snooze(delay=pause(job._turn))
-    latest = yield from _redrives.follow(core, job.id, ids[::-1], reasons, needs_success=batch.only_if_succeeded)
-    if latest is None:
-        return Snooze(delay=pause(job._turn))
-    members = job.__dict__["_members"] = [Member(queue, latest.get(id, id)) for queue, id in batch.members]
+        members = members or [Member(queue, latest[id]) for queue, id in batch.members]
+        reason_of_member |= {member: ends.reasons.get(latest[id], "") for id, member in generation.items()}
+        following = ((ends.next_after(id, latest[id]), member) for id, member in generation.items())
+        generation = {id: member for id, member in following if id and id != job.id}
+    job.__dict__["_members"] = members
+    reasons = {now.id: reason_of_member[first.id] for now, first in zip(members, batch.members, strict=True)}
     return failure(batch._replace(members=members), reasons)
+
+
+def _latest_jobs(core: Core, job: Job, batch: Batch, ids: list[str], ends: _Ends) -> Call[dict[str, str] | None]:
+    """Return the latest job that redrives have made of each. `None`: the callback must wait."""
+    # The jobs that were added last usually end last, so they are checked first.
+    for chunk in itertools.batched(reversed(ids), CHUNK, strict=False):
+        if not (yield from _have_ended(core, job, batch, chunk, ends)):
+            return None
+    redriven = yield from _redrives.follow(core, job.id, ids, ends.reasons, needs_success=batch.only_if_succeeded)
+    return None if redriven is None else {id: redriven.get(id, id) for id in ids}
 
 
 def members_of(job: Job) -> Sequence[Member]:
@@ -117,9 +145,9 @@ def pause(attempt: int) -> float:
     return min(PAUSES[0] * attempt, PAUSES[1])
 
 
-def _have_ended(core: Core, job: Job, batch: Batch, ids: Sequence[str], reasons: dict[str, str]) -> Call[bool]:
+def _have_ended(core: Core, job: Job, batch: Batch, ids: Sequence[str], ends: _Ends) -> Call[bool]:
     """In a cluster, WAITJOB needs most of a second to tell a forgotten job from an open one. SHOW is quicker."""
-    if not (pending := (yield from _wait(core, ids, CHECK, reasons))):
+    if not (pending := (yield from _wait(core, ids, CHECK, ends))):
         return True
     was_held = HELD_BY_SERVER in job.attributes
     # When the server releases a callback, the end of the last member may still be on its way to this node.
@@ -128,14 +156,14 @@ def _have_ended(core: Core, job: Job, batch: Batch, ids: Sequence[str], reasons:
     # SHOW can miss a job that moves between nodes, so it only confirms what the server has concluded.
     if was_held and not batch.only_if_succeeded:
         pending = yield from _lookup.possibly_unfinished(core, pending)
-    return not (yield from _wait(core, pending, _status.UNKNOWN_AFTER, reasons))
+    return not (yield from _wait(core, pending, _status.UNKNOWN_AFTER, ends))
 
 
-def _wait(core: Core, ids: Sequence[str], timeout: float, reasons: dict[str, str]) -> Call[list[str]]:
-    """Record in `reasons` how these jobs have ended, and return those that are open."""
-    ends = dict(zip(ids, (yield from core.wait(ids, timeout)), strict=True))
-    reasons.update({id: end.reason for id, end in ends.items()})
-    return [id for id, end in ends.items() if end.state == "open"]
+def _wait(core: Core, ids: Sequence[str], timeout: float, ends: _Ends) -> Call[list[str]]:
+    """Record in `ends` how these jobs have ended, and return those that are open."""
+    found = dict(zip(ids, (yield from core.wait(ids, timeout, successors=ends.successors)), strict=True))
+    ends.reasons.update({id: end.reason for id, end in found.items()})
+    return [id for id, end in found.items() if end.state == "open"]
 
 
 def _is_shown_unfinished(core: Core, id: str) -> Call[bool]:

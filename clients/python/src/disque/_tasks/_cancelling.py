@@ -8,16 +8,33 @@ from .._connection import _deadline
 from .._connection._context import Assignment
 from .._connection._protocol import Call
 from .._core import Core
-from ..errors import OUTAGES
+from ..errors import OUTAGES, Refused, Unsupported
 
 #: The most seconds by which the look before a cancellation may hold it up.
 LOOK_SECONDS = 0.5
+#: The most seconds that the server takes for CANCEL BATCH.
+BATCH_SECONDS = 11.0
 
 
-def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
-    """Return whether the job is now cancelled, or its dead letter was deleted."""
+def cancel(core: Core, id: str, *, discard: bool, batch: bool, is_kept: bool) -> Call[bool]:
+    """Return whether the job is now cancelled, or this has deleted its dead letter or cancelled a member."""
+    has_cancelled = batch and _ids.is_id(id) and (yield from _cancel_batch(core, id))
+    is_cancelled = yield from _cancel_or_discard(core, id, discard=discard, is_kept=is_kept)
+    return has_cancelled or is_cancelled
+
+
+def _cancel_batch(core: Core, id: str) -> Call[bool]:
+    try:
+        return bool((yield from core.command(["CANCEL", "BATCH", id], patience=BATCH_SECONDS, repeatable=True)))
+    except Refused as error:
+        if error.code == "BADID":
+            raise Unsupported("cancelling a batch needs servers of 0.13.0 or later") from None
+        raise
+
+
+def _cancel_or_discard(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
     latest = yield from _cancel_latest(core, id, is_kept=is_kept)
-    if latest.reason == "cancelled":
+    if latest.is_cancelled:
         return True
     has_letter = latest.dead_since is not None
     if not (discard and _ids.is_id(id)):
@@ -29,7 +46,7 @@ def cancel(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:
         return False
     # Either this node has no replica of the dead letter, or a redrive has just taken it.
     again = yield from _cancel_latest(core, id, is_kept=is_kept)
-    return again.id == latest.id or again.reason == "cancelled"
+    return again.id == latest.id or again.is_cancelled
 
 
 def _cancel_latest(core: Core, id: str, *, is_kept: bool) -> Call[Latest]:

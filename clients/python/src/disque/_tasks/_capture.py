@@ -13,7 +13,7 @@ from typing import Any, Protocol
 from .. import _results
 from .._client import _captured, _rerun, _resending
 from .._client._options import FALLBACKS, seconds
-from .._client._status import Snapshot
+from .._client._status import BatchProgress, Snapshot
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..errors import Refused
@@ -70,6 +70,7 @@ class EnqueuedTask:
     _key: bytes | None = field(default=None, repr=False)
     #: When its `window` ends, in Unix seconds.
     _reserved_until: float = field(default=0.0, repr=False)
+    _successor: EnqueuedTask | None = field(default=None, repr=False)
 
     @property
     def _is_unfinished(self) -> bool:
@@ -230,17 +231,36 @@ class Capture:
         return next((entry for entry in self.enqueued if entry.id == id), None)
 
     def _look(self, id: str) -> Snapshot:
-        return entry._snapshot if (entry := self._find(id)) else Snapshot("unknown")
+        if not (entry := self._find(id)):
+            return Snapshot("unknown")
+        if not (ids := _members(entry)) or not (entry._is_unfinished or entry._snapshot.error):
+            return entry._snapshot
+        states = [self._state_of_member(id).state for id in ids]
+        open, succeeded, unknown = sum(map(states.count, _UNFINISHED)), states.count("succeeded"), states.count("unknown")
+        return replace(entry._snapshot, batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown))
 
-    def _cancel(self, id: str, *, discard: bool = False) -> bool:
+    def _last(self, id: str) -> EnqueuedTask | None:
+        """A job's last successor, or the job itself."""
+        entry = self._find(id)
+        while entry and entry._successor:
+            entry = entry._successor
+        return entry
+
+    def _state_of_member(self, id: str) -> Snapshot:
+        return last._snapshot if (last := self._last(id)) else Snapshot("unknown")
+
+    def _cancel(self, id: str, *, discard: bool = False, batch: bool = False) -> bool:
         if not (entry := self._find(id)):
             return False
+        if batch and self._look(id).batch:
+            for member in filter(None, map(self._last, _members(entry))):
+                self._cancel(member.id)
         if discard and entry._snapshot.error:  # The error stands for the dead letter.
             entry._snapshot = replace(entry._snapshot, error=None)
             return True
         if entry._snapshot.state in ("prepared", "waiting"):
             entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
-        return entry._snapshot.state == "cancelled"
+        return entry._snapshot.state == "cancelled" and entry._snapshot.reason != "replaced"
 
     def _apply(self, command: str, id: str) -> bool | None:
         if not (entry := self._find(id)):
@@ -256,12 +276,16 @@ class Capture:
                 self.run()
 
     def _waiting(self) -> Iterator[EnqueuedTask]:
-        # The list grows while tasks run.
-        for entry in self.enqueued:
-            is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
-            # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
-            if is_due and not (self._is_starting or self._follows_running_job(entry)):
-                yield entry
+        # The list grows while tasks run, and a callback can be older than a member's successor.
+        has_found = True
+        while has_found:
+            has_found = False
+            for entry in self.enqueued:
+                is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
+                # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
+                if is_due and not (self._is_starting or self._follows_running_job(entry)):
+                    yield entry
+                    has_found |= entry._snapshot.state != "waiting"
 
     def _follows_running_job(self, entry: EnqueuedTask) -> bool:
         running = (each for each in self.enqueued if each.queue == entry.queue and each._snapshot.state == "running")
@@ -279,15 +303,14 @@ class Capture:
             self._is_starting = False
 
     def _have_members_ended(self, entry: EnqueuedTask) -> bool:
-        ids = [*(member.id for member in _batches.unwrap(entry._job.body)[0].members), *entry.options.get("after", ())]
-        return not any(self._look(id).state in _UNFINISHED for id in ids)
+        return not any(self._state_of_member(id).state in _UNFINISHED for id in _members(entry))
 
     def _begin(self, first: EnqueuedTask) -> _Run:
         chunking, run = getattr(first._task, "_chunking", None), _Run()
         for entry in self._chunk_of(first, chunking.size) if chunking else [first]:
             entry._snapshot = replace(entry._snapshot, state="running", attempt=1)
             batch = _batches.unwrap(entry._job.body)[0]
-            if failure := _batches.failure(batch, {id: self._look(id).reason for _, id in batch.members}):
+            if failure := _batches.failure(batch, {id: self._state_of_member(id).reason for _, id in batch.members}):
                 run.left_out.append((entry, _chunks.Ending(error=failure)))
             else:
                 run.entries.append(entry)
@@ -322,7 +345,7 @@ class Capture:
         result = _results.encode(returned.result if isinstance(returned, Then) else returned)
         entry._snapshot = Snapshot("succeeded", "acknowledged", result)
         if isinstance(returned, Then) and returned._task:
-            self._add(returned._task, returned.queue, returned.body, returned.options)
+            entry._successor = self._find(self._add(returned._task, returned.queue, returned.body, returned.options))
 
 
 #: It is global, since test clients run the application in other threads.
@@ -342,6 +365,11 @@ def capture(*, eager: bool = False, hooks: bool = False) -> Iterator[Capture]:
         yield active
     finally:
         _captured.active = active = previous
+
+
+def _members(entry: EnqueuedTask) -> list[str]:
+    in_body = (member.id for member in _batches.unwrap(entry._job.body)[0].members)
+    return list(dict.fromkeys([*in_body, *entry.options.get("after", ())]))
 
 
 def _result_of(outcome: Any) -> object:

@@ -13,7 +13,7 @@ from ..tasks import _NOT_GIVEN, Task, _running_tasks
 from . import _chunks, _handlers, _outcomes
 from ._conversion import Direction, UnknownField
 from ._items import ItemConversion, fields_of
-from ._producer import Producer
+from ._producer import Keys, Producer
 from ._task_options import TaskOptions
 from ._threads import threads
 
@@ -48,13 +48,13 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):  # noqa: UP046
         """Like `Task.after`. The function gets the handles with `current_batch(job)`."""
         return cast("ChunkedTask[Item, R_co]", super().after(batch, only_if_succeeded=only_if_succeeded))
 
-    def enqueue_many(self, calls: Iterable[Item]) -> list[TaskHandle[R_co]]:  # type: ignore[override]
+    def enqueue_many(self, calls: Iterable[Item], *, keys: Keys = None) -> list[TaskHandle[R_co]]:  # type: ignore[override]
         """Like `Task.enqueue_many`, with a job for each item."""
-        return super().enqueue_many((item,) for item in calls)
+        return super().enqueue_many(((item,) for item in calls), keys=keys)
 
-    async def aenqueue_many(self, calls: Iterable[Item]) -> list[TaskHandle[R_co]]:  # type: ignore[override]
+    async def aenqueue_many(self, calls: Iterable[Item], *, keys: Keys = None) -> list[TaskHandle[R_co]]:  # type: ignore[override]
         """Like `enqueue_many`, for a coroutine."""
-        return await super().aenqueue_many((item,) for item in calls)
+        return await super().aenqueue_many(((item,) for item in calls), keys=keys)
 
     def _dump(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         if len(args) != 1 or kwargs or isinstance(args[0], list):

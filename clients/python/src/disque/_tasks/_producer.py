@@ -1,7 +1,7 @@
 """The clients with which tasks are enqueued: the one that their worker makes, and one of the other kind."""
 
 import functools
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 
@@ -19,6 +19,11 @@ from ._capture import Runnable
 
 #: For so many recent groups, a producer remembers in which queues they have jobs.
 GROUPS = 1000
+#: The server's window for the keys of a batch, in seconds.
+BATCH_WINDOW = 3 * 3600
+
+#: One key for each job of a batch, if it has any.
+Keys = Iterable[str] | None
 
 
 def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> AbstractContextManager[None]:
@@ -78,27 +83,31 @@ class Producer:
         client = self.asyncio()
         return await client._run(_add(client._core, queue, body, options, ""))
 
-    def add_many(self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]) -> list[str]:
-        if (capture := _capture.active) and getattr(task, "_chunking", None):
-            ids = [capture._add(task, queue, body, options) for body in bodies]
-            if capture._eager:
-                capture.run()
-            return ids
-        if capture:
-            return [self.add(task, queue, body, options) for body in bodies]
-        return self.blocking().add_many(queue, bodies, **options)
+    def add_many(
+        self, task: Runnable, queue: str, bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
+    ) -> list[str]:
+        if not (capture := _capture.active):
+            return self.blocking().add_many(queue, bodies, keys=keys, **options)
+        jobs = _captured_jobs(bodies, keys, options)
+        if not getattr(task, "_chunking", None):
+            return [self.add(task, queue, *job) for job in jobs]
+        ids = [capture._add(task, queue, *job) for job in jobs]
+        if capture._eager:
+            capture.run()
+        return ids
 
     async def aadd_many(
-        self, task: Runnable, queue: str, bodies: Sequence[str], options: Mapping[str, Any]
+        self, task: Runnable, queue: str, bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
     ) -> list[str]:
-        if (capture := _capture.active) and getattr(task, "_chunking", None):
-            ids = [capture._add(task, queue, body, options) for body in bodies]
-            if capture._eager:
-                await capture.arun()
-            return ids
-        if capture:
-            return [await self.aadd(task, queue, body, options) for body in bodies]
-        return await self.asyncio().add_many(queue, bodies, **options)
+        if not (capture := _capture.active):
+            return await self.asyncio().add_many(queue, bodies, keys=keys, **options)
+        jobs = _captured_jobs(bodies, keys, options)
+        if not getattr(task, "_chunking", None):
+            return [await self.aadd(task, queue, *job) for job in jobs]
+        ids = [capture._add(task, queue, *job) for job in jobs]
+        if capture._eager:
+            await capture.arun()
+        return ids
 
     def commit(self, id: str) -> None:
         """Queue a prepared job."""
@@ -139,6 +148,15 @@ class Producer:
             self._clients.setdefault(kind, other)
         found: C = self._clients[kind]
         return found
+
+
+def _captured_jobs(bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
+    """The body and the options of each job of a batch."""
+    if keys is None:
+        return [(body, options) for body in bodies]
+    window = BATCH_WINDOW if options.get("window") is None else options["window"]
+    pairs = zip(bodies, _features.keys_for(bodies, keys), strict=True)
+    return [(body, {**options, "key": key, "window": window}) for body, key in pairs]
 
 
 def _add(core: Core, queue: str, body: str, options: Mapping[str, Any], label: str) -> Call[str]:

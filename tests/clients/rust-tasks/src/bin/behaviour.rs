@@ -21,6 +21,7 @@ struct Request {
     timeout: f64,
     keep: u64,
     steps: Vec<String>,
+    keys: Vec<String>,
 }
 
 #[derive(Default, Deserialize)]
@@ -103,6 +104,16 @@ async fn answer(request: &'static Request) -> Result<Value, Error> {
         }
         ("result", Some(handle)) => handle.result_within(PATIENCE).await?,
         ("cancel", Some(handle)) => json!(handle.cancel().await?),
+        ("cancel_batch", Some(handle)) => json!(handle.cancel_batch().await?),
+        ("progress", Some(handle)) => {
+            let batch = handle.status().await?.batch;
+            json!(batch.map(|batch| (batch.total(), batch.open, batch.succeeded, batch.failed, batch.is_partial)))
+        }
+        ("enqueue_many", _) => {
+            let jobs = Vec::from_iter(request.keys.iter().map(|key| (key, Data { value: json!(key) })));
+            let handles = producer.enqueue_many_with_keys(&disque, &jobs).await?;
+            handles.iter().map(|handle| handle.id().to_string()).collect()
+        }
         ("enqueue", Some(member)) => {
             json!({ "id": producer.enqueue_after(&disque, &data, &[member]).await?.id().to_string() })
         }
