@@ -53,11 +53,7 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         | Message::TryPermits { .. }
         | Message::WantJobs { .. }
         | Message::HaveJobs { .. } => put_routing(message, to),
-        Message::AskShow { request_id, job, follows, detail } => {
-            to.numbers(&[*request_id]).id(job).flag(*follows).bytes(&[*detail as u8])
-        }
-        Message::AskShows { request_id, jobs } => to.numbers(&[*request_id]).each(jobs, Payload::id),
-        Message::Shown { request_id, views } => to.numbers(&[*request_id]).each(views, Payload::view),
+        Message::AskShow { .. } | Message::AskShows { .. } | Message::Shown { .. } => put_status(message, to),
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),
@@ -81,6 +77,18 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
             unreachable!("{} has no length", message.name())
         }
     };
+}
+
+/// Appends the payload of a message about the status of jobs.
+fn put_status<'a>(message: &Message<'_>, to: Payload<'a>) -> Payload<'a> {
+    match message {
+        Message::AskShow { request_id, job, follows, detail } => {
+            to.numbers(&[*request_id]).id(job).flag(*follows).bytes(&[*detail as u8])
+        }
+        Message::AskShows { request_id, jobs } => to.numbers(&[*request_id]).each(jobs, Payload::id),
+        Message::Shown { request_id, views } => to.numbers(&[*request_id]).each(views, Payload::view),
+        _ => unreachable!("{} is not about a status", message.name()),
+    }
 }
 
 /// Appends the payload of a message about the supply, the demand or the permits of queues.

@@ -42,13 +42,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             ends(jobs, &[ENDED, RESULT, SUCCESSOR][..2 + usize::from(*with_successor)], protocol, bytes)
         }
         Reply::Pause(state) => write::status(bytes, state.word().as_bytes()),
-        Reply::Words(rows) => {
-            write::array(bytes, rows.len());
-            for row in rows {
-                write::array(bytes, row.len());
-                row.iter().for_each(|word| write::bulk(bytes, word));
-            }
-        }
+        Reply::Words(rows) => words(rows, bytes),
         Reply::Leaving(leaving) => write::status(bytes, if *leaving { b"yes" } else { b"no" }),
         Reply::Job(job) => details::job(job, effects, protocol, out),
         // The engine does not know connections. A caller that knows the worker encodes this reply itself.
@@ -86,6 +80,14 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::IsTopic(bound) => write::error(bytes, topic_pause_text(bound).as_bytes()),
         Reply::NamesDeadLetters(pattern) => write::error(bytes, dead_letter_purge_text(pattern).as_bytes()),
         Reply::Refused(refusal) => write::error(bytes, &refusal_text(*refusal)),
+    }
+}
+
+fn words(rows: &[Vec<Vec<u8>>], bytes: &mut Vec<u8>) {
+    write::array(bytes, rows.len());
+    for row in rows {
+        write::array(bytes, row.len());
+        row.iter().for_each(|word| write::bulk(bytes, word));
     }
 }
 

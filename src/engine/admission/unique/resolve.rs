@@ -96,11 +96,7 @@ impl KeyLookups {
             // Whether an earlier attempt of the same request added this job.
             let is_own = search.derived_id == Some(id);
             if replaces && self.plan_replacement(key, known) {
-                let search = &self.by_key[&key];
-                if search.stage == SearchStage::Asking && search.silent.is_empty() {
-                    self.ask_next_nodes(local, replicator, key, out);
-                }
-                return;
+                return self.continue_search(local, replicator, key, out);
             }
             let (client, operation) = self.pop_front(local, key);
             match operation {
@@ -127,10 +123,8 @@ impl KeyLookups {
                 }
                 KeyOperation::Show(Some(mut show)) => {
                     show.id = Some(id);
-                    client
-                        .into_iter()
-                        .zip([show])
-                        .for_each(|(client, show)| local.store.emit(Event::KeyedJobFound { client, show }));
+                    let Some(client) = client else { continue };
+                    local.store.emit(Event::KeyedJobFound { client, show });
                 }
                 KeyOperation::Show(None) => {
                     let reply = match job {
@@ -147,6 +141,20 @@ impl KeyLookups {
                     return answer_key(client, Reply::Int(i64::from(stage != KeyStage::Over)), out);
                 }
             }
+        }
+    }
+
+    /// Asks the next nodes, unless the search is over or still waits for answers.
+    fn continue_search(
+        &mut self,
+        local: &mut Local,
+        replicator: &mut Replicator,
+        key: KeyMark,
+        out: &mut Effects,
+    ) {
+        let search = &self.by_key[&key];
+        if search.stage == SearchStage::Asking && search.silent.is_empty() {
+            self.ask_next_nodes(local, replicator, key, out);
         }
     }
 

@@ -33,6 +33,8 @@ use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 const MEMBERS_PER_ROUND: usize = 512;
 /// A node that leaves a round unanswered for so long is not waited for during the rest of the pass.
 const ROUND_TIMEOUT: Millis = Millis(500);
+/// Replaces that after CANCEL BATCH has cancelled jobs, whose ends the nodes handle first.
+const ROUND_TIMEOUT_AFTER_CANCEL: Millis = Millis(3000);
 /// How long a client waits for a count, and for a cancellation.
 const COUNT_TIMEOUT: Millis = Millis(1000);
 const CANCEL_TIMEOUT: Millis = Millis(10_000);
@@ -283,7 +285,9 @@ impl Count {
         }
         let round = pass.round.get_or_insert_with(|| {
             let members = pass.unasked.drain(..pass.unasked.len().min(MEMBERS_PER_ROUND)).collect();
-            begin_round(local, &self.tally, (request_id, members), pass.missing, out)
+            let has_cancelled = pass.polls.iter().any(|poll| !poll.cancelled.is_empty());
+            let timeout = if has_cancelled { ROUND_TIMEOUT_AFTER_CANCEL } else { ROUND_TIMEOUT };
+            begin_round(local, &self.tally, (request_id, members), (pass.missing, timeout), out)
         });
         // The counts of an unfinished pass are partial, even if no node is silent.
         let silent = round.awaited.without(round.answered).union(pass.missing).len().max(1);
@@ -342,7 +346,7 @@ fn begin_round(
     local: &mut Local,
     tally: &Tally,
     (request_id, members): (u64, Vec<Position>),
-    missing: NodeSet,
+    (missing, timeout): (NodeSet, Millis),
     out: &mut Effects,
 ) -> Round {
     // A node of 0.12.0 would not answer, and counts as silent.
@@ -354,7 +358,7 @@ fn begin_round(
         members,
         awaited: asked.without(missing),
         answered: NodeSet::EMPTY,
-        until: local.store.now + ROUND_TIMEOUT,
+        until: local.store.now + timeout,
         views: Vec::new(),
         gone: BTreeSet::new(),
     }
