@@ -132,9 +132,11 @@ async function send(cluster, adding, sendings) {
  */
 function keysFor(jobs, keys) {
   if (keys == null) return undefined;
-  if (textOrBytes(keys) !== undefined || !(Symbol.iterator in Object(keys))) throw new TypeError('keys must be a list of keys');
+  if (textOrBytes(keys) !== undefined || !(Symbol.iterator in Object(keys)))
+    throw new TypeError('keys must be a list of keys');
   const list = [...keys];
-  if (list.length !== jobs.length) throw new TypeError(`there must be one key for each job, not ${list.length} for ${jobs.length}`);
+  if (list.length !== jobs.length)
+    throw new TypeError(`there must be one key for each job, not ${list.length} for ${jobs.length}`);
   return list.map((key) => {
     if (key == null) throw new TypeError('each of the keys must be text');
     refuseWrongType('keys', key, 'name');

@@ -70,8 +70,8 @@ const showIfPermitted = (cluster, id, deadline) =>
  * @returns {Promise<Shown | null>}
  */
 async function latest(cluster, id, deadline, { needsState = false } = {}) {
-  const job = await withOption(cluster, 'BRIEF', (brief) => ask(cluster, id, ['FOLLOW', ...brief], deadline)).catch((error) =>
-    !needsState && isDenied(error) ? null : Promise.reject(error),
+  const job = await withOption(cluster, 'BRIEF', (brief) => ask(cluster, id, ['FOLLOW', ...brief], deadline)).catch(
+    (error) => (!needsState && isDenied(error) ? null : Promise.reject(error)),
   );
   return job && { ...job, id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) };
 }
@@ -97,8 +97,9 @@ function refuseOtherTask(job, task) {
  * @param {Deadline} deadline
  */
 async function checkTask(cluster, id, task, deadline) {
-  const job = await withOption(cluster, 'BRIEF', (brief) => send(cluster, id, ['FOLLOW', ...brief], deadline)).catch((error) =>
-    [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
+  const job = await withOption(cluster, 'BRIEF', (brief) => send(cluster, id, ['FOLLOW', ...brief], deadline)).catch(
+    (error) =>
+      [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
   );
   refuseOtherTask(job && { ...job, letter: fields(job.letter ?? null) }, task);
 }

@@ -107,7 +107,10 @@ test('a refused fetch names the rules that it needs', async (t) => {
     await disque.command('ACL', 'SETUSER', 'shop', 'reset', 'on', '>pw', rule, '+@connection', '+@consume');
     const worker = new Worker(`disque://shop:pw@${address}`);
     worker.task('sync', () => {}, PARTITIONED);
-    await assert.rejects(worker.run(), (error) => error.code === 'NOPERM' && error.message.endsWith('needs ~sync ~sync/*'));
+    await assert.rejects(
+      worker.run(),
+      (error) => error.code === 'NOPERM' && error.message.endsWith('needs ~sync ~sync/*'),
+    );
   }
 });
 

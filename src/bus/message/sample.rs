@@ -9,6 +9,7 @@ use crate::bus::ownership::{End, EndRange};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching};
+use crate::types::job_view::Detail;
 use crate::types::{
     BodyArg, Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId,
     Piece, Span32, UnixMillis,
@@ -34,6 +35,7 @@ macro_rules! samples {
 
 samples! {
     default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, Piece<'static>, EarlierPull, ReplicaStatus, Supply, UnixMillis;
+    Detail = Detail::Brief;
     End = End { reason: None, digest: 1, number: None, has_successor: false, is_uncounted: false, age: 0, sent_at: None };
     EndRange = EndRange { first: 0, len: 1 };
     EndReason = EndReason::Acknowledged;

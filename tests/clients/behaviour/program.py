@@ -61,10 +61,18 @@ def answer(url, method, queue, id=None, options=None, **request):
         return {"id": (task.after([task.handle(id)]) if id else task).enqueue(None).id}
     if method == "enqueue_many":
         keys = request["keys"]
-        return [each.id for each in task.using(enqueue_timeout=PATIENCE).enqueue_many([(key,) for key in keys], keys=keys)]
+        return [
+            each.id for each in task.using(enqueue_timeout=PATIENCE).enqueue_many([(key,) for key in keys], keys=keys)
+        ]
     handle = task.handle(id)
     if method == "progress":
-        return (batch := handle.status().batch) and [batch.total, batch.open, batch.succeeded, batch.failed, batch.is_partial]
+        return (batch := handle.status().batch) and [
+            batch.total,
+            batch.open,
+            batch.succeeded,
+            batch.failed,
+            batch.is_partial,
+        ]
     if method == "status":
         status = handle.status()
         return [status.state, status.attempt, status.error]

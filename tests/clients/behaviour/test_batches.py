@@ -19,7 +19,9 @@ def test_progress_and_cancellation(language, ask, cleanup):
     cells, url = TABLE["members"], nodes[1].url
     callback = add_callback(nodes[0], [live(nodes, name, cell) for name, cell in cells.items()])
     if language == "go":
-        assert [ask(url, method, "report", id=callback) for method in ("progress", "cancel_batch")] == [HAS_NO_CALLBACKS] * 2
+        assert [ask(url, method, "report", id=callback) for method in ("progress", "cancel_batch")] == [
+            HAS_NO_CALLBACKS
+        ] * 2
         return
     counts = [sum(cell["counts"] == state for cell in cells.values()) for state in ("open", "succeeded", "failed")]
     wait_until(lambda: ask(url, "progress", "report", id=callback) == [len(cells), *counts, False], "the counts agree")
@@ -28,7 +30,9 @@ def test_progress_and_cancellation(language, ask, cleanup):
     nodes[2].process.send_signal(signal.SIGCONT)
     wait_until(lambda: not ask(url, "progress", "report", id=callback)[-1], "the node is back")
     assert ask(url, "cancel_batch", "report", id=callback) is True
-    wait_until(lambda: not any(node.unfinished(queue) for node in nodes for queue in [*cells, "report"]), "all have ended")
+    wait_until(
+        lambda: not any(node.unfinished(queue) for node in nodes for queue in [*cells, "report"]), "all have ended"
+    )
     assert ask(url, "progress", "report", id=callback) is None
 
 

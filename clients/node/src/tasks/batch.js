@@ -70,7 +70,7 @@ async function followMembers(disque, job, batch) {
   /** @type {Batch['members'] | undefined} */
   let members;
   // The next generation has the successors of these jobs. `at` is the position of their member.
-  for (let generation = batch.members.map((member, at) => ({ member, at })); generation.length > 0; ) {
+  for (let generation = batch.members.map((member, at) => ({ member, at })); generation.length > 0;) {
     const latest = await latestJobs(disque, job, { ...batch, members: generation.map(({ member }) => member) }, ends);
     if (!latest) return null;
     const own = (members ??= latest);

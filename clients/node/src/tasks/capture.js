@@ -68,7 +68,13 @@ class Capture {
     if (CAPTURE.current) throw new TypeError('tasks are already captured; call restore() at the end of each test');
     CAPTURE.current = {
       add: (queue, bodies, adding) => this.#add(queue, bodies, adding),
-      handle: (queue, id) => new CapturedHandle(queue, id, () => this.#entries.get(id), () => this.#members(id)),
+      handle: (queue, id) =>
+        new CapturedHandle(
+          queue,
+          id,
+          () => this.#entries.get(id),
+          () => this.#members(id),
+        ),
       has: (id) => this.#entries.has(id),
       apply: (command, id) => this.#apply(command, id),
       refusePlainJob,
@@ -355,10 +361,19 @@ class CapturedHandle {
   /** @returns {Promise<TaskStatus>} */
   async status() {
     const members = this.#members();
-    const [total, open, unknown] = [members, members.filter(isUnfinished), members.filter((entry) => !entry)].map(({ length }) => length);
+    const [total, open, unknown] = [members, members.filter(isUnfinished), members.filter((entry) => !entry)].map(
+      ({ length }) => length,
+    );
     const succeeded = members.filter((entry) => entry?.status.state === 'succeeded').length;
     const batch = { total, open, succeeded, failed: total - open - succeeded - unknown, unknown, isPartial: false };
-    return { state: 'unknown', progress: null, attempt: 0, error: null, ...this.#find()?.status, ...(total ? { batch } : {}) };
+    return {
+      state: 'unknown',
+      progress: null,
+      attempt: 0,
+      error: null,
+      ...this.#find()?.status,
+      ...(total ? { batch } : {}),
+    };
   }
 
   /** @param {{ discard?: boolean, batch?: boolean }} [options] */

@@ -242,7 +242,9 @@ class TaskHandle {
  */
 function batchOf(job) {
   if (!('members-open' in job)) return {};
-  const [open, succeeded, failed, unknown] = ['open', 'succeeded', 'failed', 'unknown'].map((name) => job[`members-${name}`]);
+  const [open, succeeded, failed, unknown] = ['open', 'succeeded', 'failed', 'unknown'].map(
+    (name) => job[`members-${name}`],
+  );
   const total = open + succeeded + failed + unknown;
   return { batch: { total, open, succeeded, failed, unknown, isPartial: job.silent > 0 } };
 }

@@ -107,9 +107,9 @@ class TaskHandle[R]:
     def cancel(self, *, discard: bool = False, batch: bool = False) -> bool:
         """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
 
-        Returns false if the job had already succeeded, failed or expired, if it was replaced, or if no node remembers it.
-        A failed job stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result is
-        true. With `batch`, the open members of a callback are cancelled too.
+        Returns false if the job had already succeeded, failed or expired, if it was replaced, or if no node remembers
+        it. A failed job stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result
+        is true. With `batch`, the open members of a callback are cancelled too.
 
         Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """

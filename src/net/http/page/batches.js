@@ -11,9 +11,7 @@ import { ask, coded, count, counted, make, shown } from './words.js';
  * @returns {Promise<Element[]>}
  */
 export async function batchSection(job) {
-  const { group, unfinished, succeeded, failed, unknown, silent } = await ask(
-    `api/batch?id=${coded(job.id)}`,
-  );
+  const { group, unfinished, succeeded, failed, unknown, silent } = await ask(`api/batch?id=${coded(job.id)}`);
   if (group !== undefined) {
     const link = make(
       'a',

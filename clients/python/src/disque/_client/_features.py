@@ -332,7 +332,9 @@ def _newest_letters(
 def _show_all(core: Core, node: Address | None, ids: Sequence[bytes]) -> Call[list[Mapping[str, Any]]]:
     shown: list[Mapping[str, Any]] = []
     for some in batched(ids, SHOWS_AT_ONCE, strict=False):
-        requests = [Request(["SHOW", id], core.pool.reply_timeout, _deadline.current.get(), is_repeatable=True) for id in some]
+        requests = [
+            Request(["SHOW", id], core.pool.reply_timeout, _deadline.current.get(), is_repeatable=True) for id in some
+        ]
         yield from core.pool.exchange(requests, node)
         try:
             shown += [to_fields(request.result()) for request in requests]

@@ -40,7 +40,11 @@ def latest(core: Core, id: str, *, needs_state: bool, with_body: bool = False) -
     try:
         if with_body:
             return (yield from _ask(core, id, "FOLLOW"))
-        return (yield from _releases.with_option(core.pool.topology, "BRIEF", lambda brief: _ask(core, id, "FOLLOW", *brief)))
+        return (
+            yield from _releases.with_option(
+                core.pool.topology, "BRIEF", lambda brief: _ask(core, id, "FOLLOW", *brief)
+            )
+        )
     except Refused as error:
         if needs_state or error.code != "NOPERM":
             raise
@@ -64,7 +68,9 @@ def check_task(core: Core, id: str, task: str | None) -> Call[None]:
     """Like `refuse_other_task`, for a job that this user can look up."""
     if task is not None and _ids.is_id(id):
         with suppress(Refused, Unanswered, Unsupported):
-            job = yield from _releases.with_option(core.pool.topology, "BRIEF", lambda brief: _send(core, id, "FOLLOW", *brief))
+            job = yield from _releases.with_option(
+                core.pool.topology, "BRIEF", lambda brief: _send(core, id, "FOLLOW", *brief)
+            )
             refuse_other_task(job, task)
 
 

@@ -8,7 +8,7 @@ from ..errors import Refused
 
 
 def with_option[T](topology: Topology, option: str, send: Callable[[list[str]], Call[T]]) -> Call[T]:
-    """Call `send` with the option, or with none. The first command on a connection is sent before its version is known."""
+    """Call `send` with the option, or with none. A connection's first command precedes its version check."""
     if not topology.needs_ttl():
         try:
             return (yield from send([option]))

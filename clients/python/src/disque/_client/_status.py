@@ -84,7 +84,9 @@ class Latest(NamedTuple):
         return self.reason == "cancelled" and not self.is_replaced
 
 
-def look(core: Core, id: str, *, if_unanswered: State = "unknown", task: str | None = None, with_body: bool = True) -> Call[Snapshot]:
+def look(
+    core: Core, id: str, *, if_unanswered: State = "unknown", task: str | None = None, with_body: bool = True
+) -> Call[Snapshot]:
     """Where a job stands, or the job that a redrive has made of it.
 
     A caller that would take an unknown job for a forgotten one gives `if_unanswered`: a silent node may have the job.

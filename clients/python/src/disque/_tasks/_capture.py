@@ -236,8 +236,11 @@ class Capture:
         if not (ids := _members(entry)) or not (entry._is_unfinished or entry._snapshot.error):
             return entry._snapshot
         states = [self._state_of_member(id).state for id in ids]
-        open, succeeded, unknown = sum(map(states.count, _UNFINISHED)), states.count("succeeded"), states.count("unknown")
-        return replace(entry._snapshot, batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown))
+        open = sum(state in _UNFINISHED for state in states)
+        succeeded, unknown = states.count("succeeded"), states.count("unknown")
+        return replace(
+            entry._snapshot, batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown)
+        )
 
     def _last(self, id: str) -> EnqueuedTask | None:
         """A job's last successor, or the job itself."""

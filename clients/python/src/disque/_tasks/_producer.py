@@ -150,7 +150,9 @@ class Producer:
         return found
 
 
-def _captured_jobs(bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
+def _captured_jobs(
+    bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
+) -> list[tuple[str, Mapping[str, Any]]]:
     """The body and the options of each job of a batch."""
     if keys is None:
         return [(body, options) for body in bodies]
