@@ -151,7 +151,7 @@ impl Ring {
     }
 
     /// Adds a sample, which becomes a point if one is due at this resolution. Drops the series of all queues but
-    /// `busiest`.
+    /// `busiest`. While a node is silent, the others fill the remaining places, since only that node may have their queues.
     fn push(&mut self, sample: &Snapshot, busiest: &[&QueueFigures]) {
         let (Resolution { period, points }, traffic) = (self.resolution, &sample.traffic);
         // Samples arrive with some jitter, so a point is due half a sampling period early.
@@ -173,6 +173,11 @@ impl Ring {
             let mut series = known.remove(&queue.name).unwrap_or_default();
             series.push(queue, traffic.of(&queue.name), capacity);
             self.queues.insert(queue.name.clone(), series);
+        }
+        let places = if sample.sources.silent > 0 { MAX_QUEUES.saturating_sub(busiest.len()) } else { 0 };
+        for (name, mut series) in known.into_iter().take(places) {
+            series.push(&QueueFigures::default(), Counters::default(), capacity);
+            self.queues.insert(name, series);
         }
     }
 
