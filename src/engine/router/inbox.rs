@@ -39,7 +39,12 @@ impl Engine {
         if let Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } = message {
             return self.heartbeat_message(via, header, &message, out);
         }
-        let Some(sender) = local.nodes.sender(&header.sender) else { return };
+        let Some(sender) = local.nodes.sender(&header.sender) else {
+            if let Message::WantJobs { .. } = message {
+                self.delivery.note_ignored_watch();
+            }
+            return;
+        };
         match message {
             Message::Ping { .. } | Message::Pong { .. } | Message::Meet { .. } => {}
             Message::Fail { node } => {

@@ -116,8 +116,7 @@ impl Routing {
         Peers { all, prompt, idle_late, pull_period }
     }
 
-    /// Begins all watches anew, and has the peers do so that may have missed reports of this node. A new peer may have sent its
-    /// watches before it was a member here, so that they were ignored.
+    /// Begins all watches anew, and has the peers do so that may have missed reports of this node.
     pub(super) fn expect_lost_messages(
         &mut self,
         local: &mut Local,

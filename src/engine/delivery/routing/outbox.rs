@@ -147,6 +147,11 @@ impl Routing {
 
     /// Tells nodes that they must watch their queues anew.
     pub(super) fn announce_loss(&mut self, local: &mut Local, nodes: NodeSet, out: &mut Effects) {
+        let nodes = if self.reporting.has_ignored_watch {
+            nodes
+        } else {
+            nodes.intersection(self.reporting.watchers)
+        };
         self.send(
             local,
             nodes,

@@ -35,6 +35,9 @@ pub(super) struct Reporting {
     /// The watched prefixes whose queues do not fit into one message.
     listings: VecDeque<Listing>,
 
+    /// The nodes that have ever watched a queue here, and whether a node has tried to before it was a member.
+    pub(super) watchers: NodeSet,
+    pub(super) has_ignored_watch: bool,
     /// The nodes without an idle worker, and the node that got the last offer.
     busy: NodeSet,
     last_offer: Option<NodeIndex>,
@@ -59,7 +62,7 @@ impl Reporting {
 
     pub(super) fn forget_node(&mut self, node: NodeIndex) {
         self.busy.remove(node);
-
+        self.watchers.remove(node);
         self.listings.retain(|listing| listing.node != node);
     }
 
@@ -210,6 +213,11 @@ impl Delivery {
         review_at.into_iter().for_each(|at| self.review_queue_by(&mut local.store, queue_id, at));
     }
 
+    /// Records a WANTJOBS whose sender is not a member yet. From now on, every new peer is asked to repeat its watches.
+    pub(crate) fn note_ignored_watch(&mut self) {
+        self.routing.reporting.has_ignored_watch = true;
+    }
+
     /// Handles WANTJOBS.
     pub(crate) fn want_jobs(
         &mut self,
@@ -219,6 +227,7 @@ impl Delivery {
         rows: Vec<Request>,
         out: &mut Effects,
     ) {
+        self.routing.reporting.watchers.insert(sender);
         if request_id != 0 || rows.is_empty() {
             self.routing.reporting.busy.remove(sender);
         }
