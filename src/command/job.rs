@@ -331,7 +331,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
     OptionRow::<AddJobOptions>::rest("BODIES", "body", "one payload per job", |options, first| {
         options.first_body = first;
     })
-    .or_another(),
+    .optional(),
     OptionRow::<AddJobOptions>::rest(
         "KEYED",
         "key body",
@@ -340,7 +340,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
             (options.first_body, options.is_keyed) = (first, true);
         },
     )
-    .or_another(),
+    .optional(),
 ];
 
 /// How many options ADDJOB has.

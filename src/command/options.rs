@@ -110,11 +110,6 @@ impl<T> OptionRow<T> {
         OptionRow::row(token, "count id...", ArgType::Text, summary, Takes::JobIds(set))
     }
 
-    /// Documents that another option can stand in for this required one.
-    pub(super) const fn or_another(self) -> OptionRow<T> {
-        OptionRow { doc: ArgDoc { optional: true, ..self.doc }, ..self }
-    }
-
     /// Documents that the option may be repeated, and that its values accumulate.
     pub(super) const fn accumulating(self) -> OptionRow<T> {
         let doc = ArgDoc { repeats: Repeats::TokenAndValue, ..self.doc };

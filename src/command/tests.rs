@@ -98,11 +98,10 @@ fn every_row_is_complete() {
             None => 1,
         });
         let needed = 1 + documented.sum::<i64>();
-        // GETJOB's published arity is lower than what its parser accepts; AUTH's and PAUSE's are not.
-        // SHOW needs an ID or a key, so neither is required.
+        // SHOW, GETJOB and ADDJOBS need one of several arguments, so none of those is required.
         let arity = match name {
-            "getjob" => 3,
-            "show" => 1,
+            "getjob" | "show" => 1,
+            "addjobs" => 3,
             _ => spec.arity.number().abs().max(1),
         };
         assert_eq!(needed, arity, "{name}: the required arguments are as many as the arity says");
@@ -293,8 +292,8 @@ fn the_readme_lists_every_command_once_with_its_syntax() {
     }
     for line in [
         "### Jobs",
-        "| `SHOW [id] [WORKER] [HISTORY] [GLOBAL] [FOLLOW] [KEY queue key]` | Returns this node's state of a job, or with \
-         GLOBAL its status in the cluster. Null if it is unknown. |",
+        "| `SHOW [id] [WORKER] [HISTORY] [GLOBAL] [FOLLOW] [BRIEF] [KEY queue key]` | Returns this node's state of a job, or \
+         with GLOBAL its status in the cluster. Null if it is unknown. |",
         "| `HELLO [protocol-version] [AUTH username password] [SETNAME name]` | Lists the cluster's nodes or, with \
          a protocol version, performs the Redis handshake. |",
     ] {

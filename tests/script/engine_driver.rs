@@ -136,6 +136,11 @@ impl Driver for EngineDriver {
     }
 
     fn reply(&mut self, client: &str) -> Result<Value, String> {
+        if self.client(client).replies.is_empty() {
+            // Some replies come from the background work that a server runs after each step.
+            self.clock(0)?;
+        }
+
         let client = self.client(client);
         let (value, len) = Some(&client.replies)
             .filter(|replies| !replies.is_empty())

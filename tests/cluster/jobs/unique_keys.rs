@@ -15,6 +15,11 @@ fn nodes_with(net: &mut Net, job: &str) -> Vec<NodeNumber> {
         .collect()
 }
 
+/// Whether the nodes have at most the job's outcome.
+fn has_ended(net: &mut Net, job: &str) -> bool {
+    net.states(job).iter().all(|state| state == "-" || state == "done")
+}
+
 #[test]
 fn a_key_gives_the_same_job_at_every_node() {
     let mut net = Net::cluster(5);
@@ -130,7 +135,7 @@ fn replacing_and_cancelling_by_key_work_at_nodes_without_the_job() {
     let second = net.add_job(place, &format!("{ADD} k DELAY 30 REPLACE"));
     net.run(Millis(3000));
     assert_ne!(first, second);
-    assert!(nodes_with(&mut net, &first).is_empty());
+    assert!(has_ended(&mut net, &first));
     let place = (0..3).find(|place| !nodes_with(&mut net, &second).contains(place)).expect("a third node");
     assert_eq!(net.call(place, "CANCEL KEY q k"), ":1");
     net.run(Millis(3000));
@@ -154,7 +159,9 @@ fn a_chain_repeated_at_another_node_adds_one_successor() {
         assert_eq!(net.add_job(place, &chain), second, "node {place}, after the end");
     }
     net.run(Millis(1000));
-    assert_eq!(net.states(&first), ["-", "-", "-"]);
+    assert!(has_ended(&mut net, &first));
+    net.run(Millis(600_000));
+    assert_eq!(net.states(&first), ["-", "-", "-"], "the outcome that names the successor has expired");
 }
 
 /// The next job got one copy too few. It stays, and is found.
@@ -171,7 +178,7 @@ fn a_chain_that_was_refused_can_be_repeated() {
     net.run(Millis(100));
     let second = net.add_job(0, &chain);
     assert!(nodes_with(&mut net, &second).len() > 1, "it exists");
-    assert!(nodes_with(&mut net, &first).is_empty());
+    assert!(has_ended(&mut net, &first));
 }
 
 #[test]

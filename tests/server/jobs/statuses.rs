@@ -71,7 +71,7 @@ fn a_user_counts_and_cancels_only_the_members_in_its_queues() {
         for (user, command) in
             [("bob", "CANCEL BATCH $"), ("eve", "SHOW KEY ann k GLOBAL"), ("eve", "ADDJOBS ann 0 KEYED k x")]
         {
-            assert!(format!("{:?}", run(user, command)).contains("NOPERM"), "{command}");
+            assert!(text(&run(user, command)).starts_with("NOPERM"), "{command}");
         }
         assert_eq!(run("ann", "CANCEL BATCH $"), Value::Int(2));
         let statuses = members.map(|id| text(&field(&operator.run(&format!("SHOW {id} GLOBAL")), "status")));

@@ -56,8 +56,9 @@ fn finish_next(client: &mut Client, queue: &str, result: &str) {
 fn a_job_has_json_and_the_defaults_of_the_other_packages() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
     let handle = block_on(SEND.enqueue(&disque, &mail("alice")))?;
-    assert_eq!(options_of(&mut client, &handle), [Some(14), Some(60), Some(3600), None]);
+    assert_eq!(options_of(&mut client, &handle), [None, Some(60), Some(3600), None]);
     let shown = show(&mut client, handle.id());
+    assert_eq!(shown.number("default-max-deliveries"), Some(14));
     assert_eq!(shown.text("body").as_deref(), Some(r#"{"to":"alice"}"#));
     assert_eq!(shown.text("key").and_then(|key| Some(key.strip_prefix("disque-resend:")?.len())), Some(16));
     assert_ne!(block_on(SEND.enqueue(&disque, &mail("alice")))?.id(), handle.id());

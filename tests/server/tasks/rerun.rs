@@ -32,7 +32,7 @@ fn a_change_during_a_run_causes_another_after_it() -> Result<(), Error> {
     assert_eq!(block_on(replaced.status())?.state, State::Cancelled);
     let shown = show(&mut client, last.id());
     assert_eq!(shown.text("key").as_deref(), Some("disque-rerun:1:k"));
-    assert_eq!(shown.number("max-deliveries"), Some(14));
+    assert_eq!(shown.number("default-max-deliveries"), Some(14));
     assert!(drain(&mut client, "mail").is_empty());
     client.ack(&[first.id()])?;
     assert_eq!(drain(&mut client, "mail"), [r#"{"to":"c"}"#]);

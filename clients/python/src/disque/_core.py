@@ -178,7 +178,7 @@ class Core:
             words += ["COUNT", count, "WITHCOUNTERS", "WITHTOKEN", "WITHATTRS", "WITHATTEMPT"]
             words += ["LEASE", duration(lease)] if lease is not None else []
             rows = yield from self.command([*words, *keyword, *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
-            # A last GETJOB NOHANG would poll the coordinator of every queue, over the cluster bus.
+            # A last GETJOB NOHANG would ask every other node.
             if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
                 return [to_job(row) for row in rows or []]
 

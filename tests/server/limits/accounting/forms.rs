@@ -37,8 +37,16 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 6] =
-    [&["TIMEOUT"], &["DEDUP"], &["GROUP"], &["QUEUE", "BODY"], &["TOKEN"], &["GLOBAL"]];
+const COMPANIONS: [&[&str]; 8] = [
+    &["TIMEOUT"],
+    &["TIMEOUT", "FROM"],
+    &["DEDUP"],
+    &["GROUP", "BODIES"],
+    &["BODIES"],
+    &["QUEUE", "BODY"],
+    &["TOKEN"],
+    &["GLOBAL"],
+];
 
 /// The values of an argument. `;` separates words, `#` stands for a new name within the tenant, and `$` for a job's ID.
 fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool) -> Vec<String> {
@@ -46,7 +54,7 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         _ if arg.kind == ArgType::Flag => &[""],
         (_, _, "subcommand") => &[subcommand],
         (_, _, "queue") if !is_in_focus => &["a.q"],
-        ("getjob", _, "queue") => &["#", "PATTERN;#*"],
+        ("getjob", _, "queue") => &["#"],
         ("pause" | "qconf" | "qpurge", _, "queue") | ("qbind", _, "topic") => &["#", "#*"],
         ("qconf", "SET", "field") => &["dead-queue;#"],
         ("cron", "SET", "option") => &["GROUP;#"],
@@ -57,6 +65,8 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("sentinel", _, "name") => &["disque"],
         ("acl", "CAT", "argument") => &["read"],
         ("acl", "GENPASS", "argument") => &["4096"],
+        (_, _, "pattern") if spec.name == "getjob" => &["#*"],
+        (_, _, "option value") => &["KEEP;1h", "BACKOFF;1s..2s"],
         (_, _, "field") => &["retry"],
         (_, _, "count id...") => &["3;$;$;$"],
         (_, _, "filter") => &["x = \"#\"", "(x = 1 OR y = \"#\")", "BODY(x.0) != \"#\""],

@@ -197,8 +197,11 @@ impl Tallies {
         self.counts.values_mut().for_each(|count| count.is_outdated = true);
     }
 
-    /// Like [`Tallies::messages_may_be_lost`], after a flush has also released all reserved memory.
+    /// Drops the tallies for which no client waits, after a flush has released all reserved memory.
     pub(crate) fn jobs_were_flushed(&mut self, store: &mut Store) {
+        self.counts.retain(|job, _| self.busy.contains(job));
+        self.expiries.retain(|(_, job)| self.busy.contains(job));
+        self.bytes = self.counts.values().map(Count::bytes).sum();
         self.messages_may_be_lost();
         self.reservation = Reservation::default();
         store.memory.extend(&mut self.reservation, self.bytes);

@@ -31,6 +31,8 @@ use Role::{AfterAdd, Configure, Consume, Finish, Inspect, Operate, Produce, Work
 pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("", Produce, "ADDJOB <queue> $body {100|2000|2000|10000} [add]"),
     ("ADDJOBS", Produce, "ADDJOBS <queue> {100|2000} [add] BODIES $body $body {|$body $body}"),
+    ("KEYED", Produce, "ADDJOBS <queue> 2000 [add] KEYED $body $body"),
+    ("LIST", Consume, "GETJOB TIMEOUT 3000 [get] QUEUE <queue> {|QUEUE <other>}"),
     ("", Consume, "GETJOB {TIMEOUT 500|TIMEOUT 3000|TIMEOUT 3000} [get] FROM <queue> {||<other>}"),
     ("LONG-WAIT", Consume, "GETJOB TIMEOUT 25000 [get] FROM <queue> {||<other>}"),
     ("NOHANG", Consume, "GETJOB NOHANG [get] FROM <queue> {|<other>|<queue>.dead}"),
@@ -44,12 +46,14 @@ pub const COMMANDS: &[(&str, Role, &str)] = &[
     ("WORKING", Working, "WORKING $job [working]"),
     ("SHOW", Working, "SHOW $job WORKER"),
     ("HISTORY", Working, "SHOW $job HISTORY"),
-    ("SHOW", AfterAdd, "SHOW $job {|GLOBAL|GLOBAL FOLLOW}"),
+    ("SHOW", AfterAdd, "SHOW $job {|GLOBAL|GLOBAL FOLLOW|GLOBAL BRIEF}"),
     ("CANCEL", AfterAdd, "CANCEL $job"),
+    // The members of a delivered job have ended. The model does not follow a cancellation to open ones.
+    ("CANCEL-BATCH", Working, "CANCEL BATCH $job"),
     ("DELJOB", AfterAdd, "DELJOB $job"),
     ("ENQUEUE", AfterAdd, "ENQUEUE $job"),
     ("DEQUEUE", AfterAdd, "DEQUEUE $job"),
-    ("WAITJOB", AfterAdd, "WAITJOB TIMEOUT {200|5000} {|ANY} $job"),
+    ("WAITJOB", AfterAdd, "WAITJOB TIMEOUT {200|5000} {|ANY|WITHSUCCESSOR} $job"),
     ("QBIND", Configure, "QBIND {<queue>|<name>|<queue>.dead} {sub|sub2|<other>} [filter]"),
     ("QBIND", Configure, "QBIND <name> sub [filter]"),
     ("CRON", Configure, "CRON SET {c1|c2} EVERY {2s|3s} QUEUE <queue> BODY $body [cron] [add]"),
@@ -158,6 +162,7 @@ pub const CONFLICTS: &[(&str, &str)] = &[
     ("AFTER", "GROUP"),
     ("AFTER", "PREPARED"),
     ("AFTER", "CRON"),
+    ("KEYED", "PREPARED"),
 ];
 
 /// Arguments of `QCONF SET <name>`. The first word is the feature.

@@ -446,7 +446,7 @@ impl Generator {
         for (index, part) in template.split(['[', ']']).enumerate() {
             // The parts with odd indexes were inside brackets.
             if index % 2 == 1 {
-                self.add_options(part, &mut command);
+                self.add_options(part, template, &mut command);
             } else if !part.trim().is_empty() {
                 command.0.push(Clause { text: self.expand(part), optional: false });
             }
@@ -454,8 +454,9 @@ impl Generator {
         command
     }
 
-    /// Appends a random subset of the enabled options called `name`, in random order and without conflicts.
-    fn add_options(&mut self, name: &str, command: &mut Command) {
+    /// Appends a random subset of the enabled options called `name`, in random order and without conflicts. `whole` is the
+    /// command's template.
+    fn add_options(&mut self, name: &str, whole: &str, command: &mut Command) {
         let mut rows: Vec<_> =
             OPTIONS.iter().filter(|row| row.1 == name && self.enabled.contains(row.0)).collect();
         while !rows.is_empty() {
@@ -472,7 +473,11 @@ impl Generator {
             let conflicts = text.split(' ').filter(is_keyword).any(|new| {
                 command.words().any(|old| {
                     old == new || CONFLICTS.contains(&(old, new)) || CONFLICTS.contains(&(new, old))
-                })
+                }) || whole
+                    .rsplit(']')
+                    .take(1)
+                    .flat_map(str::split_whitespace)
+                    .any(|later| CONFLICTS.contains(&(later, new)))
             });
             // A batch with a key is refused, which needs no frequent test.
             let is_refused = text.starts_with("DEDUP") && command.words().next() == Some("ADDJOBS");

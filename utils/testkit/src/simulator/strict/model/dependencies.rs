@@ -35,10 +35,29 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Returns when the last replica of the job's members was removed: 0 without members, and `None` if one remains.
+    /// Returns when the last replica of the job's members and their successors was removed: 0 without members, and `None` if one remains.
     pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
-        let members = self.awaited_by(job).chain(self.may_follow(job));
+        let mut members = Vec::from_iter(self.awaited_by(job));
+        let mut next = 0;
+        while let Some(member) = members.get(next).copied() {
+            let is_new = |other: &&Tracked<'a>| {
+                other.index != job.index && members.iter().all(|known| known.index != other.index)
+            };
+            let successors = Vec::from_iter(self.successors_of(member).filter(is_new));
+            members.extend(successors);
+            next += 1;
+        }
+        let members = members.into_iter().chain(self.may_follow(job));
         Some(members.map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
+    }
+
+    /// Returns the jobs that an `ACKJOB … THEN` of a job has added.
+    fn successors_of(&self, job: &Tracked<'a>) -> impl Iterator<Item = &Tracked<'a>> {
+        let chains = self.history.calls.iter().filter(|call| call.has("THEN") && call.word(1) == job.id);
+        let bodies = Vec::from_iter(
+            chains.filter_map(|call| call.words.get(call.words.iter().position(|word| word == "THEN")? + 3)),
+        );
+        self.jobs.iter().filter(move |next| next.is_root() && bodies.contains(&&next.body))
     }
 
     /// Returns the jobs that a job with REPLACE may wait for. "If a worker already has the job, the new one runs after it

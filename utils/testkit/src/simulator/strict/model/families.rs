@@ -130,6 +130,10 @@ pub fn of(history: &History) -> Vec<Family<'_>> {
                 };
                 families.extend(words[at + 1..].iter().enumerate().map(family));
             }
+            // The generator gives such a batch one job, with a key of its own.
+            ("ADDJOBS", ..) if let Some(at) = find("KEYED") => {
+                families.push(Family::new(Source::Batch(0), call, &words[1], &words[at + 2], &words[3..at]));
+            }
             ("CRON", ..) if call.word(1) == "SET" => {
                 let (queue, body) =
                     (call.option("QUEUE").unwrap_or_default(), call.option("BODY").unwrap_or_default());

@@ -90,7 +90,8 @@ impl<'a> Model<'a> {
     fn check_precedence(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let (call, at) = (delivery.call, delivery.at);
         let since = call.sent.saturating_sub(SECOND);
-        let queues: Vec<&String> = call.words.iter().skip_while(|word| *word != "FROM").collect();
+        let queues: Vec<&String> =
+            call.words.iter().skip_while(|word| !["FROM", "QUEUE"].contains(&word.as_str())).collect();
         let place = |queue: &str| queues.iter().position(|name| *name == queue);
         for other in self
             .jobs
