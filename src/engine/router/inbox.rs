@@ -68,6 +68,7 @@ impl Engine {
                 replicator.end_message(local, sender, job, end, out)
             }
             Message::NeedJobs { .. } => self.delivery_message(sender, message, out),
+
             Message::YourJobs { .. } => {
                 local.store.agenda.effort.add_routing(1);
                 replicator.message(local, sender, message, out)
@@ -75,7 +76,12 @@ impl Engine {
             Message::Pause { .. } | Message::Holders { .. } => {
                 replicator.message(local, sender, message, out)
             }
-            long_entries::any!() => self.long_entry(sender, message, out),
+            long_entries::any!() => {
+                if let Message::HaveJobs { .. } = message {
+                    self.delivery.note_report_link(&mut local.store, sender, via);
+                }
+                self.long_entry(sender, message, out)
+            }
             extensions::any!() => self.extension(sender, message, out),
         }
     }

@@ -142,6 +142,7 @@ impl Routing {
 
     pub(super) fn forget_node(&mut self, node: NodeIndex) {
         self.reporting.forget_node(node);
+        self.watching.report_links.remove(&node);
         self.last_peers.remove(node);
     }
 

@@ -3,11 +3,14 @@
 //! A fetch renews the watches of its sources, and a timer those of the blocked clients. A watch does not end when its workers
 //! turn busy, so a job costs no message for a worker's other queues.
 
+use std::collections::BTreeMap;
+
 use super::rules::{self, WatchState};
 use super::{Peers, Routing};
 use crate::bus::Message;
 use crate::bus::routing::{Availability, Report, Request, Want};
 use crate::engine::api::Effects;
+use crate::engine::api::input::Via;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::getjob::Sources;
 use crate::engine::delivery::getjob::charges::intern_if_capacity;
@@ -36,6 +39,8 @@ pub(super) struct Watching {
     renewal: Option<(UnixMillis, u32)>,
     /// The nodes that were told that all workers are busy.
     told_busy: NodeSet,
+    /// The link on which each node's last report came.
+    pub(super) report_links: BTreeMap<NodeIndex, Via>,
 }
 
 impl Watching {
@@ -67,8 +72,8 @@ impl Routing {
             self.watching.restart_at.get_or_insert(at);
         } else {
             let valid_from = self.outbox.next_request_id();
-            self.watching =
-                Watching { valid_from, restart_at: None, renewal: Some((at, 0)), ..self.watching };
+            let watching = &mut self.watching;
+            (watching.valid_from, watching.restart_at, watching.renewal) = (valid_from, None, Some((at, 0)));
         }
         store.agenda.work_by(at);
     }
@@ -214,6 +219,15 @@ impl Delivery {
         let is_done = slot == self.waiters.slots();
         self.routing.watching.renewal =
             Some(if is_done { (now + prefix_renewal(local), 0) } else { (now, slot) });
+    }
+
+    /// Records the link of a HAVEJOBS. What an old link still delivers may replace newer reports, so after a change of links all
+    /// reports are repeated.
+    pub(crate) fn note_report_link(&mut self, store: &mut Store, sender: NodeIndex, via: Via) {
+        if self.routing.watching.report_links.insert(sender, via).is_some_and(|before| before != via) {
+            let now = store.now;
+            self.routing.watch_anew(store, now);
+        }
     }
 
     /// Handles HAVEJOBS.
