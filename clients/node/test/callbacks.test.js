@@ -67,8 +67,9 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
       task.handle(await disque.chain(await disque.add('first', 'x'), task.successor(null, options))),
     ];
     await disque.ack(after[0].id);
+    const batch = { total: 2, open: 1, succeeded: 1, failed: 0, unknown: 0, isPartial: false };
     for (const callback of callbacks)
-      assert.deepEqual(await callback.status(), { state: 'delayed', progress: null, attempt: 0, error: null });
+      assert.deepEqual(await callback.status(), { state: 'delayed', progress: null, attempt: 0, error: null, batch });
     await after[1].cancel();
     for (const callback of callbacks) assert.deepEqual(await callback.result(), [1, 'succeeded', 'cancelled']);
   });

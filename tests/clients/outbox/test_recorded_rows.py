@@ -9,7 +9,7 @@ from shop import Shop
 
 #: What SHOW says about the job of each case. recorded/record.py has the options that the application gave.
 JOBS = {
-    "plain": {"retry": 60, "keep": 3600, "max-deliveries": 14},
+    "plain": {"retry": 60, "keep": 3600, "default-max-deliveries": 14},
     "options": {"group": b"g", "priority": 3, "attributes": [b"region", "süd".encode()], "max-deliveries": 7}
     | {"retry": 20, "keep": 50, "repl": 1},
     "delayed": {"key": b"k", "state": b"active"},

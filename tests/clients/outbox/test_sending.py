@@ -99,7 +99,8 @@ def test_defaults_yield_to_the_policy_and_stated_options_do_not(shop, queue):
     shop.order(call("a", queue + "-plain"), call("b", queue, group="g"), call("c", queue, group="g", lease=60))
     shop.flush()
     [plain], [ruled, stated] = shop.jobs(queue + "-plain"), shop.jobs(queue)
-    assert (plain["retry"], plain["max-deliveries"], plain["keep"], plain["ttl"] > 2**30) == (60, 14, 3600, True)
+    assert [plain[name] for name in ("retry", "default-max-deliveries", "keep")] == [60, 14, 3600]
+    assert plain["ttl"] > 2**30
     assert (ruled["retry"], stated["retry"]) == (33, 60) and ruled["ttl"] <= 5000
 
 
