@@ -109,7 +109,7 @@ test('a refused fetch names the rules that it needs', async (t) => {
     worker.task('sync', () => {}, PARTITIONED);
     await assert.rejects(
       worker.run(),
-      (error) => error.code === 'NOPERM' && error.message.endsWith('needs ~sync ~sync/*'),
+      (error) => error.code === 'NOPERM' && error.message.endsWith('needs ~sync/* ~sync'),
     );
   }
 });

@@ -87,7 +87,8 @@ class Callbacks(WorkerTest):
         ]
         self.start()
         self.disque.ack(members[0].id)
-        self.assertEqual({each.status() for each in callbacks}, {disque.TaskStatus("delayed")})
+        held = disque.TaskStatus("delayed", batch=disque.BatchProgress(open=1, succeeded=1, failed=0, unknown=0))
+        self.assertEqual({each.status() for each in callbacks}, {held})
         members[1].cancel()
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])
@@ -151,7 +152,8 @@ class Callbacks(WorkerTest):
             (unsure, f"the outcome of the member {FORGOTTEN} of member is not known; its keep time may have passed"),
         ]:
             self.assertRaises(disque.JobFailed, callback.result, PATIENCE)
-            self.assertEqual(callback.status(), disque.TaskStatus("failed", attempt=1, error=f"GiveUp: {error}"))
+            status = callback.status()
+            self.assertEqual((status.state, status.attempt, status.error), ("failed", 1, f"GiveUp: {error}"))
 
 
 class AsyncioCallbacks(Callbacks):

@@ -35,9 +35,8 @@ class WithoutServer(unittest.TestCase):
         self.assertRaises(disque.Unreachable, client.pause_for, "sync/a", 60)
 
     def test_the_advice_for_a_star_says_that_django_has_no_partitions(self):
-        with self.assertLogs("disque.worker") as logs:
+        with self.assertRaisesRegex(ValueError, "Django's tasks have no partitions"):
             disque.Worker().on("sync/*")(print)
-        self.assertIn("Django's tasks have no partitions", logs.output[0])
 
 
 class Threads(WorkerTest):
@@ -120,7 +119,7 @@ class Threads(WorkerTest):
             with self.assertRaises(disque.AccessDenied) as caught:
                 asyncio.run(self.worker.run()) if self.package is aio else self.worker.run()
             self.assertEqual(caught.exception.code, "NOPERM")
-            self.assertTrue(str(caught.exception).endswith("ACL user needs ~sync ~sync/*"), caught.exception)
+            self.assertTrue(str(caught.exception).endswith("ACL user needs ~sync/* ~sync"), caught.exception)
 
     def test_with_fair_a_new_customer_gets_one_of_the_next_slots(self):
         self.disque.set_policy("sync/*", fair=True, rate="1000/s")
