@@ -18,18 +18,21 @@ pub(in crate::engine::replication) fn promise(local: &mut Local, index: JobIndex
     let Store { jobs, queues, agenda, now, .. } = &mut local.store;
     let job = &jobs[index];
     let (queue_id, created) = (job.queue, job.ctime);
-    let queue = queues.open(queue_id, *now);
-    if !queue.is_empty()
-        || !queue.line.is_empty()
-        || queue.policy().pause != PauseState::NONE
-        || queue.traffic_mut(*now).watchers.promised.is_some()
-        || job.is_at_most_once()
+    if job.is_at_most_once()
         || !job.delay().is_zero()
         || job.has_extras()
             && (is_awaiting(jobs.extras(job))
                 || jobs.group_entry(index).is_some()
                 || jobs.is_parked_job(index))
         || !job.holders().contains(NodeIndex::MYSELF)
+    {
+        return;
+    }
+    let queue = queues.open(queue_id, *now);
+    if !queue.is_empty()
+        || !queue.line.is_empty()
+        || queue.policy().pause != PauseState::NONE
+        || queue.traffic_mut(*now).watchers.promised.is_some()
     {
         return;
     }
