@@ -62,7 +62,6 @@ impl Topology {
         self.lock().needs_ttl.insert(address.clone(), super::version::needs_ttl(hello));
     }
 
-    #[cfg(feature = "tasks")]
     pub(super) fn needs_ttl(&self) -> bool {
         self.lock().needs_ttl.values().any(|needs_ttl| *needs_ttl)
     }
