@@ -1,7 +1,8 @@
 """Measures how long a producer and a worker in redis-py's Sentinel mode pause, on disque and on Valkey.
 
 Each product runs on three machines of a private network, with an append-only file. For Valkey, each machine has a
-server and a Sentinel, with a quorum of 2. The event hits the master's machine, which the clients also ask first.
+server and a Sentinel, with a quorum of 2, failover-timeout 10000, min-replicas-to-write 1 and min-replicas-max-lag 2.
+The event hits the master's machine, which the clients also ask first.
 
   stop, kill, freeze   SIGTERM, SIGKILL, SIGSTOP
   drain                CLUSTER LEAVING yes; for Valkey, SENTINEL FAILOVER with COORDINATED
