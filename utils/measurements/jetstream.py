@@ -58,14 +58,6 @@ class Connection:
             if b'"error"' in reply:
                 raise SystemExit(f"NATS has refused a message: {reply.decode()}")
 
-    def take(self) -> bool:
-        """Waits up to a second for a message, and acknowledges it. Returns whether there was one."""
-        self._socket.sendall(self._request(b"$JS.API.CONSUMER.MSG.NEXT.load.load", b'{"batch":1,"expires":1000000000}'))
-        words, _ = self._receive()
-        if words[0] == b"MSG":
-            self._socket.sendall(b"PUB %s 0\r\n\r\n" % words[3])
-        return words[0] == b"MSG"
-
     def _request(self, subject: bytes, body: bytes) -> bytes:
         return b"PUB %s %s %d\r\n%s\r\n" % (subject, self._inbox, len(body), body)
 

@@ -23,7 +23,7 @@ import tempfile
 from pathlib import Path
 
 import servers
-from apalis.__main__ import find_valkey, running
+from peer_servers import find_valkey, running
 
 ROOT = Path(servers.ROOT)
 APPLICATION = ROOT / "tests/clients/php"

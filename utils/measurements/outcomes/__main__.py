@@ -16,7 +16,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import servers
-from apalis.__main__ import find_valkey, running
+from peer_servers import find_valkey, running
 
 from resp import Client
 

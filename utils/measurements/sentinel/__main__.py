@@ -32,7 +32,7 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from apalis.__main__ import find_valkey
+from peer_servers import find_valkey
 from incidents.network import Network
 from incidents.node import REQUEST_ERRORS
 from incidents.processes import Process

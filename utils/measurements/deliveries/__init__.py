@@ -1,1 +1,0 @@
-"""Deliveries beside a node that stalls briefly, on disque and on NATS."""

@@ -1,1 +1,0 @@
-"""A producer beside a peer that stalls briefly, on disque and on NATS."""

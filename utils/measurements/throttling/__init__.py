@@ -1,1 +1,0 @@
-"""Adds at a healthy node while one of its peers is throttled."""
