@@ -1,7 +1,7 @@
-"""Servers on this machine, and plain connections to them, for the checks and measurements in utils."""
+"""Servers on this machine, for the checks and measurements in utils."""
 import contextlib, os, random, socket, subprocess, tempfile, time
 
-from resp import encode
+from resp import Client, ServerError
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 RELEASE = os.path.join(os.environ.get("CARGO_TARGET_DIR", os.path.join(ROOT, "target")), "release")
@@ -27,58 +27,31 @@ def started(*programs, options=()):
 
 def join(nodes):
     for node in nodes[1:]:
-        nodes[0].ask("CLUSTER", "MEET", "127.0.0.1", node.port)
+        nodes[0].call("CLUSTER", "MEET", "127.0.0.1", node.port)
     wait_until_whole(nodes)
 
 
 def wait_until_whole(nodes):
     """Until each node can copy a job to both others."""
     for node in nodes:
-        wait_for(lambda: node.ask("ADDJOB", "first", "x", 100, "REPLICATE", 3, "TTL", 1).startswith(b"+"))
+        wait_for(lambda: accepts(node, "ADDJOB", "first", "x", 100, "REPLICATE", 3, "TTL", 1))
+
+
+def accepts(node, *words):
+    try:
+        node.call(*words)
+    except ServerError:
+        return False
+    return True
 
 
 def wait_for_jobs(nodes, count):
-    wait_for(lambda: all(b"registered_jobs:%d\r" % count in node.ask("INFO", "jobs") for node in nodes))
+    wait_for(lambda: all(b"registered_jobs:%d\r" % count in node.call("INFO", "jobs") for node in nodes))
 
 
-class Connection:
-    def __init__(self, port):
-        self.socket = socket.create_connection(("127.0.0.1", port))
-        self.file = self.socket.makefile("rb")
+class Node(Client):
+    """A server, and a connection to it that is opened again at each start."""
 
-    def ask(self, *words):
-        self.socket.sendall(command(*words))
-        return self.reply()
-
-    def reply(self):
-        """A list, the bytes of a string, or the whole line of any other reply."""
-        line = self.file.readline()
-        if line.startswith(b"*"):
-            return [self.reply() for _ in range(int(line[1:]))]
-        return self.file.read(int(line[1:]) + 2)[:-2] if line.startswith(b"$") and line != b"$-1\r\n" else line
-
-    def read_ids(self, count, is_list):
-        """IDs have 40 characters each, as a status or, in a list, behind their length."""
-        if is_list:
-            head = self.file.readline()
-            assert head == b"*%d\r\n" % count, head
-            self.file.read(count * 47)
-        else:
-            ids = self.file.read(count * 43)
-            assert ids.startswith(b"+D-"), ids[:100]
-
-    def length(self, queue):
-        return int(self.ask("QLEN", queue)[1:])
-
-    def take(self, queue, count, wait=("NOHANG",)):
-        """Fetches and acknowledges jobs, and returns their bodies."""
-        jobs = self.ask("GETJOB", *wait, "COUNT", count, "FROM", queue)
-        if jobs:
-            self.ask("ACKJOB", *[job[1].decode() for job in jobs])
-        return [job[2] for job in jobs]
-
-
-class Node(Connection):
     def __init__(self, folder, programs, options, login=()):
         os.mkdir(folder)
         self.login = login
@@ -93,12 +66,13 @@ class Node(Connection):
 
     def is_ready(self):
         try:
-            super().__init__(self.port)
+            super().__init__(self.port, timeout=None)
         except OSError:
             return False
         if self.login:
-            self.ask("AUTH", *self.login)
-        return self.ask("QLEN", "q").startswith(b":")
+            # A test may create the user only later.
+            accepts(self, "AUTH", *self.login)
+        return accepts(self, "QLEN", "q")
 
     def kill(self):
         self.process.kill()
@@ -116,10 +90,6 @@ def free_port():
         with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port)), socket.create_server(("127.0.0.1", port + 10_000)):
             return port
     raise SystemExit("no port is free")
-
-
-def command(*words):
-    return encode(words)
 
 
 def cpu(nodes):

@@ -5,7 +5,9 @@ import itertools
 import threading
 from collections.abc import Callable, Iterator
 
-from servers import Connection, wait_for
+from servers import wait_for
+
+from resp import Client, ConnectionClosed, ServerError
 
 QUEUE = "load"
 # Producers stay at most so many jobs ahead of the workers.
@@ -17,39 +19,35 @@ class Load:
     def __init__(self) -> None:
         self.confirmed: set[bytes] = set()
         self.delivered: set[bytes] = set()
-        self.refusals: list[bytes] = []
+        self.refusals: list[str] = []
         self.numbers = itertools.count()
         self.has_enough = threading.Event()
         self.is_over = threading.Event()
 
-    def produce(self, connection: Connection) -> None:
+    def produce(self, connection: Client) -> None:
         if len(self.confirmed) > len(self.delivered) + AHEAD:
             self.has_enough.wait(RECONNECT_SECONDS)
             return
         body = str(next(self.numbers))
-        reply = connection.ask("ADDJOB", QUEUE, body, 1000, "REPLICATE", 2, "RETRY", 2, "TTL", 600)
-        if not reply:
-            raise ConnectionResetError
-        if reply.startswith(b"+"):
+        try:
+            connection.call("ADDJOB", QUEUE, body, 1000, "REPLICATE", 2, "RETRY", 2, "TTL", 600)
+        except ConnectionClosed:
+            raise
+        except ServerError as error:
+            if not str(error).startswith("LOADING"):
+                self.refusals.append(str(error))
+        else:
             self.confirmed.add(body.encode())
-        elif not reply.startswith(b"-LOADING"):
-            self.refusals.append(reply)
 
-    def work(self, connection: Connection) -> None:
-        jobs = connection.ask("GETJOB", "TIMEOUT", 100, "COUNT", 20, "FROM", QUEUE)
-        if not isinstance(jobs, list):
-            raise ConnectionResetError
-        # A node that is killed can leave a part of its reply.
-        jobs = [job for job in jobs if isinstance(job, list) and len(job) == 3 and job[2]]
-        if jobs:
-            self.delivered.update(job[2] for job in jobs)
-            connection.ask("ACKJOB", *[job[1].decode() for job in jobs])
+    def work(self, connection: Client) -> None:
+        jobs = connection.call("GETJOB", "TIMEOUT", 100, "COUNT", 20, "FROM", QUEUE) or []
+        self.delivered.update(body for _, _, body in jobs)
+        connection.acknowledge([job_id for _, job_id, _ in jobs])
 
 
-def repeat(step: Callable[[Connection], None], port: int, stop: threading.Event) -> None:
+def repeat(step: Callable[[Client], None], port: int, stop: threading.Event) -> None:
     while not stop.is_set():
-        with contextlib.suppress(OSError, ValueError):
-            connection = Connection(port)
+        with contextlib.suppress(OSError, ServerError), contextlib.closing(Client(port)) as connection:
             while not stop.is_set():
                 step(connection)
         stop.wait(RECONNECT_SECONDS)

@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from servers import Connection, Node, join, wait_for, wait_until_whole
+from servers import Node, join, wait_for, wait_until_whole
+
+from resp import Client, ServerError
 
 SECRET = "0123456789abcdef"
 OPERATOR = "user operator on >secret ~* +@all\n"
@@ -59,7 +61,7 @@ def cluster(programs: str, login: Login) -> Iterator[list[Node]]:
         join(nodes)
         for node in nodes:
             for command in (*login.commands, "CLUSTER SAVECONFIG"):
-                assert node.ask(*command.split()) == b"+OK\r\n", command
+                node.call(*command.split())
         yield nodes
 
 
@@ -81,7 +83,7 @@ def upgrade(nodes: list[Node], earlier: str, this: str, remedy: list[str]) -> No
         wait_until_whole(nodes)
         added |= add_jobs(nodes, f"after {node.port}")
     while added:
-        bodies = nodes[0].take("kept", 100, ("TIMEOUT", 30_000))
+        bodies = nodes[0].take("kept", 100, 30_000)
         assert bodies, f"these jobs are missing: {added}"
         added -= set(bodies)
 
@@ -92,15 +94,23 @@ def downgrade(nodes: list[Node], earlier: str) -> None:
     nodes[0].start(earlier)
     wait_until_whole(nodes)
     for node in nodes:
-        assert Connection(node.port).ask("QLEN", "q").startswith(b"-NOAUTH")
+        assert reply_without_login(node).startswith("NOAUTH")
+
+
+def reply_without_login(node: Node) -> str:
+    with contextlib.closing(Client(node.port)) as client:
+        try:
+            return str(client.call("QLEN", "q"))
+        except ServerError as error:
+            return str(error)
 
 
 def add_secret(nodes: list[Node]) -> None:
     for node in nodes:
-        assert node.ask("CONFIG", "SET", "cluster-auth", "optional", "cluster-secret", SECRET) == b"+OK\r\n"
-    wait_for(lambda: all(b"cluster_links_sealed:4\r" in node.ask("INFO", "cluster") for node in nodes))
+        node.call("CONFIG", "SET", "cluster-auth", "optional", "cluster-secret", SECRET)
+    wait_for(lambda: all(b"cluster_links_sealed:4\r" in node.call("INFO", "cluster") for node in nodes))
     for node in nodes:
-        assert node.ask("CONFIG", "SET", "cluster-auth", "required") == b"+OK\r\n"
+        node.call("CONFIG", "SET", "cluster-auth", "required")
 
 
 def add_jobs(nodes: list[Node], label: str) -> set[bytes]:
@@ -109,6 +119,6 @@ def add_jobs(nodes: list[Node], label: str) -> set[bytes]:
     for node in nodes:
         for replicas in (1, 3):
             body = f"{label} {node.port} {replicas}"
-            assert node.ask("ADDJOB", "kept", body, 5000, "REPLICATE", replicas).startswith(b"+")
+            node.call("ADDJOB", "kept", body, 5000, "REPLICATE", replicas)
             bodies.add(body.encode())
     return bodies

@@ -5,17 +5,21 @@ worker runs them. Neither server writes to disk.
 """
 
 import argparse
+import contextlib
 import statistics
 import subprocess
 import tempfile
 
 import servers
 
+from resp import Client, ServerError
+
 
 def is_listening(port: int) -> bool:
     try:
-        return bool(servers.Connection(port).ask("PING") == b"+PONG\r\n")
-    except OSError:
+        with contextlib.closing(Client(port)) as client:
+            return bool(client.call("PING") == b"PONG")
+    except OSError, ServerError:
         return False
 
 

@@ -58,7 +58,7 @@ def run(
             "CHUNK": str(chunk),
             "CALL_MS": str(options.call_ms),
         }
-        nodes[0].ask("QCONF", "SET", "index", "rate", f"{rate}/s" if rate else 0)
+        nodes[0].call("QCONF", "SET", "index", "rate", f"{rate}/s" if rate else 0)
         subprocess.run([installed.program("python"), "app.py", str(jobs)], cwd=folder, env=environment, check=True)
 
         def acknowledged() -> int:

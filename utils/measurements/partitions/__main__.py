@@ -138,7 +138,7 @@ def wait_of_new_customers(app: Application, nodes: list[Any]) -> float:
     """Adds a new customer's job at each node, and returns the longest time until one has started."""
     began = time.time()
     for number, node in enumerate(nodes):
-        node.ask("ADDJOB", f"sync/new{number}", '{"order": 0}', 1000)
+        node.call("ADDJOB", f"sync/new{number}", '{"order": 0}', 1000)
 
     def times() -> list[float]:
         time.sleep(0.5)
@@ -153,7 +153,7 @@ def drain(app: Application, nodes: list[Any], expected: int) -> str:
         time.sleep(1)
         return len({(each.customer, each.order) for each in app.starts()})
 
-    nodes[0].ask("QCONF", "DEL", "sync/*", "rate")
+    nodes[0].call("QCONF", "DEL", "sync/*", "rate")
     with contextlib.suppress(SystemExit):
         wait_for(lambda: jobs() == expected, PATIENCE)
     if missing := expected - jobs():
@@ -171,7 +171,7 @@ def measure(language: str, installed: packages.Packages, options: argparse.Names
     with contextlib.ExitStack() as stack:
         nodes = stack.enter_context(started(*[options.programs] * 3))
         app = Application(installed, Path(stack.enter_context(tempfile.TemporaryDirectory())), nodes)
-        nodes[0].ask("QCONF", "SET", "sync/*", "rate", f"{options.per_minute}/m")
+        nodes[0].call("QCONF", "SET", "sync/*", "rate", f"{options.per_minute}/m")
         app.produce(options.customers, jobs)
         used = max(int(Client(node.port).info()["used_memory"]) for node in nodes)
         report("memory", f"{used / options.customers:.0f} bytes of used_memory for each customer with {jobs} jobs")
@@ -194,18 +194,15 @@ def add_backlog(nodes: list[Any], queues: list[str], jobs: int, seconds: float) 
     bodies = [json.dumps({"order": order, "seconds": seconds}) for order in range(jobs)]
     for number, queue in enumerate(queues):
         for first in range(min(jobs, len(nodes))):
-            reply = nodes[(number + first) % len(nodes)].ask(
-                "ADDJOBS", queue, 5000, "BODIES", *bodies[first :: len(nodes)]
-            )
-            if not isinstance(reply, list):
-                raise SystemExit(f"no jobs can be added: {reply!r}")
+            node = nodes[(number + first) % len(nodes)]
+            node.call("ADDJOBS", queue, 5000, "BODIES", *bodies[first :: len(nodes)])
 
 
 def measure_turns(language: str, installed: packages.Packages, options: argparse.Namespace) -> None:
     @contextlib.contextmanager
     def application(slots: int, rate: str) -> Iterator[tuple[Application, list[Any]]]:
         with started(*[options.programs] * 3) as nodes, tempfile.TemporaryDirectory() as folder:
-            nodes[0].ask("QCONF", "SET", "sync/*", "fair", "yes", "rate", rate)
+            nodes[0].call("QCONF", "SET", "sync/*", "fair", "yes", "rate", rate)
             yield Application(installed, Path(folder), nodes, slots), nodes
 
     customers = options.customers or 3

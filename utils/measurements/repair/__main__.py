@@ -53,7 +53,7 @@ def disque_events(programs: Path, jobs: int) -> Events:
         client.call("ADDJOB", "new", BODY, 0)
 
     def is_filled() -> bool:
-        return int(nodes[2].ask("INFO", "jobs").partition(b"registered_jobs:")[2].split()[0]) >= jobs
+        return int(nodes[2].call("INFO", "jobs").partition(b"registered_jobs:")[2].split()[0]) >= jobs
 
     with (
         tempfile.TemporaryDirectory() as folder,
@@ -67,10 +67,10 @@ def disque_events(programs: Path, jobs: int) -> Events:
         nodes[2].process.wait()
         nodes[2].start(programs)
         yield "`wait` after a restart", add, lambda: manage("wait")
-        lost = nodes[2].ask("CLUSTER", "MYID")
+        lost = nodes[2].call("CLUSTER", "MYID")
         nodes[2].kill()
         for node in nodes[:2]:
-            node.ask("CLUSTER", "FORGET", lost)
+            node.call("CLUSTER", "FORGET", lost)
         nodes[2] = servers.Node(Path(folder, "replacement"), programs, OPTIONS)
         client.call("CLUSTER", "MEET", HOST, nodes[2].port)
         yield "filling a replacement", add, lambda: servers.wait_for(is_filled, PATIENCE_SECONDS)

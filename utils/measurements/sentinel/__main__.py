@@ -32,10 +32,10 @@ from pathlib import Path
 from typing import Any
 
 import redis
-from peer_servers import find_valkey
 from incidents.network import Network
 from incidents.node import REQUEST_ERRORS
 from incidents.processes import Process
+from peer_servers import find_valkey
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from servers import RELEASE, wait_for

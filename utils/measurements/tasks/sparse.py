@@ -20,18 +20,17 @@ for (let number = 0; number < %d; number++) exports.worker.task(`task${number}`,
 
 
 def messages_sent(nodes: list[servers.Node]) -> int:
-    reports = (node.ask("CLUSTER", "INFO").partition(b"cluster_stats_messages_sent:")[2] for node in nodes)
+    reports = (node.call("CLUSTER", "INFO").partition(b"cluster_stats_messages_sent:")[2] for node in nodes)
     return sum(int(report.split()[0]) for report in reports)
 
 
 def run_jobs(nodes: list[servers.Node], count: int, rate: int) -> None:
     """Adds jobs for each task in turn, and waits until they have ended."""
     for number in range(count):
-        reply = nodes[0].ask("ADDJOB", f"task{number % TASKS}", "{}", 5000)
-        assert reply.startswith(b"+"), reply
+        nodes[0].call("ADDJOB", f"task{number % TASKS}", "{}", 5000)
         time.sleep(1 / rate)
     queues = [f"task{number}" for number in range(TASKS)]
-    servers.wait_for(lambda: not any(nodes[0].ask("JSCAN", 0, "BUSYLOOP", "QUEUE", queue)[1] for queue in queues))
+    servers.wait_for(lambda: not any(nodes[0].call("JSCAN", 0, "BUSYLOOP", "QUEUE", queue)[1] for queue in queues))
 
 
 def count(programs: Path, packages: Packages, rate: int, seconds: int) -> float:

@@ -2,7 +2,7 @@
 
 import time
 
-from resp import Client, ServerError, Word
+from resp import Client, ConnectionClosed, ServerError, Word
 
 from ..node import REPLY_SECONDS
 from ..result import Symptom
@@ -120,7 +120,7 @@ class Connection(Bystander):
         try:
             self._client.call("QLEN", self.queue)
         except (ConnectionError, ServerError) as error:
-            if isinstance(error, ServerError) and str(error) != "the server closed the connection":
+            if isinstance(error, ServerError) and not isinstance(error, ConnectionClosed):
                 raise
             self._client.close()
             self._client = None
