@@ -39,7 +39,7 @@ public class Application {
     }
 }
 
-/** The bean that the guide's worker calls. A job that waits ends once Spring has stopped its own connection factory. */
+/** The bean that MailWorker calls. A job that waits ends once Spring has stopped its own connection factory. */
 @Component
 record Mailer(LettuceConnectionFactory redis) {
     void send(String body) throws Exception {

@@ -28,8 +28,7 @@ def block(fence):
 def classes(tmp_path_factory):
     folder = tmp_path_factory.mktemp("spring")
     shutil.copy(CLIENTS / "java/Application.java", folder)
-    shutil.copy(EXAMPLES / "spring/Disque.java", folder)
-    (folder / "MailWorker.java").write_text(f"package example;\n{block('java spring')}")
+    shutil.copytree(EXAMPLES / "spring", folder, dirs_exist_ok=True)
     (folder / "application.properties").write_text(block("properties"))
     return compile_java(folder, JAVA_BUILDS / "spring/target/dependency")
 
@@ -51,7 +50,7 @@ def attempt(function, *arguments):
 
 def start(cluster, classes, *options):
     master = cluster.start()
-    # The guide's worker takes the jobs of the other queue.
+    # The example's worker takes the jobs of the other queue.
     for node in cluster.nodes:
         ask(node, "ACL", "SETUSER", "mailer", "~mine")
     # The hardest case is that the first sentinel fails together with the master.
@@ -93,7 +92,7 @@ def test_blocked_workers_hold_up_no_other_command(cluster, classes):
     master = start(cluster, classes, f"--disque.timeout={PATIENCE}s")
     with ThreadPoolExecutor(WORKERS) as threads:
         fetches = [threads.submit(call, "GETJOB", "FROM", "mine") for _ in range(WORKERS)]
-        # The guide's worker has one more.
+        # The example's worker has one more.
         wait_until(lambda: len(connections(master, "getjob")) > WORKERS, "each worker waits on its own connection")
         jobs = {call("ADDJOB", "mine", "x", "2000") for _ in fetches}
         assert {fetch.result()[0][1] for fetch in fetches} == jobs

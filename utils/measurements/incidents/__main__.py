@@ -1,7 +1,7 @@
 """Plays incidents through on real nodes with the Python and Node.js workers, and reports what users would have seen.
 
 The nodes have default settings and an AOF. Counts fail the run, and times only in drills on a network. The report goes
-to standard output as Markdown; docs/internals/testing.md explains it.
+to standard output as Markdown; README.md in this folder explains it.
 
 Needs Linux, a release build, python3-venv, node and npm. The drills for disks need root and loop devices. Those on a
 network need root, iproute2, nftables, faketime and `cargo build --release --example faults-worker`. Without these

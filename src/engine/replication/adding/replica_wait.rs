@@ -1,5 +1,4 @@
-//! Makes a new job wait until other nodes have confirmed its replicas (docs/internals/protocol/jobs.md, "Adding a job
-//! with copies").
+//! Makes a new job wait until other nodes have confirmed its replicas (docs/internals/protocol/jobs.md, "Adding a job").
 //!
 //! This node sends REPLJOB, and each receiver answers GOTJOB (`holders.rs`). While too few have answered in the time
 //! that their links need (`patience.rs`), each attempt asks one more node. The wait ends in
