@@ -25,6 +25,17 @@ class UnsetKey(str):
     """The key of an unset field, in parsed JSON."""
 
 
+class Verbatim:
+    """The JSON text of a value that needs no markers. Parsing it and writing it again would double its cost."""
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
+def parsed(data: Any) -> Any:
+    return json.loads(data.text) if isinstance(data, Verbatim) else data
+
+
 def dumps(data: Any) -> str:
     """Return compact JSON, in which white space marks each `UnsetKey`."""
     return json.dumps(_with_suffixes(data), separators=(",", ":")).replace(_SUFFIX_KEY_END, _UNSET_KEY_END)

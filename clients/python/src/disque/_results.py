@@ -62,7 +62,16 @@ def _fields(value: object) -> dict[str, Any]:
     raise TypeError(f"a value of type {type(value).__name__} is not JSON")
 
 
+def arguments_json(arguments: dict[str, Any]) -> str:
+    """Like `exact_json`, for arguments of which some may be `Verbatim`."""
+    if _markers.Verbatim not in map(type, arguments.values()):
+        return exact_json(arguments)
+    return "{" + ",".join(f"{exact_json(name)}:{exact_json(each)}" for name, each in arguments.items()) + "}"
+
+
 def exact_json(value: object) -> str:
     """JSON that reads back as `value`, except that tuples become lists."""
+    if isinstance(value, _markers.Verbatim):
+        return value.text
     text = _ENCODER.encode(value)
     return _markers.dumps(value) if _markers.has_unset_key(value) else text

@@ -14,7 +14,7 @@ from . import _markers
 from ._client import _rerun
 from ._client._options import JobOptions, refuse_rerun
 from ._client._plan import Plan
-from ._results import LONGEST_RESULT, Then, check_length, exact_json
+from ._results import LONGEST_RESULT, Then, arguments_json, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._chunks import Chunking
@@ -201,12 +201,12 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         return bind(*args, **kwargs).arguments
 
     def _dump(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
-        return self._conversion.arguments("dump", self._bind(args, kwargs))
+        return self._conversion.arguments("dump", self._bind(args, kwargs), may_be_verbatim=True)
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._dump(args, kwargs)
         try:
-            return exact_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
+            return arguments_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self._own_queue} {rule}: {error}") from None

@@ -68,8 +68,10 @@ class Conversion:
         """Whether the annotation of some argument selects the fields of an object."""
         return any(each.has_fields for name, each in self._converters.items() if name != "return")
 
-    def arguments(self, direction: Direction, named: Mapping[str, Any]) -> dict[str, Any]:
-        """Convert `BoundArguments.arguments`, or raise `TypeError`."""
+    def arguments(
+        self, direction: Direction, named: Mapping[str, Any], *, may_be_verbatim: bool = False
+    ) -> dict[str, Any]:
+        """Convert `BoundArguments.arguments`, or raise `TypeError`. `arguments_json` takes `Verbatim` ones."""
         if direction == "dump":
             self._refuse_none(named)
         converted = dict(named)
@@ -77,11 +79,11 @@ class Conversion:
             kind, value = self.signature.parameters[name].kind, named[name]
             convert = functools.partial(self._convert, direction, name)
             if kind is inspect.Parameter.VAR_POSITIONAL:
-                converted[name] = [convert(each) for each in value]
+                converted[name] = [_markers.parsed(convert(each)) for each in value]
             elif kind is inspect.Parameter.VAR_KEYWORD:
-                converted[name] = {key: convert(each) for key, each in dict(value).items()}
+                converted[name] = {key: _markers.parsed(convert(each)) for key, each in dict(value).items()}
             else:
-                converted[name] = convert(value)
+                converted[name] = convert(value) if may_be_verbatim else _markers.parsed(convert(value))
         return converted
 
     def dump_result(self, value: Any) -> Any:
@@ -89,7 +91,7 @@ class Conversion:
         if (converter := self._converters.get("return")) is None:
             return value
         try:
-            return self._dump("return", value)
+            return _markers.parsed(self._dump("return", value))
         except MeaningChanged as error:
             raise TypeError(f"the result cannot be sent: {error}") from None
         except (TypeError, ValueError) as error:

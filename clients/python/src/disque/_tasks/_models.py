@@ -16,7 +16,7 @@ from typing import Any
 import pydantic  # type: ignore[import-not-found, unused-ignore]
 import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
-from .._markers import UNSET, UnsetKey, has_unset_key
+from .._markers import UNSET, UnsetKey, Verbatim, has_unset_key
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 from ._filter import Filter, nested_dicts
 from ._non_finite import NonFiniteFinder
@@ -45,7 +45,7 @@ class Converter:
         self._adapter: Any = pydantic.TypeAdapter(annotation)
 
     def dump(self, value: Any, *, is_result: bool) -> tuple[Any, list[Change]]:
-        """Return plain JSON, and the parts whose representation changes. It reads the JSON back to find those."""
+        """Return plain or `Verbatim` JSON, and the parts whose representation changes. It reads the JSON back."""
         if value is None:
             return None, []
         valid = _briefly(self._adapter.validate_python, value)
@@ -57,8 +57,9 @@ class Converter:
         non_finite = self._non_finite.find(valid, is_lazy=is_lazy) if "null" in text else []
         is_simple, errors = self._is_simple(valid, text), list[ValueError]()
         for omits in _OMISSIONS:
-            data = json.loads(text)
-            parts = () if is_simple and not errors else _models(valid, data)
+            needs_markers = errors or not is_simple
+            data = json.loads(text) if needs_markers or _may_be_refused(text) else Verbatim(text)
+            parts = _models(valid, data) if needs_markers else ()
             models = [(model, fields, dict(fields)) for model, fields in parts]
             for model, fields, _ in models:
                 _mark_unset(model, fields, omits)
@@ -90,6 +91,8 @@ class Converter:
     def load(self, data: Any) -> Any:
         if data is None:
             return None
+        if isinstance(data, Verbatim):
+            return _briefly(self.load_text, data.text.encode())
         value = _briefly(self._adapter.validate_json, json.dumps(data))
         for part, fields in _models(value, data) if has_unset_key(data) else ():
             if unset := _unset_keys(fields):
@@ -160,7 +163,7 @@ class Converter:
         return False
 
     def _to_json(self, value: Any, warnings: str = "error", *, exclude_unset: bool = False) -> str:
-        options = {"by_alias": True, "round_trip": True, "exclude_unset": exclude_unset}
+        options = {"by_alias": True, "round_trip": True, "ensure_ascii": True, "exclude_unset": exclude_unset}
         try:
             return str(self._adapter.dump_json(value, warnings=warnings, **options).decode())
         except ValueError as error:  # The rest of its message quotes the value.
@@ -182,6 +185,11 @@ class Converter:
         if changes and _unordered(json.loads(self._to_json(self.load(data), "none"))) != _unordered(json.loads(text)):
             change = next((each for each in changes if type(each.sent) is type(each.copy)), changes[0])
             raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
+
+
+def _may_be_refused(text: str) -> bool:
+    """Whether pydantic may have written a number that is not finite, which only the parsed JSON shows."""
+    return text == "null" or "NaN" in text or "Infinity" in text
 
 
 def _is_opaque(schema: dict[str, Any]) -> bool:
