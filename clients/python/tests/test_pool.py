@@ -14,6 +14,7 @@ from unittest import mock
 import disque
 import redis
 from disque import asyncio as aio
+from disque._connection._protocol import Request
 from disque._worker._lease import Lease
 from servers import PATIENCE, eventually
 from support import ServerTest, pem, statistic
@@ -138,6 +139,26 @@ class FrozenNode(ServerTest):
                 await asyncio.wait_for(client.add("q", b"x" * 20_000_000, timeout=0.1), PATIENCE)
 
         self.assertRaises(disque.ReplyLost, asyncio.run, main())
+
+
+class Replies(ServerTest):
+    def test_a_reply_that_the_end_of_a_tls_connection_follows_is_read(self):
+        self.trust_test_ca()
+        client = self.enter(disque.Disque(f"disques://{self.tls_server().address}"))
+        link, request = client._run(client._core.pool.acquire()), Request(["QUIT"], PATIENCE)
+        self.addCleanup(client._core.pool.drop, link)
+        client._wire.send(link.connection, request.payload)
+        eventually(lambda: statistic(client, "clients", "connected_clients") == 1, "the server has hung up")
+        self.assertTrue(client._wire.receive(link.connection, request, PATIENCE))
+        self.assertEqual(request.result(), b"OK")
+
+    def test_each_kind_of_word_is_sent_as_its_value(self):
+        client = self.client(self.server())
+        words = ["ä", 2**70, 1.5, signal.SIGINT, bytearray(b"a"), memoryview(b"abcd")[::2], b"x" * 300_000]
+        sent = ["ä".encode(), b"%d" % 2**70, b"1.5", b"2", b"a", b"ac", words[-1]]
+        self.assertEqual([client.command("ECHO", word) for word in words], sent)
+        for word in (True, None):
+            self.assertRaises(redis.DataError, client.command, "ECHO", word)
 
 
 class MutualTls(ServerTest):

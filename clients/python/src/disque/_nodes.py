@@ -191,8 +191,10 @@ class Topology:
     def has_other_than(self, id: str) -> bool:
         """Whether a call could fail over from this node to another that has not just failed."""
         since = time.monotonic() - JUST_FAILED
-        others = (node for node in self.nodes if node.id != id and node.priority < 100)
-        return any(self._failed.get(node.address, since) <= since for node in others)
+        for node in self.nodes:
+            if node.id != id and node.priority < 100 and self._failed.get(node.address, since) <= since:
+                return True
+        return False
 
     def mark_failed(self, address: Address, id: str = "") -> None:
         """`id` finds the announced address of a node that was reached under another name."""

@@ -1,7 +1,6 @@
 """The I/O of the blocking client."""
 
 import os
-import select
 import socket
 import struct
 import threading
@@ -20,6 +19,7 @@ from redis.retry import Retry
 from ._connection import _sockets, _tls
 from ._connection._deadline import SILENCE
 from ._connection._protocol import ERROR_REPLIES, Call, ConnectionFailed, Exchange, Request, Watch, translate
+from ._connection._stream import NO_REPLY, Stream
 from ._nodes import Address
 
 #: Limits of one batch of pipelined requests.
@@ -90,7 +90,7 @@ class Pipeline:
                 return
             followers = waiter.batch[1:]
         try:
-            self._send([request, *(follower.request for follower in followers)])
+            self._send([request, *[follower.request for follower in followers]])
         finally:
             for follower in followers:
                 follower.request.finish(error=ConnectionFailed("the thread that sent it was interrupted"))
@@ -152,9 +152,9 @@ class BlockingWire:
     def submit(self, pipeline: Pipeline, request: Request) -> None:
         pipeline.submit(request)
 
-    def start_opening(self, address: Address) -> futures.Future[redis.Connection]:
+    def start_opening(self, address: Address) -> futures.Future[Stream]:
         """Connect in a thread, because resolving a name has no timeout."""
-        opening: futures.Future[redis.Connection] = futures.Future()
+        opening: futures.Future[Stream] = futures.Future()
         opening.set_running_or_notify_cancel()
 
         def connect() -> None:
@@ -172,7 +172,7 @@ class BlockingWire:
     def wait[T](self, future: futures.Future[T], seconds: float) -> None:
         futures.wait([future], seconds)
 
-    def open(self, address: Address) -> redis.Connection:
+    def open(self, address: Address) -> Stream:
         kind = _tls.Connection if address.tls else redis.Connection
         connection = kind(
             socket_connect_timeout=self.connect_timeout,
@@ -187,31 +187,24 @@ class BlockingWire:
             raise
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
-        return connection
+        return _sockets.stream_of(connection)
 
-    def exchange(self, connection: redis.Connection, requests: Sequence[Request], watch: Watch | None = None) -> None:
-        payload, stream = b"".join([request.payload for request in requests]), _sockets.socket_of(connection)
+    def exchange(self, connection: Stream, requests: Sequence[Request], watch: Watch | None = None) -> None:
+        payload, timeout = b"".join([request.payload for request in requests]), None
+        if watch and len(payload) > BUFFERED_BYTES:
+            timeout = max(0.001, watch.limit(requests[0], is_first=True))
         try:
-            if watch and stream and len(payload) > BUFFERED_BYTES:
-                stream.settimeout(max(0.001, watch.limit(requests[0], is_first=True)))
-                self.send(connection, payload)
-                stream.settimeout(self.reply_timeout)
-            else:
-                self.send(connection, payload)
+            self.send(connection, payload, timeout)
             for request in requests:
                 limit = watch.limit(request, is_first=request is requests[0]) if watch else request.limit
                 self._await_reply(connection, request, limit, watch.is_alive if watch else None)
         except ConnectionFailed:
-            discard_unsent(stream)
+            discard_unsent(connection.socket)
             raise
 
     def _await_reply(
-        self, connection: redis.Connection, request: Request, limit: float, is_alive: Callable[[], Call[bool]] | None
+        self, connection: Stream, request: Request, limit: float, is_alive: Callable[[], Call[bool]] | None
     ) -> None:
-        # The socket's own timeout saves two system calls, each of which lets another thread take the GIL.
-        if limit == self.reply_timeout and not is_alive:
-            self.receive(connection, request, None)
-            return
         until, wait = time.monotonic() + limit, request.blocks + SILENCE / 2
         while is_alive and time.monotonic() + wait < until:
             if self.receive(connection, request, wait):
@@ -224,24 +217,28 @@ class BlockingWire:
         if not self.receive(connection, request, max(0, until - time.monotonic())):
             raise ConnectionFailed(f"no reply in {limit:.3g} s")
 
-    def send(self, connection: redis.Connection, payload: bytes) -> None:
+    def send(self, connection: Stream, payload: bytes, timeout: float | None = None) -> None:
         try:
-            connection.send_packed_command([payload], check_health=False)  # type: ignore[no-untyped-call]
-        except (redis.RedisError, OSError) as error:
-            raise ConnectionFailed(str(error)) from None
+            connection.send(payload, timeout)
+        except OSError as error:
+            raise ConnectionFailed(f"sending has failed: {error}") from None
+        except BaseException:
+            connection.close()  # A part of the command may have been sent.
+            raise
 
-    def receive(self, connection: redis.Connection, request: Request, timeout: float | None) -> bool:
-        """Finish the request with the next reply, if one begins to arrive in time. `None` is the socket's timeout."""
+    def receive(self, connection: Stream, request: Request, timeout: float) -> bool:
+        """Finish the request with the next reply, if one begins to arrive in time."""
         try:
-            if timeout is not None and not connection.can_read(timeout=timeout):
+            if (reply := connection.receive(timeout)) is NO_REPLY:
                 return False
-            request.finish(connection.read_response(disconnect_on_error=False))
-        except ERROR_REPLIES as error:
-            request.finish(error=translate(error))
-        except redis.TimeoutError:
-            raise ConnectionFailed(f"no reply in {self.reply_timeout:.3g} s") from None
         except (redis.RedisError, OSError) as error:
             raise ConnectionFailed(str(error)) from None
+        if not isinstance(reply, redis.RedisError):
+            request.finish(reply)
+        elif isinstance(reply, ERROR_REPLIES):
+            request.finish(error=translate(reply))
+        else:
+            raise ConnectionFailed(str(reply))
         return True
 
     def call[T](self, function: Callable[[], T]) -> T:
@@ -250,21 +247,12 @@ class BlockingWire:
     def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def is_stale(self, connection: redis.Connection) -> bool:
+    def is_stale(self, connection: Stream) -> bool:
         # No reply is due, so anything readable is the end of the stream.
         try:
-            return _may_be_readable(_sockets.socket_of(connection)) and bool(connection.can_read(timeout=0))
+            return connection.may_be_readable() and connection.receive(0) is not NO_REPLY
         except redis.RedisError, OSError:
             return True
 
-    def drop(self, connection: redis.Connection) -> None:
-        connection.disconnect()  # type: ignore[no-untyped-call]
-
-
-def _may_be_readable(stream: socket.socket | None) -> bool:
-    """This takes one system call, where `can_read` takes three."""
-    if stream is None or stream.fileno() < 0 or not hasattr(select, "poll"):
-        return True
-    readable = select.poll()
-    readable.register(stream, select.POLLIN)
-    return bool(readable.poll(0))
+    def drop(self, connection: Stream) -> None:
+        connection.close()

@@ -118,10 +118,8 @@ class Fetcher:
         """Closing the socket could discard a reply. After a half-close, the server sends the reply or hangs up."""
         try:
             with suppress(ConnectionFailed, DisqueError, OSError):
-                stream = _sockets.socket_of(link.connection)
-                assert stream is not None
                 # `SSLSocket.shutdown` would also turn decryption off.
-                socket.socket.shutdown(stream, socket.SHUT_WR)
+                socket.socket.shutdown(link.connection.socket, socket.SHUT_WR)
                 if self._disque._wire.receive(link.connection, request, request.limit):
                     self._take(request)
                 else:

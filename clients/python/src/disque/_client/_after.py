@@ -35,7 +35,12 @@ class AfterSupport:
     ) -> Call[T]:
         """Add jobs with `send`. If they are callbacks, which all have the same members, try AFTER first."""
         if not isinstance(body := bodies[0], CallbackBody):
-            return (yield from send(options))
+            return send(options)
+        return self._add_callbacks(queue, body, len(bodies), options, send)
+
+    def _add_callbacks[T](
+        self, queue: str, body: CallbackBody, jobs: int, options: AddOptions, send: Callable[[AddOptions], Call[T]]
+    ) -> Call[T]:
         # An application may pass on the attributes of another callback.
         if HELD_BY_SERVER in (attributes := options.get("attributes") or {}):
             attributes = {name: text for name, text in attributes.items() if name != HELD_BY_SERVER}
@@ -43,7 +48,7 @@ class AfterSupport:
         ids = list(dict.fromkeys([*(options.get("after") or ()), *body.member_ids]))
         if isinstance(ttl := options.get("ttl"), ThirtyDays):  # It must outlast the members.
             options = {**options, "ttl": ttl + 60 * max(map(_ids.ttl_minutes, filter(_ids.is_id, ids)), default=0)}
-        if not _can_hold(ids, len(bodies), options) or time.monotonic() < self._refused_until.get(queue, 0):
+        if not _can_hold(ids, jobs, options) or time.monotonic() < self._refused_until.get(queue, 0):
             return (yield from send(options))
         try:
             return (yield from send({**options, "after": ids, "attributes": {**attributes, HELD_BY_SERVER: "server"}}))

@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from functools import cached_property
 from typing import Any, Self
 
-from .._connection._protocol import Encoded, Word
+from .._connection._protocol import Word, plain_word
 from . import _resending
 from ._options import DEFAULT_TYPES, attribute_words, option_words
 
@@ -27,9 +27,10 @@ class Plan(dict[str, Any]):
 
     def words(self) -> list[Word]:
         """The options of ADDJOB. The attributes are read anew, since the application may change its dict."""
-        return [self._fixed_words, *attribute_words(self.get("attributes"))]
+        attributes = self.get("attributes")
+        return [*self._fixed_words, *attribute_words(attributes)] if attributes else self._fixed_words
 
     @cached_property
-    def _fixed_words(self) -> Encoded:
+    def _fixed_words(self) -> list[Word]:
         options = {name: value for name, value in self.items() if name not in ("attributes", "timeout")}
-        return Encoded.of(option_words(**options))
+        return list(map(plain_word, option_words(**options)))

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, cast
 
 from .._connection._protocol import Call, to_fields, to_text
@@ -46,8 +46,7 @@ class BatchProgress:
         return self.open + self.succeeded + self.failed + self.unknown
 
 
-@dataclass(frozen=True)
-class Snapshot:
+class Snapshot(NamedTuple):
     """What is known about a job at one moment."""
 
     state: State
@@ -100,7 +99,7 @@ def look(
     _lookup.refuse_other_task(job, task)
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
-    return replace(snapshot, redriven_as=None if found == id else found, batch=_batch_of(job))
+    return snapshot._replace(redriven_as=None if found == id else found, batch=_batch_of(job))
 
 
 def follow_redrives(core: Core, id: str) -> Call[Latest]:
@@ -149,7 +148,7 @@ def _wait_until(core: Core, id: str, until: float, *, kept: bool) -> Call[Snapsh
         if end.reason == "acknowledged" and end.result is None:
             # Only SHOW has the reason why a task has no result.
             with suppress(Refused, Unsupported, TimeoutError, *OUTAGES):
-                return replace(ended, result=(yield from _lookup.show(core, id)).get("result"))
+                return ended._replace(result=(yield from _lookup.show(core, id)).get("result"))
         if end.reason not in ("dead", "") or not _ids.is_id(id):
             return ended
         job = yield from _lookup.latest(core, id, needs_state=False)
@@ -182,7 +181,7 @@ def _of_ended(job: Mapping[str, Any]) -> Snapshot:
     if not (origin := to_fields(letter.get("dead-letter"))):
         return snapshot
     error = _text(letter, "last-error") or f"dead-lettered: {to_text(origin['reason'])}"
-    return replace(snapshot, error=error, attempt=job["attempt"], body=letter["body"])
+    return snapshot._replace(error=error, attempt=job["attempt"], body=letter["body"])
 
 
 def _batch_of(job: Mapping[str, Any]) -> BatchProgress | None:

@@ -62,6 +62,7 @@ class Budget:
 
 
 UNLIMITED = Budget()
+_UNCHANGED = nullcontext()
 
 #: It holds for all commands of one call.
 current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
@@ -70,5 +71,5 @@ current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
 def within(timeout: float, *, is_of_task: bool = False) -> AbstractContextManager[None]:
     """Give the commands in the block one deadline, unless they have one. A timeout of 0 is none, as for the server."""
     if current.get() or not 0 < timeout < math.inf:
-        return nullcontext()
+        return _UNCHANGED
     return Assignment(current, Deadline(timeout + SLACK, is_of_task=is_of_task))

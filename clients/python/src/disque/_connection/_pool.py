@@ -148,7 +148,7 @@ class Pool:
             raise
         else:
             self._waiting_since = None
-            if any(is_unavailable(request.error) for request in requests):
+            if any(map(is_unavailable, [request.error for request in requests if request.error])):
                 self.fail(link)
             else:
                 self.release(link)
@@ -253,7 +253,7 @@ class Pool:
         since = self._waiting_since = self._waiting_since or now
         if not (deadlines := [request.deadline for request in requests if request.deadline]):
             return UNLIMITED
-        earliest = min(deadline.at for deadline in deadlines)
+        earliest = min([deadline.at for deadline in deadlines])
         outage = self.topology.outage
         if earliest <= now and node is None and (not outage or outage.is_over()):
             since = now  # No call has found the cluster silent, so the time has passed in this process.

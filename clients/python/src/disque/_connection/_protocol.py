@@ -4,8 +4,9 @@ import functools
 import time
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass
-from typing import Any, Self
+from typing import Any
 
+import hiredis
 import redis
 
 from .._nodes import Address
@@ -26,6 +27,7 @@ CODES = frozenset({
     "MISCONF", "NOAUTH", "NOJOB", "NOPERM", "NOPROTO", "NOREPL", "OOM", "PARTIAL", "PAUSED", "STALE", "TOOLATE",
     "WRONGPASS",
 })  # fmt: skip
+_PLAIN_TYPES = frozenset({str, bytes, int, float})
 
 
 class ConnectionFailed(Exception):
@@ -92,49 +94,24 @@ class Watch:
         return min(request.limit, max(least, self.until - time.monotonic()))
 
 
-class Encoded(bytes):
-    """Several words, as they are sent. In a command it stands for all of them."""
-
-    length: int
-
-    @classmethod
-    def of(cls, words: Sequence[Word]) -> Self:
-        length, parts = _encode_each(words)
-        encoded = cls(b"".join(parts))
-        encoded.length = length
-        return encoded
-
-
 def encode(words: Sequence[Word]) -> bytes:
     # As in redis-py, the name may include a subcommand.
     if isinstance(name := words[0], (str, bytes)) and not name.isalpha():
         words = [*name.split(), *words[1:]]
-    length, parts = _encode_each(words)
-    return b"".join([b"*%d\r\n" % length, *parts])
+    plain: Any = tuple(words if _PLAIN_TYPES.issuperset(map(type, words)) else map(plain_word, words))
+    payload: bytes = hiredis.pack_command(plain)
+    return payload
 
 
-def _encode_each(words: Sequence[object]) -> tuple[int, list[bytes]]:
-    length, parts = len(words), list[bytes]()
-    for word in words:
-        if isinstance(word, str):
-            data = word.encode()
-        elif isinstance(word, Encoded):
-            length += word.length - 1
-            parts.append(word)
-            continue
-        elif isinstance(word, (int, float)) and not isinstance(word, bool):
-            data = repr(word if isinstance(word, float) else int(word)).encode()
-        elif isinstance(word, (bytes, bytearray, memoryview)):
-            data = bytes(word)
-        else:
-            raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
-        parts += (_length_line(len(data)), data, b"\r\n")
-    return length, parts
-
-
-@functools.lru_cache(1024)
-def _length_line(length: int) -> bytes:
-    return b"$%d\r\n" % length
+def plain_word(word: object) -> Word:
+    """Convert a word to a type that hiredis packs. It takes no subclass of a number."""
+    if isinstance(word, str):
+        return word
+    if isinstance(word, (int, float)) and not isinstance(word, bool):
+        return float(word) if isinstance(word, float) else int(word)
+    if isinstance(word, (bytes, bytearray, memoryview)):
+        return bytes(word)
+    raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
 
 
 def translate(error: redis.RedisError) -> Exception:
@@ -156,4 +133,7 @@ def to_text(value: object) -> str:
 
 def to_fields(reply: Sequence[Any] | None) -> dict[str, Any]:
     """A reply of alternating names and values. The values stay as they are."""
-    return {to_text(name): value for name, value in zip(reply[::2], reply[1::2], strict=True)} if reply else {}
+    return dict(zip(map(_field_name, reply[::2]), reply[1::2], strict=True)) if reply else {}
+
+
+_field_name = functools.lru_cache(256)(to_text)

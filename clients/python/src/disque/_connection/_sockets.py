@@ -1,12 +1,12 @@
 """The sockets and streams of redis-py's connections. No other module uses the private attributes that hold them."""
 
 import asyncio
-import socket
 
 import redis
 from redis.asyncio import Connection as AsyncConnection
 
 from ..errors import DisqueError
+from ._stream import Stream
 
 
 def check(connection: redis.Connection | AsyncConnection) -> None:
@@ -19,9 +19,10 @@ def check(connection: redis.Connection | AsyncConnection) -> None:
             )
 
 
-def socket_of(connection: object) -> socket.socket | None:
-    """The socket of a blocking connection, while that is open."""
-    return getattr(connection, "_sock", None)
+def stream_of(connection: redis.Connection) -> Stream:
+    """Take over a blocking connection that has just been opened."""
+    assert connection._sock is not None
+    return Stream(connection, connection._sock)
 
 
 def reader_of(connection: object) -> asyncio.StreamReader | None:
@@ -34,8 +35,10 @@ def writer_of(connection: object) -> asyncio.StreamWriter | None:
 
 def descriptor_of(connection: object) -> int:
     """The file descriptor of a connection of either kind, or -1 if it is closed."""
+    if isinstance(connection, Stream):
+        return connection.socket.fileno()
     writer = writer_of(connection)
-    stream = writer.get_extra_info("socket") if writer and not writer.is_closing() else socket_of(connection)
+    stream = writer.get_extra_info("socket") if writer and not writer.is_closing() else None
     return -1 if stream is None else stream.fileno()
 
 

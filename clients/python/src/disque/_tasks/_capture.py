@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from types import NoneType
 from typing import Any, Protocol
 
@@ -214,7 +214,7 @@ class Capture:
         for key, replaces in _rerun.keys(entry.options, is_second_taken=is_second_taken):
             holder = holders.get(key)
             if holder and replaces and holder._snapshot.state == "waiting":
-                holder._snapshot = replace(holder._snapshot, state="cancelled", reason="replaced")
+                holder._snapshot = holder._snapshot._replace(state="cancelled", reason="replaced")
             elif holder and replaces and _can_follow(entry, holder):
                 pass
             elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
@@ -238,8 +238,8 @@ class Capture:
         states = [self._state_of_member(id).state for id in ids]
         open = sum(state in _UNFINISHED for state in states)
         succeeded, unknown = states.count("succeeded"), states.count("unknown")
-        return replace(
-            entry._snapshot, batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown)
+        return entry._snapshot._replace(
+            batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown)
         )
 
     def _last(self, id: str) -> EnqueuedTask | None:
@@ -259,10 +259,10 @@ class Capture:
             for member in filter(None, map(self._last, _members(entry))):
                 self._cancel(member.id)
         if discard and entry._snapshot.error:  # The error stands for the dead letter.
-            entry._snapshot = replace(entry._snapshot, error=None)
+            entry._snapshot = entry._snapshot._replace(error=None)
             return True
         if entry._snapshot.state in ("prepared", "waiting"):
-            entry._snapshot = replace(entry._snapshot, state="cancelled", reason="cancelled")
+            entry._snapshot = entry._snapshot._replace(state="cancelled", reason="cancelled")
         return entry._snapshot.state == "cancelled" and entry._snapshot.reason != "replaced"
 
     def _apply(self, command: str, id: str) -> bool | None:
@@ -274,7 +274,7 @@ class Capture:
 
     def _commit(self, id: str) -> None:
         if (entry := self._find(id)) and entry._snapshot.state == "prepared":
-            entry._snapshot = replace(entry._snapshot, state="waiting")
+            entry._snapshot = entry._snapshot._replace(state="waiting")
             if self._eager:
                 self.run()
 
@@ -311,7 +311,7 @@ class Capture:
     def _begin(self, first: EnqueuedTask) -> _Run:
         chunking, run = getattr(first._task, "_chunking", None), _Run()
         for entry in self._chunk_of(first, chunking.size) if chunking else [first]:
-            entry._snapshot = replace(entry._snapshot, state="running", attempt=1)
+            entry._snapshot = entry._snapshot._replace(state="running", attempt=1)
             batch = _batches.unwrap(entry._job.body)[0]
             if failure := _batches.failure(batch, {id: self._state_of_member(id).reason for _, id in batch.members}):
                 run.left_out.append((entry, _chunks.Ending(error=failure)))
@@ -340,7 +340,7 @@ class Capture:
                     continue
                 except Exception as refusal:
                     error = refusal
-            entry._snapshot = replace(entry._snapshot, state="failed", reason="dead", error=describe(error))
+            entry._snapshot = entry._snapshot._replace(state="failed", reason="dead", error=describe(error))
             failures.append((entry, error))
         return failures
 
