@@ -108,7 +108,7 @@ own_python_package() {
 node_application() {
     cp -r node-application "$work/application"
     (cd "$work/application" && npm ci --silent &&
-        npm install --silent --no-save "$(npm pack --silent "$work/node")" "@redis/client@$REDIS_CLIENT") >&2
+        npm install --silent --no-save "$(npm pack --silent "$work/node")") >&2
 }
 
 # Only the source package of Kombu has its tests.
@@ -119,8 +119,8 @@ kombu_tests() {
 }
 
 own_node_package() {
-    cp -r ../../clients/node "$work/$1"
-    (cd "$work/$1" && npm install --silent --no-save --no-package-lock "${@:3}" "@redis/client@$2") >&2
+    cp -r ../../clients/node "$work/node"
+    (cd "$work/node" && npm install --silent --no-save --no-package-lock) >&2
 }
 
 drizzle_kit() {
@@ -144,12 +144,12 @@ last_release() {
 
 install_our_packages() {
     local node
-    node="$(checksum ../../clients/node) $REDIS_CLIENT $(node --version 2>&1 || true)"
+    node="$(checksum ../../clients/node) $(node --version 2>&1 || true)"
     own_python_package disque-client with_newest_dependencies &
     provide go-tests "go cannot build the tests of clients/go" \
         ../../utils/with-go --race go test -C ../../clients/go -vet=off -c -o "$here/.venv/go/package.test" &
     python_sets sqlmodel &
-    provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package node "$REDIS_CLIENT"
+    provide disque-client-node "npm cannot install clients/node" kept_folder node "$node" own_node_package
     wait
 }
 
@@ -172,7 +172,6 @@ install_extended() {
     ! "$only_installs" || return 0
     provide node-application "npm cannot install node-application" node_application
     provide kombu-tests "pip cannot download the source of Kombu" kombu_tests
-    provide node-oldest "npm cannot install clients/node" own_node_package node-oldest "$OLDEST_REDIS_CLIENT" --omit=dev
     install_rust_programs
 }
 

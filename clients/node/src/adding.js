@@ -99,9 +99,11 @@ async function send(cluster, adding, sendings) {
     const isResend = firstSentAt !== undefined;
     firstSentAt ??= performance.now();
     if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
-    const keyWords = key ? ['DEDUP', key, 'WINDOW', duration(window), ...(sendings.loss ? ['WITHSTATE'] : [])] : [];
-    if (withState || replace) keyWords.push('WITHSTATE');
-    return ['ADDJOB', ...job, isResend && deadline ? deadline.fit(timeout) : timeout, ...keyWords, ...options];
+    const words = ['ADDJOB', job[0], job[1], isResend && deadline ? deadline.fit(timeout) : timeout];
+    if (key) words.push('DEDUP', key, 'WINDOW', duration(window));
+    if ((key && sendings.loss) || withState || replace) words.push('WITHSTATE');
+    for (const word of options) words.push(word);
+    return words;
   };
   try {
     const { reply } = await cluster.exchange(build, {

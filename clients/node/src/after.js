@@ -32,11 +32,15 @@ class AfterSupport {
    * @param {(after: (string | number)[], attributes: Attributes) => Promise<T>} send
    * @returns {Promise<T>}
    */
-  async add({ queue, count = 1, options, attributes }, send) {
-    /** @type {string[] | undefined} */
-    const memberIds = options[CALL]?.memberIds;
-    if (!memberIds) return send(afterOption(options.after), attributes);
-    const ids = [...new Set(memberIds)];
+  add(jobs, send) {
+    const { options, attributes } = jobs;
+    return options[CALL]?.memberIds ? this.#addCallbacks(jobs, send) : send(afterOption(options.after), attributes);
+  }
+
+  /** @type {AfterSupport['add']} */
+  async #addCallbacks({ queue, count = 1, options, attributes }, send) {
+    /** @type {string[]} */
+    const ids = [...new Set(options[CALL].memberIds)];
     if (canHold(ids, count, options) && performance.now() >= (this.#refusedUntil.get(queue) ?? 0)) {
       try {
         return await send(afterOption(ids), { ...attributes, [HELD_BY_SERVER]: 'server' });

@@ -172,7 +172,7 @@ class Disque {
   async add(queue, body, options) {
     CAPTURE.current?.refusePlainJob(queue);
     options = checked(options, ADD_OPTIONS);
-    return tracing.tracer.send({ queue, attributes: options.attributes }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#add(queue, body, options, attributes)));
+    return await tracing.tracer.send({ queue, attributes: options.attributes }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#add(queue, body, options, attributes)));
   }
 
   #add(queue, body, options, attributes) {
@@ -181,8 +181,12 @@ class Disque {
     const generated = call?.window && options.retry !== 0 ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
     const replace = Boolean(options.replace) && key === 'own';
-    const adding = { job: [queueName(queue), encodeBody(body)], timeout, options: rerun ? sharedWords(options) : jobOptions(options), key, rerun, replace, ...call, deadline: this.#deadline(timeout, call) };
-    const send = (after, attributes) => (rerun ? addForRerun : addJob)(this.#cluster, { ...adding, options: [...adding.options, ...after, ...attributeOptions({ attributes })] });
+    const [job, words, deadline] = [[queueName(queue), encodeBody(body)], rerun ? sharedWords(options) : jobOptions(options), this.#deadline(timeout, call)];
+    const { window, withState, isSentOnce } = call ?? {};
+    const send = (after, attributes) => {
+      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, rerun, replace, window, withState, isSentOnce, deadline };
+      return (rerun ? addForRerun : addJob)(this.#cluster, adding);
+    };
     return this.#after.add({ queue, options, attributes }, send);
   }
 

@@ -87,7 +87,8 @@ class Cluster {
   }
 
   get needsTtl() {
-    return this.#settings.needsTtlAt.values().some(Boolean);
+    for (const needsTtl of this.#settings.needsTtlAt.values()) if (needsTtl) return true;
+    return false;
   }
 
   get hasMetNode() {

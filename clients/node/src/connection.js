@@ -2,19 +2,17 @@
 
 'use strict';
 
-const { subscribe, unsubscribe } = require('node:diagnostics_channel');
-
-const { ErrorReply, RESP_TYPES, createClient } = require('@redis/client');
-
 const { Refused } = require('./errors.js');
 const { lookup } = require('./lookup.js');
 const { checkVersion } = require('./server-version.js');
 const { tlsOptions } = require('./tls.js');
+const { Wire } = require('./wire.js');
 
 /**
  * @typedef {{ host: string, port: number, username?: string, password?: string, tls: boolean, id?: string, via?: Address }} Address
  *   `via` is the seed through which the node is reached, if not at its own host and port.
  * @typedef {string | number | Uint8Array} Word
+ * @typedef {{ timeout: number, resolve: (reply: any) => void, reject: (error: Error) => void, next?: Request }} Request
  * @typedef {object} Settings
  * @property {number} connectTimeout
  * @property {number} replyTimeout
@@ -24,12 +22,6 @@ const { tlsOptions } = require('./tls.js');
  * @property {Map<string, boolean>} needsTtlAt For each node that has answered, whether it lets a job without a TTL expire, as 0.12.0 does.
  * @property {string} [name] For CLIENT SETNAME.
  */
-
-// Version 6 of the library has a default timeout of its own, which would fail commands deep in a pipeline.
-const COMMAND_OPTIONS = { typeMapping: { [RESP_TYPES.BLOB_STRING]: Buffer }, timeout: undefined };
-
-/** @type {ReturnType<typeof createClient> | undefined} `createClient` builds a large class for each address; `duplicate` does not. */
-let template;
 
 /** The connection could not be opened, was closed, or timed out. */
 class ConnectionFailed extends Error {
@@ -55,6 +47,7 @@ const describe = (error) => error?.message || error?.code || String(error);
 
 /** @param {Word} word */
 function encode(word) {
+  if (typeof word === 'string') return word;
   if (word === null || word === undefined)
     throw new TypeError(`an argument is ${word}, where text, bytes or a number is required`);
   if (!ArrayBuffer.isView(word)) return String(word);
@@ -71,71 +64,60 @@ class Connection {
   /** @type {string | undefined} The node that answered it. Connections to a load balancer can lead to different ones. */
   nodeId;
 
-  #client;
-  /** @type {import('node:net').Socket | undefined} Only for a connection without TLS. */
-  #socket;
+  /** How many commands wait for the handshake or for their reply. */
+  load = 0;
+
+  #wire;
   #isReady = false;
-  #connecting = new AbortController();
-  /** @type {Set<{ timeout: number, reject?: (error: Error) => void }>} In the order of the replies. */
-  #pending = new Set();
-  /** How many commands wait for the handshake. */
-  #early = 0;
+  /** @type {Request | undefined} The commands without a reply form a list, in the order of the replies. */
+  #oldest;
+  /** @type {Request | undefined} */
+  #newest;
 
   /**
    * @param {Address} address
    * @param {Settings} settings
    */
   constructor(address, settings) {
-    const { host, port, username, password, tls } = address.via ?? address;
-    const { connectTimeout } = settings;
-    const encryption = tls ? { ...tlsOptions(host, settings.tls, settings.seedHosts), tls } : {};
-    // The library must not reconnect or queue commands, or it could send one twice.
-    const socket = {
-      lookup,
-      ...encryption,
-      host,
-      port,
-      // `tick` enforces it. The timer of the library would also count the time for which the event loop is blocked.
-      connectTimeout: 0,
-      reconnectStrategy: false,
-      signal: this.#connecting.signal,
-    };
-    template ??= createClient(/** @type {any} */ ({ RESP: 2, disableOfflineQueue: true, disableClientInfo: true }));
-    // The library merges each command's options into the client's, which is several times faster if they have the same names.
-    const options = { username, password, socket, commandOptions: COMMAND_OPTIONS };
-    this.#client = template.duplicate(/** @type {any} */ (options));
-    // During the handshake the same error also rejects connect().
-    this.#client.on('error', (error) => this.#isReady && this.close(describe(error)));
-    this.greeting = this.#handshake(`${host}:${port}`, connectTimeout, settings);
+    const target = address.via ?? address;
+    const { host, port, tls } = target;
+    // `tick` enforces the timeout. A timer would also count the time for which the event loop is blocked.
+    const opened = this.#expect(settings.connectTimeout);
+    this.#wire = new Wire(
+      { host, port, lookup },
+      tls ? tlsOptions(host, settings.tls, settings.seedHosts) : undefined,
+      {
+        onOpen: () => this.#shift()?.resolve(undefined),
+        onReply: (reply) => this.#answered()?.resolve(reply),
+        onErrorReply: ({ message }) => this.#answered(message)?.reject(new Refused(message)),
+        onFailure: (error) => this.close(describe(error)),
+      },
+    );
+    this.greeting = this.#handshake(opened, target, settings);
     this.greeting.catch(() => {});
-  }
-
-  /** How many commands wait for the handshake or for their reply. */
-  get load() {
-    return this.#early + this.#pending.size;
   }
 
   /** For how much longer the oldest command may stay unanswered. */
   get timeLeft() {
-    const [oldest] = this.#pending;
-    return (oldest?.timeout ?? Infinity) - this.silence;
+    return (this.#oldest?.timeout ?? Infinity) - this.silence;
   }
 
   /**
-   * @param {string} node
-   * @param {number} timeout
+   * @param {Promise<void>} opened
+   * @param {Address} address
    * @param {Settings} settings
    */
-  async #handshake(node, timeout, { name, needsTtlAt }) {
+  async #handshake(opened, { host, port, username, password }, { connectTimeout, name, needsTtlAt }) {
     try {
-      const hello = this.#connect().then(() => {
-        // A refusal of the name does no harm.
-        if (name) this.#client.sendCommand(['CLIENT', 'SETNAME', name], COMMAND_OPTIONS).catch(() => {});
-        checkVersion(this.#client.sendCommand(['HELLO', '2'], COMMAND_OPTIONS), node, needsTtlAt);
-        return this.#client.sendCommand(['HELLO'], COMMAND_OPTIONS);
-      });
-      const reply = await this.#track(hello, timeout);
+      await opened;
+      if (username || password)
+        await this.#send(['AUTH', ...(username ? [username] : []), password ?? ''], connectTimeout);
+      // A refusal of the name does no harm.
+      if (name) this.#send(['CLIENT', 'SETNAME', name], connectTimeout).catch(() => {});
+      checkVersion(this.#send(['HELLO', '2'], connectTimeout), `${host}:${port}`, needsTtlAt);
+      const reply = await this.#send(['HELLO'], connectTimeout);
       this.#isReady = true;
+      this.silence = 0;
       if (Array.isArray(reply)) this.nodeId = String(reply[1]);
       return reply;
     } catch (error) {
@@ -143,17 +125,6 @@ class Connection {
       if (!(error instanceof Refused)) throw this.failure;
       handshakeRefusals.add(error);
       throw error;
-    }
-  }
-
-  /** The library does not show its socket, but Node.js announces each new one. */
-  #connect() {
-    const remember = (/** @type {any} */ { socket }) => void (this.#socket = socket.encrypted ? undefined : socket);
-    subscribe('net.client.socket', remember);
-    try {
-      return this.#client.connect();
-    } finally {
-      unsubscribe('net.client.socket', remember);
     }
   }
 
@@ -177,11 +148,11 @@ class Connection {
    * @param {number} timeout
    */
   async #sendAfterHandshake(words, timeout) {
-    this.#early++;
+    this.load++;
     try {
       await this.greeting;
     } finally {
-      this.#early--;
+      this.load--;
     }
     return this.#send(words, timeout);
   }
@@ -192,36 +163,39 @@ class Connection {
    */
   #send(words, timeout) {
     if (this.failure) return Promise.reject(this.failure);
-    return this.#track(this.#client.sendCommand(words, COMMAND_OPTIONS), timeout);
+    this.#wire.send(words);
+    return this.#expect(timeout);
   }
 
-  /**
-   * @param {Promise<unknown>} reply
-   * @param {number} timeout
-   */
-  #track(reply, timeout) {
+  /** @type {(timeout: number) => Promise<any>} */
+  #expect(timeout) {
     return new Promise((resolve, reject) => {
-      /** @type {{ timeout: number, reject?: (error: Error) => void }} */
-      const request = { timeout, reject };
-      const answered = () => {
-        this.#pending.delete(request);
-        // This would keep the reply in memory, as slots.js explains.
-        request.reject = undefined;
-        this.silence = 0;
-      };
-      this.#pending.add(request);
-      reply.then(
-        (value) => {
-          answered();
-          resolve(value);
-        },
-        (error) => {
-          if (!(error instanceof ErrorReply)) return this.close(describe(error));
-          answered();
-          reject(new Refused(error.message));
-        },
-      );
+      /** @type {Request} */
+      const request = { timeout, resolve, reject, next: undefined };
+      if (this.#newest) this.#newest.next = request;
+      else this.#oldest = request;
+      this.#newest = request;
+      this.load++;
     });
+  }
+
+  /** Returns the command to which a reply belongs. A node that refuses a connection says so unasked. */
+  #answered(unasked = 'a reply without a command') {
+    if (!this.#oldest) this.close(unasked);
+    // The whole handshake has one timeout.
+    if (this.#isReady) this.silence = 0;
+    return this.#shift();
+  }
+
+  #shift() {
+    const request = this.#oldest;
+    if (!request) return undefined;
+    this.#oldest = request.next;
+    // A request that has reached the old generation would keep all later replies in memory until a full garbage collection.
+    request.next = undefined;
+    if (!this.#oldest) this.#newest = undefined;
+    this.load--;
+    return request;
   }
 
   /**
@@ -230,7 +204,7 @@ class Connection {
    * @param {number} ms
    */
   tick(ms) {
-    const [oldest] = this.#pending;
+    const oldest = this.#oldest;
     if (oldest && this.silence >= oldest.timeout) this.close(`no reply in ${oldest.timeout} ms`, true);
     this.silence += ms;
   }
@@ -239,13 +213,9 @@ class Connection {
     if (this.failure) return;
     this.failure = new ConnectionFailed(reason, { timedOut });
     const lost = new ConnectionFailed(reason, { timedOut, sent: true });
-    for (const { reject } of this.#pending) reject?.(lost);
-    this.#pending.clear();
-    // After a normal close, the kernel would go on sending the request, and could deliver it minutes later.
-    if (timedOut && this.#isReady && this.#socket?.destroyed === false) this.#socket.resetAndDestroy();
-    if (this.#client.isOpen) this.#client.destroy();
-    // destroy() does not reach a socket that is still connecting.
-    if (!this.#isReady) this.#connecting.abort();
+    while (this.#oldest) this.#shift()?.reject(lost);
+    if (timedOut && this.#isReady) this.#wire.reset();
+    else this.#wire.close();
   }
 }
 

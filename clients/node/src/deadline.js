@@ -2,6 +2,8 @@
 
 'use strict';
 
+const { stopTimer } = require('./timing.js');
+
 /** A wait fails only after the cluster has been silent for this long, so a burst of calls does not fail while replies come in. */
 const LEAST_SILENCE = 1000;
 /** A timer that fires so much too late shows that the event loop was blocked, and has not read the replies yet. */
@@ -67,7 +69,7 @@ class Deadline {
       let timer;
       /** @type {(settle: (value: any) => void) => (value: unknown) => void} */
       const finish = (settle) => (value) => {
-        clearTimeout(timer);
+        stopTimer(timer);
         this.signal?.removeEventListener('abort', abort);
         settle(value);
       };
@@ -76,8 +78,9 @@ class Deadline {
         const now = performance.now();
         if (now - checkAt > LATE) waitsSince = now;
         const left = Math.max(this.#end, Math.max(waitsSince, lastReplyAt()) + LEAST_SILENCE) - now;
-        checkAt = now + Math.min(left, CHECK_INTERVAL);
-        if (left > 0) timer = setTimeout(check, Math.ceil(checkAt - now));
+        const pause = Math.min(left, CHECK_INTERVAL);
+        checkAt = now + pause;
+        if (left > 0) timer = setTimeout(check, Math.ceil(pause));
         else finish(reject)(new DeadlinePassed());
       };
       check();

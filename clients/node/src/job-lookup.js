@@ -73,7 +73,7 @@ async function latest(cluster, id, deadline, { needsState = false } = {}) {
   const job = await withOption(cluster, 'BRIEF', (brief) => ask(cluster, id, ['FOLLOW', ...brief], deadline)).catch(
     (error) => (!needsState && isDenied(error) ? null : Promise.reject(error)),
   );
-  return job && { ...job, id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) };
+  return job && Object.assign(job, { id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) });
 }
 
 /**

@@ -35,6 +35,9 @@ const isShared = (lane) => lane === 'pipeline' || lane === 'poll' || lane === 'l
 /** Whether a node has refused a command because it is leaving, is loading, or cannot write to its disk. @param {unknown} error */
 const isUnavailable = (error) => error instanceof Refused && ['LEAVING', 'LOADING', 'MISCONF'].includes(error.code);
 
+/** @param {Connection} connection */
+const hasFailed = (connection) => connection.failure !== undefined;
+
 class Pool {
   /** Milliseconds since the last command ended. */
   idle = 0;
@@ -161,8 +164,8 @@ class Pool {
   /** @param {Lane} lane */
   #pick(lane) {
     if (lane === 'control') return this.#control;
-    const open = this.#lanes.get(lane)?.filter((connection) => !connection.failure) ?? [];
-    this.#lanes.set(lane, open);
+    let open = this.#lanes.get(lane);
+    if (!open || open.some(hasFailed)) this.#lanes.set(lane, (open = open?.filter((each) => !hasFailed(each)) ?? []));
     const best = open.length > 0 ? open.reduce((a, b) => (b.load < a.load ? b : a)) : undefined;
     if (isShared(lane) && performance.now() < this.#sharesUntil) return best ?? this.#control;
     if (
@@ -188,7 +191,9 @@ class Pool {
   #nextPeriod() {
     const all = this.#all();
     // A reply in the middle of a period would restart the clock of the command behind it.
-    if (this.failure || this.#control.load > 0 || all.some(({ load }) => load > 1)) return this.#shortPeriod;
+    if (this.failure || all.some(({ load }) => load > 1)) return this.#shortPeriod;
+    // A blocked event loop must not make a command leave its node.
+    if (this.#control.load > 0 && this.#impatient.size > 0) return this.#shortPeriod;
     const longest = Math.max(0, ...all.filter(({ load }) => load > 0).map(({ silence }) => silence));
     const untilHeartbeat = HEARTBEAT - Math.min(longest, this.#control.silence);
     return Math.max(this.#shortPeriod, Math.min(untilHeartbeat, ...all.map(({ timeLeft }) => timeLeft)));

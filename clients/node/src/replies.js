@@ -37,7 +37,9 @@ function plain(value) {
  * @returns {Record<string, any>}
  */
 function pairs(list) {
-  return Object.fromEntries(list.flatMap((name, at) => (at % 2 ? [] : [[String(name), list[at + 1]]])));
+  const entries = [];
+  for (let at = 0; at < list.length; at += 2) entries.push([String(list[at]), list[at + 1]]);
+  return Object.fromEntries(entries);
 }
 
 /**

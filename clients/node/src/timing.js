@@ -15,6 +15,15 @@ function startTimer(callback, ms) {
 }
 
 /**
+ * Node.js rebuilds its list of the timers of one length whenever the last of them is cleared, unless that is unreferenced.
+ *
+ * @param {NodeJS.Timeout | undefined} timer
+ */
+function stopTimer(timer) {
+  clearTimeout(timer?.unref());
+}
+
+/**
  * Resolves after `ms`, or as soon as the signal aborts.
  *
  * @param {number} ms
@@ -122,4 +131,4 @@ class Semaphore {
   }
 }
 
-module.exports = { startTimer, sleep, abortable, atMost, settlesWithin, Semaphore };
+module.exports = { startTimer, stopTimer, sleep, abortable, atMost, settlesWithin, Semaphore };

@@ -49,6 +49,7 @@ function textOrBytes(value) {
 
 /** @param {unknown} value */
 function encodeBody(value) {
+  if (typeof value === 'string') return value;
   refuseOpaque(value);
   const body = textOrBytes(value) ?? stringifyExactly(value);
   if (body === undefined) throw new TypeError(`a body must be text, bytes or a JSON value, not ${typeof value}`);

@@ -21,6 +21,19 @@ test('an event loop that blocks beyond connectTimeout fails no connection', asyn
 });
 
 describe('connections', { concurrency: true, timeout: 60_000 }, () => {
+  test('replies of any size arrive whole on several connections, and later ones do not change them', async (t) => {
+    const { disque } = await single(t);
+    const bodies = [1, 100, 16_000, 65_535, 65_536, 300_000].map((size, n) => Buffer.alloc(size, `${n}\r\né`));
+    await times(bodies.length, (n) =>
+      Promise.all([disque.add(`q${n}`, bodies[n]), disque.add(`q${n}`, 'é'.repeat(n * 9000))]),
+    );
+    const fetched = await times(bodies.length, (n) => disque.fetch(`q${n}`, { count: 2 }));
+    for (const [n, jobs] of fetched.entries()) {
+      const expected = [bodies[n], Buffer.from('é'.repeat(n * 9000))];
+      assert.deepEqual(jobs.map(({ body }) => body).sort(Buffer.compare), expected.sort(Buffer.compare));
+    }
+  });
+
   test('the handshake with a frozen node has a deadline', async (t) => {
     const { server, address } = await single(t);
     server.process.kill('SIGSTOP');

@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { CALL, DEFAULTS } = require('../internal.js');
+const { DEFAULTS } = require('../internal.js');
 const { JOB_OPTIONS, given, refuseUnknown } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
@@ -114,9 +114,9 @@ function withDefaults(options) {
     // Only a server of 0.12.0 gets one.
     ttl: ttl === undefined,
   };
-  // The spread comes last, because V8 is slow to add a property after one.
-  /** @type {Options} */
-  const all = { [DEFAULTS]: defaults, [CALL]: undefined, ...options };
+  /** @type {Record<string | symbol, any>} V8 is slow to add a property after a spread. */
+  const all = Object.assign({}, options);
+  all[DEFAULTS] = defaults;
   // The server counts a TTL from the command, so the delay is added to it.
   if (ttl > 0 && delay > 0) all.ttl = Number(delay) + Number(ttl);
   return all;

@@ -192,7 +192,7 @@ class Task {
     const jsons = items.map((data, at) => exactJson(data, arePure[at]));
     const changes = items.map((data, at) => (arePure[at] ? [] : findChanges(data)));
     // A schema may drop such a value, or need only what JSON keeps of it.
-    if (!this.#schema) changes.flat().forEach(refuseLoss);
+    if (!this.#schema) for (const ofItem of changes) ofItem.forEach(refuseLoss);
     const own = readOptions(this.queue, options, [...BATCH_OPTIONS, 'partition', ...others]);
     // A key that is undefined by mistake must not send the job past its customer's limits.
     const hasPartition = this.#isPartitioned ? 'partition' in (options ?? {}) : options?.partition !== undefined;
