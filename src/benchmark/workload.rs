@@ -12,7 +12,7 @@ use super::report::Findings;
 use super::statistics::{Cost, latencies};
 use super::target::Target;
 
-/// Jobs that are added before getting or acknowledging is measured, unless `--count` says how many. Takes a
+/// The jobs in each round of `add`, `get` and `ack`, unless `--count` says how many. Adding them takes a
 /// fraction of a second and 100 to 200 MB of the server's memory.
 const PREFILLED_JOBS: u64 = 500_000;
 

@@ -5,7 +5,7 @@
 use crate::types::Extras;
 use crate::types::extras::{Tag, has_common_values};
 
-/// All tags from 63 upwards share the last bit.
+/// A set with one bit for each tag below 63. All higher tags share the last bit, and cannot be tested singly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TagSet(u64);
 

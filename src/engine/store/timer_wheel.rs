@@ -41,9 +41,8 @@ const LISTS: usize = UNSORTED + 1;
 
 /// How many jobs one call of `pop_due` cascades into lower levels.
 ///
-/// Each may cost a few cache misses. With five million jobs in random order, this many were measured at up to 0.3 ms. A
-/// smaller number would slow catching up, because each call goes through the event loop. Tests are interrupted more
-/// often.
+/// Each may cost a few cache misses, so this bounds how long a call delays clients. A smaller number would slow
+/// catching up, because each call goes through the event loop. Tests use a small one, to interrupt cascades often.
 const CASCADED_PER_CALL: usize = if cfg!(test) { 3 } else { 512 };
 
 /// The timer wheel of all jobs.

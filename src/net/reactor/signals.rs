@@ -25,7 +25,7 @@ pub(crate) struct Signals {
 pub(crate) enum Signal {
     /// SIGTERM or SIGINT, with its name.
     Shutdown(&'static str),
-    /// SIGHUP: open the log file again, for log rotation.
+    /// SIGHUP: reopen the logs, and reload the certificates and the secret files.
     Reopen,
 }
 

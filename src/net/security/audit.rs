@@ -17,7 +17,7 @@ use crate::types::Args;
 
 /// The commands outside `@admin` that are logged.
 const ALSO_LOGGED: [&str; 1] = ["cancel"];
-/// The commands and subcommands of `@admin` that change nothing, in addition to those that are also in `@read`.
+/// The commands and subcommands of `@admin` that are not logged, although they are not in `@read`.
 const READ_ONLY: [&str; 18] = [
     "config|get",
     "client|list",

@@ -98,7 +98,7 @@ impl Server {
     }
 
     /// Reloads the certificates and the cluster secret after a CONFIG SET of `parameters` has failed. Otherwise,
-    /// connections would be admitted by other settings than CONFIG GET shows.
+    /// the refused values could stay in effect, although CONFIG GET shows the old ones.
     fn restore_encryption(&mut self, parameters: SettingSet) {
         let config = self.config.clone();
         if includes_any(parameters, &TLS)

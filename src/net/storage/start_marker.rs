@@ -9,7 +9,7 @@ pub const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The marker file, whose modification time is the start of the process.
 ///
-/// Errors are ignored: without the marker, a node in a crash loop only coordinates queues as a healthy one does.
+/// Errors are ignored: the only effect of a missing marker is that a node in a crash loop may coordinate limits.
 pub(in crate::net) struct StartMarker(PathBuf);
 
 impl StartMarker {
@@ -28,7 +28,7 @@ impl StartMarker {
         previous_start.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < CRASH_LOOP_WINDOW))
     }
 
-    /// Records that this process stops in order.
+    /// Records that this process shuts down cleanly.
     pub(in crate::net) fn record_stop(&self) {
         let _ = fs::remove_file(&self.0);
     }

@@ -107,7 +107,8 @@ enum Disk {
     Empty,
 }
 
-/// A step of the model. Two numbers are a sender and a receiver, and one is the node that acts.
+/// A step of the model. A variant with two numbers has a sender and a receiver, and one with a single number the node
+/// that acts.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Action {
     Receive(usize, usize),
@@ -174,6 +175,7 @@ impl State {
         others(from).for_each(|to| self.report(from, to));
     }
 
+    /// Makes the node the owner in this term.
     fn assume(&mut self, at: usize, term: u32) {
         let node = &mut self.nodes[at];
         (node.record.version, node.is_contested, node.bid) =

@@ -3,12 +3,12 @@
 //! This node generates the IDs of the jobs that are added here. Four of the 18 random bytes are replaced by the slot
 //! number, masked by a keyed hash of the other fourteen and of the time to live. Such a job needs no entry in the ID
 //! index. That saves 8 to 11 bytes per job, and the cache misses of an index lookup when the job is added, acknowledged
-//! and removed. While a backlog grew to a million jobs, those were measured at more than half the cost of an ADDJOB.
+//! and removed. In a large backlog, those would be most of the cost of an ADDJOB.
 //!
 //! To anyone without the key the ID still looks random: 112 bits are random, and the mask cannot be computed. A decoded
 //! slot is used only if the record in it has the same ID, so crafted IDs and those of other nodes are simply not found
-//! this way. The AOF stores the key, so that jobs return to their old slots after a restart. Index lookups took two
-//! fifths of the time to load a million jobs.
+//! this way. The AOF stores the key, so that jobs return to their old slots after a restart, and loading needs
+//! no index either.
 
 use crate::types::JobId;
 
