@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// renewalStep is the time before the first renewal, so that short jobs cost none. Progress waits as long at most.
+	// renewalStep is the time before the first renewal, so that short jobs cost none. It is also the longest delay of
+	// a progress report.
 	renewalStep = 400 * time.Millisecond
 	// renewalInterval is the longest time between renewals, which also notice a cancellation.
 	renewalInterval = 2 * time.Second
@@ -19,16 +20,16 @@ const (
 type lease struct {
 	*delivery
 	abort context.CancelCauseFunc
-	// length is assumed until a node has confirmed it.
+	// length is the default until the reply to a renewal has given the job's own.
 	length time.Duration
-	// namesLength makes renewals state the length, instead of taking that of the job.
-	namesLength bool
+	// statesLength makes renewals send the length with FOR. Otherwise the server uses the job's own.
+	statesLength bool
 }
 
-// keepLease renews the job's lease until the returned function is called. That waits for a renewal under way, which
+// keepLease renews the job's lease until stop is called. stop waits for a renewal that is under way, because that
 // would take the job out of its queue again if it came after a NACK.
 func (d *delivery) keepLease(abort context.CancelCauseFunc) (stop func()) {
-	// A stuck job keeps its lease after Run has returned, so only the client's end stops the renewals too.
+	// The context is the client's and not the worker's, because a stuck job keeps its lease after Run has returned.
 	ctx, cancel := context.WithCancel(d.client.dialer.open)
 	done := make(chan struct{})
 	timer := time.AfterFunc(renewalStep, func() {
@@ -43,6 +44,7 @@ func (d *delivery) keepLease(abort context.CancelCauseFunc) (stop func()) {
 	}
 }
 
+// keep renews the lease whenever that is due or the job has reported progress, until ctx ends.
 func (l *lease) keep(ctx context.Context) {
 	// Renewals go on after a loss, because they may still prevent a second run.
 	expiry := time.AfterFunc(l.length, func() {
@@ -63,7 +65,8 @@ func (l *lease) keep(ctx context.Context) {
 			if err != nil && ctx.Err() == nil && token == l.currentToken() {
 				l.react(err, isFailing)
 			}
-			if isFailing = err != nil; !isTemporary(err) {
+			isFailing = err != nil
+			if !isTemporary(err) {
 				due, sent = now.Add(min(renewalInterval, l.length/3)), progress
 			}
 		}
@@ -78,25 +81,28 @@ func (l *lease) keep(ctx context.Context) {
 
 func (l *lease) renew(ctx context.Context, token int64, progress *string) error {
 	words := []any{l.job.ID, "TOKEN", token}
-	if l.namesLength {
+	if l.statesLength {
 		words = append(words, "FOR", milliseconds(l.length))
 	}
 	if progress != nil {
 		words = append(words, "PROGRESS", *progress)
 	}
 	reply, err := l.client.sendIn(ctx, l.client.renewals, route{awaitsReply: true}, "WORKING", words...)
-	if l.namesLength || runsAtMostOnce(l.job.ID) {
+	if l.statesLength || runsAtMostOnce(l.job.ID) {
 		return err
 	}
 	if seconds, ok := reply.(int64); ok {
 		l.length = time.Duration(max(seconds, 1)) * time.Second
 	}
 	// A job from another producer has the server's default, which the task's lease replaces.
-	if preferred := l.queue.settings.lease; l.length == serverLease && preferred != nil && *preferred > 0 && !l.hasOwnOptions() {
-		l.length, l.namesLength = *preferred, true
+	preferred := l.queue.settings.lease
+	taskHasLease := preferred != nil && *preferred > 0
+	if l.length == serverLease && taskHasLease && !l.hasOwnOptions() {
+		l.length, l.statesLength = *preferred, true
 	}
-	// After half of the job's TTL, the server renews a lease only for a stated time.
-	if l.namesLength = l.namesLength || hasCode(err, "TOOLATE"); l.namesLength {
+	// Once the server has answered TOOLATE, as after half of the job's TTL, it renews a lease only for a stated time.
+	l.statesLength = l.statesLength || hasCode(err, "TOOLATE")
+	if l.statesLength {
 		return l.renew(ctx, token, progress)
 	}
 	return err
@@ -110,6 +116,7 @@ func (l *lease) react(err error, isLogged bool) {
 	case hasCode(err, "ACKED", "NOJOB", "STALE") && !isTemporary(err):
 		l.abort(ErrLeaseLost)
 	case hasCode(err, "TOOLATE") && runsAtMostOnce(l.job.ID), errors.Is(err, ErrClosed):
+		// Neither is a fault: an at-most-once job has no lease, and a closed client renews none.
 	case !isLogged:
 		l.logger.Warn("cannot renew the lease", "id", l.job.ID, "queue", l.job.Queue, "error", err)
 	}

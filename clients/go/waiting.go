@@ -2,13 +2,17 @@ package disque
 
 // This file lets any number of calls wait for the ends of jobs on a few connections.
 //
-// A job cannot join a WAITJOB that is already open. So there are several levels, each with at most one open WAITJOB ANY
-// and half the timeout of the level before. A job that no level names takes the first free level at once, together with
-// all jobs that only later levels name. Long waits thus gather in the first level, and a new call waits at most for the
-// short timeout of the last.
+// One WAITJOB ANY can wait for many jobs, but no job can be added to it once it is sent. So there are several levels.
+// Each has at most one WAITJOB ANY pending, with half the timeout of the level before. For example:
 //
-// A cluster finds that no node knows a job only after most of a second of one WAITJOB, and that does not end a WAITJOB
-// ANY. So audits, which are WAITJOBs without ANY, name each job soon after it has joined, and again if it waits long.
+//  1. A call waits for job a. Level 0 is free, and sends WAITJOB ANY a, for 2 s.
+//  2. A call waits for job b. Level 0 is busy, so level 1 sends WAITJOB ANY b, for 1 s.
+//  3. Level 0 times out. Its next command covers a and b, so level 1 is free again after its own timeout.
+//
+// Long waits thus collect in level 0. If all levels are busy, a new call waits only for the short timeout of the last.
+//
+// WAITJOB ANY does not return for a job that no node knows. Only a WAITJOB without ANY does, after most of a second.
+// Such an existence check covers each job soon after its first call, and again if it waits long.
 
 import (
 	"context"
@@ -24,11 +28,14 @@ const (
 	// waitTimeout is the longest TIMEOUT of WAITJOB.
 	waitTimeout = 2 * time.Second
 	waitLevels  = 8
-	// New jobs gather for firstAuditDelay, in which many end, and then share an audit of firstAuditTimeout.
-	firstAuditDelay, firstAuditTimeout = 250 * time.Millisecond, time.Second
-	maxFirstAudits                     = int(firstAuditTimeout / firstAuditDelay)
-	// restPerJob is the pause of a level for each job that it has named. Without it, a steady stream of ends would keep
-	// the node busy with sending all the other jobs back.
+	// firstCheckDelay is how long new jobs are collected for one existence check. Many end meanwhile, and need none.
+	firstCheckDelay = 250 * time.Millisecond
+	// firstCheckTimeout is the TIMEOUT of that check.
+	firstCheckTimeout = time.Second
+	// maxFirstChecks is how many such checks overlap if each runs to its timeout.
+	maxFirstChecks = int(firstCheckTimeout / firstCheckDelay)
+	// restPerJob is how long a level pauses after a reply, for each job in it. A reply lists the open jobs too, so
+	// without the pause a steady stream of ends would keep the node busy with those.
 	restPerJob = 10 * time.Microsecond
 )
 
@@ -38,34 +45,35 @@ type levelSet uint
 // waits has the jobs whose ends a client's callers await.
 type waits struct {
 	client      *Client
-	firstAudits lane
+	firstChecks lane
 
 	mutex sync.Mutex
 	jobs  map[string]*wait
-	// unnamed has the jobs that no open level names.
-	unnamed    map[*wait]struct{}
-	open       levelSet
-	isAuditing bool
-	// unaudited has the jobs for the next first audit, and isGathering says that one is planned.
-	unaudited   map[*wait]struct{}
-	isGathering bool
+	// uncovered has the jobs that are in the command of no level.
+	uncovered map[*wait]struct{}
+	// busy has the levels whose command is pending.
+	busy levelSet
+	// unchecked has the jobs that await their first existence check.
+	unchecked      map[*wait]struct{}
+	isCheckPlanned bool
+	isRechecking   bool
 }
 
 // A wait is one job with its callers. The lock of waits guards it until done is closed.
 type wait struct {
-	id      string
-	began   time.Time
-	callers int
-	namedBy levelSet
-	done    chan struct{}
-	// row is that of WAITJOB. It stays nil if the shared command was refused.
+	id        string
+	began     time.Time
+	callers   int
+	coveredBy levelSet
+	done      chan struct{}
+	// row is the job's entry in the reply of WAITJOB. It stays nil if the shared command was refused.
 	row any
 }
 
 func newWaits(client *Client) *waits {
 	return &waits{
-		client: client, firstAudits: make(lane, maxFirstAudits),
-		jobs: map[string]*wait{}, unnamed: map[*wait]struct{}{}, unaudited: map[*wait]struct{}{},
+		client: client, firstChecks: make(lane, maxFirstChecks),
+		jobs: map[string]*wait{}, uncovered: map[*wait]struct{}{}, unchecked: map[*wait]struct{}{},
 	}
 }
 
@@ -110,9 +118,9 @@ func (w *waits) join(id string) *wait {
 	if joined == nil {
 		joined = &wait{id: id, began: time.Now(), done: make(chan struct{})}
 		w.jobs[id] = joined
-		w.unnamed[joined] = struct{}{}
+		w.uncovered[joined] = struct{}{}
 		w.openLevel()
-		w.planFirstAudit(joined)
+		w.planFirstCheck(joined)
 	}
 	joined.callers++
 	return joined
@@ -133,51 +141,53 @@ func (w *waits) remove(job *wait) bool {
 		return false
 	}
 	delete(w.jobs, job.id)
-	delete(w.unnamed, job)
-	delete(w.unaudited, job)
+	delete(w.uncovered, job)
+	delete(w.unchecked, job)
 	return true
 }
 
-// openLevel starts the first free level if a job needs one. The caller has the lock.
+// openLevel sends the command of the first free level, if a job is uncovered. The command has all jobs that no earlier
+// level covers. The caller has the lock.
 func (w *waits) openLevel() {
-	level := bits.TrailingZeros(^uint(w.open))
-	if len(w.unnamed) == 0 || level == waitLevels {
+	level := bits.TrailingZeros(^uint(w.busy))
+	if len(w.uncovered) == 0 || level == waitLevels {
 		return
 	}
 	own := levelSet(1) << level
 	earlier := own - 1
-	var named []*wait
+	var jobs []*wait
 	for _, job := range w.jobs {
-		if job.namedBy&earlier == 0 {
-			job.namedBy |= own
-			named = append(named, job)
+		if job.coveredBy&earlier == 0 {
+			job.coveredBy |= own
+			jobs = append(jobs, job)
 		}
 	}
-	clear(w.unnamed)
-	w.open |= own
+	clear(w.uncovered)
+	w.busy |= own
 	go func() {
-		w.ask(named, waitTimeout>>level, "ANY")
-		w.closeLevel(own, named)
+		w.ask(jobs, waitTimeout>>level, "ANY")
+		w.closeLevel(own, jobs)
 	}()
 }
 
-func (w *waits) closeLevel(own levelSet, named []*wait) {
+// closeLevel frees a level after its reply, and covers its remaining jobs again.
+func (w *waits) closeLevel(own levelSet, jobs []*wait) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	w.open &^= own
-	for _, job := range named {
-		job.namedBy &^= own
-		if job.namedBy == 0 && w.jobs[job.id] == job {
-			w.unnamed[job] = struct{}{}
+	w.busy &^= own
+	for _, job := range jobs {
+		job.coveredBy &^= own
+		if job.coveredBy == 0 && w.jobs[job.id] == job {
+			w.uncovered[job] = struct{}{}
 		}
 	}
 	w.openLevel()
 }
 
 // ask sends one WAITJOB for these jobs, and wakes the callers of those that are no longer open.
-func (w *waits) ask(named []*wait, timeout time.Duration, options ...any) {
+func (w *waits) ask(jobs []*wait, timeout time.Duration, options ...any) {
 	words := append([]any{"TIMEOUT", timeout.Milliseconds()}, options...)
-	for _, job := range named {
+	for _, job := range jobs {
 		words = append(words, job.id)
 	}
 	client := w.client
@@ -187,22 +197,23 @@ func (w *waits) ask(named []*wait, timeout time.Duration, options ...any) {
 		return
 	}
 	rows := list(reply)
-	if len(rows) != len(named) {
+	if len(rows) != len(jobs) {
 		rows = nil
 	}
-	if w.finish(named, rows) > 0 && !errors.Is(err, ErrClosed) {
-		w.auditIfDue(named)
-		if rest := restPerJob * time.Duration(len(named)); rest >= time.Millisecond {
+	if w.finish(jobs, rows) > 0 && !errors.Is(err, ErrClosed) {
+		w.recheckOldJobs(jobs)
+		if rest := restPerJob * time.Duration(len(jobs)); rest >= time.Millisecond {
 			sleep(client.dialer.open, rest)
 		}
 	}
 }
 
-// finish passes the rows to the callers, and returns how many jobs are no longer open. Without rows, that is all.
-func (w *waits) finish(named []*wait, rows []any) (count int) {
+// finish passes the rows to the callers, and returns how many jobs are no longer open. If the command was refused,
+// rows is nil, and all callers are woken to ask alone.
+func (w *waits) finish(jobs []*wait, rows []any) (count int) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	for index, job := range named {
+	for index, job := range jobs {
 		row := item(rows, index)
 		if isOpen(row) {
 			continue
@@ -216,42 +227,42 @@ func (w *waits) finish(named []*wait, rows []any) (count int) {
 	return count
 }
 
-// planFirstAudit adds a new job to the next audit. The caller has the lock.
-func (w *waits) planFirstAudit(job *wait) {
-	w.unaudited[job] = struct{}{}
-	if !w.isGathering {
-		w.isGathering = true
-		go w.runFirstAudit()
+// planFirstCheck adds a new job to the next existence check. The caller has the lock.
+func (w *waits) planFirstCheck(job *wait) {
+	w.unchecked[job] = struct{}{}
+	if !w.isCheckPlanned {
+		w.isCheckPlanned = true
+		go w.runFirstCheck()
 	}
 }
 
-func (w *waits) runFirstAudit() {
-	open := w.client.dialer.open
-	if !sleep(open, firstAuditDelay) || w.firstAudits.enter(open) != nil {
+func (w *waits) runFirstCheck() {
+	untilClosed := w.client.dialer.open
+	if !sleep(untilClosed, firstCheckDelay) || w.firstChecks.enter(untilClosed) != nil {
 		return
 	}
-	defer w.firstAudits.leave()
+	defer w.firstChecks.leave()
 	w.mutex.Lock()
-	named := slices.Collect(maps.Keys(w.unaudited))
-	clear(w.unaudited)
-	w.isGathering = false
+	jobs := slices.Collect(maps.Keys(w.unchecked))
+	clear(w.unchecked)
+	w.isCheckPlanned = false
 	w.mutex.Unlock()
-	if len(named) > 0 {
-		w.ask(named, firstAuditTimeout)
+	if len(jobs) > 0 {
+		w.ask(jobs, firstCheckTimeout)
 	}
 }
 
-// auditIfDue audits the jobs that have waited long. While other jobs keep ending, no level lasts long enough to find a
-// job that has become unknown, or for which the first audit was too short.
-func (w *waits) auditIfDue(named []*wait) {
+// recheckOldJobs repeats the existence check for the jobs that have waited long. While other jobs keep ending, no
+// level's command lasts long enough to find a job that has become unknown, or whose first check was too short.
+func (w *waits) recheckOldJobs(jobs []*wait) {
 	w.mutex.Lock()
 	defer w.mutex.Unlock()
-	if w.isAuditing {
+	if w.isRechecking {
 		return
 	}
 	var old []*wait
 	threshold := time.Now().Add(-waitTimeout)
-	for _, job := range named {
+	for _, job := range jobs {
 		if job.began.Before(threshold) && w.jobs[job.id] == job {
 			old = append(old, job)
 		}
@@ -259,11 +270,11 @@ func (w *waits) auditIfDue(named []*wait) {
 	if len(old) == 0 {
 		return
 	}
-	w.isAuditing = true
+	w.isRechecking = true
 	go func() {
 		w.ask(old, waitTimeout)
 		w.mutex.Lock()
 		defer w.mutex.Unlock()
-		w.isAuditing = false
+		w.isRechecking = false
 	}()
 }

@@ -32,7 +32,7 @@ func TestManyWaitsShareAFewConnections(t *testing.T) {
 	eventually(t, "one command names all jobs", func() bool {
 		return strings.Contains(text(s.server.ask("INFO", "clients")), "blocked_clients:1\r")
 	})
-	check(t, "few connections", s.connections() <= waitLevels+maxFirstAudits+1, true)
+	check(t, "few connections", s.connections() <= waitLevels+maxFirstChecks+1, true)
 
 	finished := enqueue(s, echo, "finished")
 	s.server.ask("ACKJOB", finished.ID(), "RESULT", `"at once"`)
@@ -98,9 +98,9 @@ func TestCallersWaitAloneIfTheSharedCommandIsRefused(t *testing.T) {
 	s.server.ask("CONFIG", "SET", "maxmemory-clients", "16mb")
 	_, err := s.server.try("WAITJOB", named...)
 	check(t, fmt.Sprint("one command for all: ", err), isReply(err), true)
-	// No level or audit opens until all calls have joined.
+	// No level or existence check starts until all calls have joined.
 	waits := s.client.waits
-	waits.open, waits.isGathering = 1<<waitLevels-1, true
+	waits.busy, waits.isCheckPlanned = 1<<waitLevels-1, true
 	var calls sync.WaitGroup
 	for _, job := range jobs {
 		calls.Go(func() { check(t, "length", len(must(job.Result(s.ctx))), len(large)) })
@@ -124,7 +124,7 @@ func TestAnUnknownJobIsFoundOutBeforeAnyLevelEnds(t *testing.T) {
 	master, _ := splitMaster(startCluster(t, 3, "", nil))
 	s := stageAt(t, master, master.address)
 	open := enqueue(s, echo, "a", EnqueueTimeout(patience))
-	s.client.waits.open = 1<<waitLevels - 1
+	s.client.waits.busy = 1<<waitLevels - 1
 	// On a busy machine, the cluster may need longer than one command lasts.
 	eventually(t, "the job is unknown", func() bool {
 		var neighbour sync.WaitGroup

@@ -1,4 +1,5 @@
-// Limits the connections of the commands that an application spells out, without letting blocked ones hold up others.
+// Limits how many raw commands, those of `disque.command(…)`, run at once, since each takes a connection. A command
+// that has blocked no longer counts, so that it cannot hold up the others.
 
 'use strict';
 
@@ -14,7 +15,7 @@ const BLOCKED_AFTER = new Map(
 
 class RawCommands {
   #shared;
-  /** A command that may block queues only behind others of its name, since a different one may be what ends its wait. */
+  /** A limit for each command that may block. With a shared one, GETJOBs could delay the ADDJOB that ends their wait. */
   #byName;
 
   /** @param {number} limit How many commands run at a time, not counting blocked ones. */

@@ -22,7 +22,9 @@ final class AddRequest
 
     private ?string $key = null;
     private bool $isReplyLost = false;
+    /** The job is sent as the successor of a placeholder, which a full node still accepts. See Headroom. */
     private bool $usesHeadroom = false;
+    /** ACKJOB … THEN was refused, so later attempts send a plain ADDJOB. */
     private bool $isSuccessorRefused = false;
 
     /**
@@ -63,10 +65,12 @@ final class AddRequest
         $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
         $window = max(self::KEY_WINDOW, (int) (2 * $deadline->secondsLeft()));
         $command = [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup];
-        [$end, $predecessor] = [$deadline->within($timeout + self::REPLY_TIMEOUT), []];
+        $replyDeadline = $deadline->within($timeout + self::REPLY_TIMEOUT);
+        $predecessor = [];
         try {
-            $predecessor = $this->isSuccessorRefused ? [] : $this->predecessor($socket, $end);
-            $reply = $socket->call($predecessor ? ['ACKJOB', ...$predecessor, 'THEN', ...$command] : $command, $end);
+            $predecessor = $this->isSuccessorRefused ? [] : $this->predecessor($socket, $replyDeadline);
+            $words = $predecessor ? ['ACKJOB', ...$predecessor, 'THEN', ...$command] : $command;
+            $reply = $socket->call($words, $replyDeadline);
             if ($predecessor && $this->finished) {
                 $this->finished->isAcknowledged = true;
             }

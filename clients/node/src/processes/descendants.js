@@ -11,6 +11,8 @@ const { readFileSync, readdirSync } = require('node:fs');
 const HAS_GROUPS = process.platform !== 'win32';
 /** The unit of the times in /proc, which Linux fixes for programs. */
 const MS_PER_TICK = 10;
+/** The position of `starttime` among the fields of /proc/PID/stat that follow the process group. */
+const START_TIME = 16;
 
 /** @param {number} pid A negative number names a group. */
 function kill(pid, signal = 'SIGKILL') {
@@ -31,7 +33,8 @@ function killOwnGroup() {
 }
 
 /**
- * Suspends these groups and this process, and returns when this process is resumed. No listener for SIGTSTP may be left.
+ * Suspends these groups and this process, and returns when this process is resumed. The caller must have
+ * removed its listeners for SIGTSTP, or this process would not be suspended.
  *
  * @param {number[]} leaders
  */
@@ -71,9 +74,12 @@ class Subprocesses {
    */
   mayBelongTo(serial, since) {
     const members = groupMembers();
+    // A subprocess belongs to the job that has started it or an ancestor. If none is known, it may be this job's.
     /** @type {(pid?: number) => number} */
     const ownerOf = (pid) => (pid ? (this.#owners.get(pid) ?? ownerOf(members.get(pid)?.parent)) : serial);
-    return [...members].some(([pid, { startedAt }]) => startedAt >= since - 2 * MS_PER_TICK && ownerOf(pid) === serial);
+    // Both the start time and the uptime are rounded to a tick.
+    const earliest = since - 2 * MS_PER_TICK;
+    return [...members].some(([pid, { startedAt }]) => startedAt >= earliest && ownerOf(pid) === serial);
   }
 }
 
@@ -89,7 +95,7 @@ function groupMembers() {
     // The fields follow the program's name, which may contain anything.
     const [state, parent, group, ...rest] = stat.slice(stat.lastIndexOf(')') + 2).split(' ');
     if (Number(group) === process.pid && pid !== process.pid && state !== 'Z')
-      members.set(pid, { parent: Number(parent), startedAt: bootedAt + MS_PER_TICK * Number(rest[16]) });
+      members.set(pid, { parent: Number(parent), startedAt: bootedAt + MS_PER_TICK * Number(rest[START_TIME]) });
   }
   return members;
 }

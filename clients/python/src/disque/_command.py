@@ -68,7 +68,10 @@ def configure(worker: Functions[Any], options: Mapping[str, Any]) -> None:
 
 
 def always_spawns(options: Mapping[str, Any]) -> bool:
-    """A single process imports the application itself, so that it has the threads that the import starts."""
+    """Whether the options alone rule out forking.
+
+    By default a single process is spawned too, because a fork would lack the threads that the import starts.
+    """
     method = options["start_method"]
     return bool(options["reload"] or method == "spawn" or (method is None and options["processes"] <= 1))
 
@@ -143,7 +146,7 @@ def _watching_code(supervisor: Supervisor) -> Iterator[None]:
 
 
 def _health_address(options: Mapping[str, Any]) -> tuple[str, int] | None:
-    """`call_command` passes the option on unparsed, also as a number."""
+    """Parse `--health-port`. Django's `call_command` bypasses the argument parser, and may pass a number."""
     if options["health_port"] is None:
         return None
     host, _, port = str(options["health_port"]).rpartition(":")

@@ -19,7 +19,7 @@ log = logging.getLogger("disque")
 #: The reply to SHOW. It is empty if no node knows the job.
 Fields = dict[str, Any]
 
-#: The most seconds in which `possibly_unfinished` begins to ask. WAITJOB is quicker for the remaining jobs.
+#: After so many seconds, `possibly_unfinished` stops asking about single jobs. WAITJOB is quicker for the rest.
 _CHECK_SECONDS = 1.0
 
 
@@ -35,7 +35,7 @@ def show(core: Core, id: str) -> Call[Fields]:
 def latest(core: Core, id: str, *, needs_state: bool, with_body: bool = False) -> Call[Fields]:
     """Return the latest job that redrives have made of a job, or that job itself.
 
-    Without `needs_state`, one that this user may not see counts as unknown.
+    A job that this user may not read raises `Refused` if `needs_state` is set, and otherwise counts as unknown.
     """
     try:
         if with_body:
@@ -52,12 +52,13 @@ def latest(core: Core, id: str, *, needs_state: bool, with_body: bool = False) -
 
 
 def id_of(job: Mapping[str, Any], first: str) -> str:
-    """Return the ID of what `latest` has found. It keeps the caller's spelling if there was no redrive."""
+    """Return the ID of the job that `latest` has found for `first`. Without a redrive, that is `first` as given."""
     return first if not job or to_text(job["id"]) == _ids.for_server(first) else to_text(job["id"])
 
 
 def refuse_other_task(job: Mapping[str, Any], task: str | None) -> None:
     """Raise if the reply to SHOW names a queue that is neither that of `task`, nor one of its partitions."""
+    # A dead letter is in a queue of its own, and names the one that it came from.
     origin = to_fields((job.get("letter") or job).get("dead-letter"))
     queue = to_text(origin.get("from") or job.get("queue") or "")
     if task is not None and queue and not f"{queue}/".startswith(f"{task}/"):
@@ -79,7 +80,7 @@ def is_unfinished(job: Mapping[str, Any]) -> bool:
 
 
 def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
-    """Leave out jobs that have certainly ended."""
+    """Return `ids` from the first job on that is not known to have ended."""
     until = time.monotonic() + _CHECK_SECONDS
     for at, id in enumerate(ids):
         try:

@@ -25,9 +25,10 @@ class Deadline:
     def __init__(self, seconds: float, *, is_of_task: bool = False) -> None:
         #: On the monotonic clock.
         self.at = time.monotonic() + seconds
-        #: Whether the call also fails at once while the nodes refuse connections, instead of making its rounds.
+        #: A task's call fails at once while the nodes refuse connections. Other calls try them all several times.
         self.is_of_task = is_of_task
         #: Calls share a pipeline only with those of a similar length, so that none waits long behind another.
+        #: Each doubling of the length spans four classes.
         self.length_class = round(4 * math.log2(seconds))
 
     def remaining(self) -> float:
@@ -36,12 +37,12 @@ class Deadline:
 
 @dataclass
 class Budget:
-    """The time that one exchange has to find a node and get its replies."""
+    """The time in which one command or pipeline must find a node and get its replies."""
 
     #: On the monotonic clock.
     until: float = math.inf
     is_of_task: bool = False
-    #: The budget of which this one is a share.
+    #: The budget from which this one was split off, for one node. An extension applies to both.
     whole: Budget | None = None
 
     @property
@@ -57,14 +58,14 @@ class Budget:
             self.whole.extend(seconds)
 
     def for_one_of_several(self) -> Budget:
-        """The share of a node that is not the last one to try."""
+        """Return the shorter budget for a node after which another remains to be tried."""
         return Budget(min(self.until, time.monotonic() + SILENCE), whole=self) if self.is_limited else self
 
 
 UNLIMITED = Budget()
 _UNCHANGED = nullcontext()
 
-#: It holds for all commands of one call.
+#: The deadline of the running call, if it has one.
 current: ContextVar[Deadline | None] = ContextVar("deadline", default=None)
 
 

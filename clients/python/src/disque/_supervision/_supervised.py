@@ -22,7 +22,7 @@ class Child:
     pid: int
     channel: Channel
     table: JobTable
-    #: It runs suspects, and fetches nothing.
+    #: It fetches nothing, and runs suspects one at a time: the jobs that may have crashed a process.
     is_isolator: bool
     #: It was started while the configured number of processes were running.
     is_extra: bool
@@ -37,8 +37,9 @@ class Child:
     #: Signals for the application, held until the process reports that it has loaded.
     pending_signals: set[int] = field(default_factory=set)
 
-    #: It should retire, and whether it has stopped fetching for that.
+    #: It should retire.
     needs_replacement: bool = False
+    #: It has stopped fetching while it waits to be replaced.
     is_paused: bool = False
     #: Another process is started in its place.
     is_being_replaced: bool = False
@@ -56,8 +57,9 @@ class Child:
     blockers: list[Record] | None = None
     #: The jobs of dead processes that it is giving back.
     orphans: dict[Key, Orphan] = field(default_factory=dict)
-    #: Suspects that it was sent and has not confirmed, and those that an isolator has taken from it.
+    #: The suspects that it was sent, and has not confirmed.
     incoming: dict[Key, Record] = field(default_factory=dict)
+    #: The suspects that an isolator has taken from it.
     handed_over: set[Key] = field(default_factory=set)
 
     @property
@@ -105,9 +107,9 @@ class Child:
         self.channel.close()
 
     def leave_orphans(self, how: str) -> list[Orphan]:
-        """The jobs of the process, which has ended in this way."""
+        """Return the jobs that the ended process leaves behind. `how` describes its end, for their error."""
         death, jobs = f"worker process {self.pid} {how}", self.jobs()
-        # The jobs of a chunk have begun at the same instant, and pass their time limit together.
+        # The jobs of a chunk are one call of their task, which their common start time identifies.
         calls = {record.started_at for record in self.blockers or ()}
         blockers = [key for key, record in jobs.items() if record.started_at in calls]
         suspects = blockers if self.blockers else self._crash_suspects(list(jobs.values()))
@@ -116,6 +118,7 @@ class Child:
             if key in self.hung:
                 orphans.append(Orphan(record, death, hung_at=self.hung[key], have_hooks_seen=True))
             elif len(calls) == 1 and key in blockers:
+                # Only this call can have frozen the process, so it counts as hung, although its stack is unknown.
                 orphans.append(Orphan(record, death, hung_at=""))
             else:
                 is_new_suspect = key in suspects and not record.is_suspect

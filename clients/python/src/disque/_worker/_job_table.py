@@ -19,6 +19,7 @@ from typing import NamedTuple
 _CELL = 1024
 #: Only the cells in use take memory. A job that finds none returns after its lease if its process dies.
 _CELLS = 65_536
+#: The fields of `Record`, in their order. The ID has 64 bytes, and the queue's name 880.
 _RECORD = struct.Struct("=64s880sqqqddddQ?")
 _HEARTBEAT, _CELLS_USED, _ON_LOOP = range(3)
 
@@ -97,7 +98,7 @@ class JobTable:
         self._free.append(cell)
 
     def set_on_loop(self, cell: int) -> None:
-        """Say whose coroutine the event loop is running. 0 is nobody's."""
+        """Record the cell of the job whose coroutine the event loop is running, or 0 for none."""
         self._header[_ON_LOOP] = cell
 
     def on_loop(self) -> Record | None:

@@ -16,8 +16,9 @@ from ..errors import OUTAGES, AccessDenied, Refused
 from ..records import Schedule
 from ._schedule_owner import EMPTY, Ownership
 
-#: Seconds between two rounds, and the same for a worker whose queues have no schedules.
+#: Seconds between two rounds.
 INTERVAL = 5.0
+#: The same for a worker whose queues have no schedules.
 IDLE_INTERVAL = 60.0
 #: Seconds until the round after a change of owner. The former owner may have renewed its record at the same moment.
 CONFIRM_AFTER = 0.5
@@ -40,22 +41,28 @@ class Reconciler:
         #: stop for a refused schedule, or change schedules without knowing that its version is the newest.
         self.is_start = False
         self._failures = 0
-        #: `None` for a queue whose record this user may not read or write.
+        #: For each queue, which version of the application decides its schedules. `None` if this user may not read or
+        #: write the record in which the workers agree on that.
         self._ownerships: dict[str, Ownership | None] = {}
         #: By name, the options that were last sent, and the definition that the server made of them.
         self._applied: dict[str, object] = {}
-        #: The schedules that were paused when they were last listed, and those that must be paused again.
+        #: The schedules that were paused when they were last listed.
         self._paused: set[str] = set()
+        #: Those of them that have vanished since, and must be paused again once they are restored.
         self._to_pause: set[str] = set()
 
     def begin_if_due(self) -> bool:
         """If this returns true, run `round`."""
-        is_due = not self._is_running and (time.monotonic() >= self._due or (self.is_start and not self._failures))
+        is_first_attempt = self.is_start and not self._failures
+        is_due = not self._is_running and (is_first_attempt or time.monotonic() >= self._due)
         self._is_running |= is_due
         return is_due
 
     def round(self, core: Core, queues: Collection[str]) -> Call[bool]:
-        """Return whether it has completed the start. Raises `ValueError` if the server refuses a schedule then."""
+        """Compare and correct the schedules once, and return whether this round has completed the start.
+
+        During the start, a schedule that the server refuses raises `ValueError`.
+        """
         is_start = self.is_start
         try:
             pause = yield from self._reconcile(core, queues, is_start)
@@ -81,7 +88,7 @@ class Reconciler:
         except Refused as error:
             if error.code not in PERMANENT:
                 raise
-            # A worker without periodic tasks needs no permission for CRON, and one with them may be able to set them.
+            # This user may not list schedules. It may still be allowed to set its own, which it tries at the start.
             yield from self._set(core, declared if is_start else [], {}, is_start)
             return math.inf
         listed = {each.name: each for each in schedules if each.name.startswith(PREFIX) and each.queue in queues}
@@ -126,7 +133,10 @@ class Reconciler:
         return pause
 
     def _after_refusal(self, queue: str, ownership: Ownership | None, error: Refused) -> Ownership | None:
-        """A shortage passes. Until then the worker restores missing schedules, but changes none."""
+        """Give up the queue's record if the refusal is permanent.
+
+        During a temporary one, such as OOM, the worker restores missing schedules, but changes none.
+        """
         if error.code not in PERMANENT:
             return ownership
         text = "the schedules of %s are set only when a worker starts, since it cannot use the queue %s.schedules: %s"
