@@ -58,9 +58,9 @@ class Conversion:
 
     def parse(self, text: bytes) -> Any:
         """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
-        named = _markers.loads_plain(text)
+        named = _markers.loads(text)
         if _markers.has_unset(text) and isinstance(named, dict):
-            named.update((name, each) for name, each in _markers.loads(text).items() if name in self._converters)
+            return {str(name): each if name in self._converters else _plain(each) for name, each in named.items()}
         return named
 
     @functools.cached_property
@@ -106,7 +106,7 @@ class Conversion:
         with contextlib.suppress(TypeError, ValueError):
             if converter := self._converters.get("return"):
                 return converter.load(data)
-        return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
+        return _plain(data)
 
     def _refuse_none(self, named: Mapping[str, Any]) -> None:
         for name, finds_none in self._none_checks.items():
@@ -165,6 +165,11 @@ class Conversion:
         annotations["return"] = self.signature.return_annotation
         namespace = getattr(inspect.unwrap(self._function), "__globals__", {})
         return {name: _resolve(each, namespace) for name, each in annotations.items()}
+
+
+def _plain(data: Any) -> Any:
+    """Return JSON without the markers of unset fields."""
+    return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
 
 
 def _resolve(annotation: object, namespace: dict[str, Any]) -> Any:

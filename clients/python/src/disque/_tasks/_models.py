@@ -23,6 +23,7 @@ from ._non_finite import NonFiniteFinder
 
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
+_CONTAINERS = frozenset({dict, list})
 
 #: Decides whether a field that is unset is left out of the JSON, given its `FieldInfo` and its value.
 Omission = Callable[[Any, Any], bool]
@@ -105,6 +106,8 @@ class Converter:
 
     def unknown_field(self, value: Any, data: Any) -> str | None:
         """Return a key of `data` that `load` has dropped as it made `value`, unless the type writes that key itself."""
+        if self._writes(value, data):
+            return None
         if unknown := set(_dropped_keys(value, data)):
             with contextlib.suppress(ValueError):
                 copy = self.load(data)  # Writing `value` would use up its iterators.
@@ -154,6 +157,14 @@ class Converter:
     def _is_simple(self, value: Any, text: str) -> bool:
         """Whether it is certain that no field of the value is unset, so that its models need no markers."""
         return self._is_transparent and not (self._has_defaults and self._to_json(value, exclude_unset=True) != text)
+
+    def _writes(self, value: Any, data: Any) -> bool:
+        """Whether it is certain that the value has all of `data`. Pydantic finds that far sooner than `_objects`."""
+        write = functools.partial(self._adapter.dump_python, value, mode="json", by_alias=True, round_trip=True)
+        with contextlib.suppress(TypeError, ValueError):
+            if self._is_transparent:
+                return any(write(exclude_none=each, warnings="error") == data for each in (False, True))
+        return False
 
     def _is_equal(self, sent: Any, copy: Any) -> bool:
         """Whether `==` shows that `find_changes` would find nothing, which it does far sooner."""
@@ -321,6 +332,8 @@ def _objects(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
             pairs = [(value[key], data[key]) for key in value.keys() & data.keys()]
     elif isinstance(data, dict) and is_record(value):
         yield value, data
+        if _CONTAINERS.isdisjoint(map(type, data.values())):
+            return
         found = ((name, key) for name, keys in _keys(value).items() for key in keys & data.keys())
         pairs = [(getattr(value, name, None), data[key]) for name, key in found]
     for part, its_data in pairs:

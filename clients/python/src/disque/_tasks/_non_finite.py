@@ -6,6 +6,8 @@ from collections import deque
 from collections.abc import Iterator, Mapping, Set
 from typing import Any
 
+import pydantic_core  # type: ignore[import-not-found, unused-ignore]
+
 from ._changes import MeaningChanged
 
 #: What a model with `ser_json_inf_nan="strings"` writes.
@@ -23,6 +25,7 @@ class NonFiniteFinder:
         # The mode `python` skips the serializers that are only for JSON, and `json` hides a NaN in an untyped value.
         is_typed = all(each.get("type") != "any" for each in schemas)
         self._modes = ["json"] if is_typed and any(map(_is_own_json_serializer, schemas)) else ["python", "json"]
+        self._may_write_again = is_typed and all(each.get("type") != "generator" for each in schemas)
 
     def find(self, value: Any, *, is_lazy: bool) -> list[str]:
         """Return the paths of those that remain after the type's exclusions and serializers."""
@@ -31,6 +34,8 @@ class NonFiniteFinder:
             with contextlib.suppress(TypeError, ValueError):
                 source = iter(value) if is_lazy else value
                 dumped = self._adapter.dump_python(source, mode=mode, round_trip=True, warnings=False)
+                if self._may_write_again and _is_surely_finite(dumped):
+                    return []
                 return list(_paths(list(dumped) if is_lazy else dumped, "the value"))
         return []
 
@@ -39,6 +44,15 @@ class NonFiniteFinder:
         if sent and len(arrived := self.find(copy, is_lazy=is_lazy)) < len(sent):
             path = min(set(sent).difference(arrived) or sent)
             raise MeaningChanged(f"{path} is not a finite number, and would arrive as null")
+
+
+def _is_surely_finite(data: Any) -> bool:
+    """Searching the JSON is far quicker than `_paths`."""
+    try:
+        text = pydantic_core.to_json(data, inf_nan_mode="constants")
+    except ValueError:
+        return False
+    return b"NaN" not in text and b"Infinity" not in text
 
 
 def _is_own_json_serializer(schema: dict[str, Any]) -> bool:
