@@ -463,9 +463,11 @@ class Threads(ChunkTest):
         self.enter(mock.patch("disque._worker._gathering.MOST_PARKED", 12))
         self.with_slots(1)
         index = self.task(chunk_wait=NEVER, partitioned=True)
-        for key in range(4):
-            index.using(partition=key).enqueue_many(docs(4))
         self.start()
+        for key in range(4):
+            self.assertEqual(self.calls, [])
+            index.using(partition=key).enqueue_many(docs(4))
+            self.await_fetched(index.queue_of(key))
         eventually(lambda: self.calls, "a chunk has started")
         self.assertEqual(self.sizes(), [4])
 
@@ -695,6 +697,19 @@ class Threads(ChunkTest):
             stop()
             self.assertEqual(set(order[:50]), {"plain", "chunk"})
 
+    def test_a_backlog_gets_every_slot_beside_idle_tasks_of_all_kinds(self):
+        for slots, is_chunked in ((1, True), (1, False), (3, True), (3, False)):
+            self.with_slots(slots)
+            together = threading.Barrier(slots, timeout=PATIENCE)
+            plain = self.worker.task(queue="plain")(lambda id: together.wait() * 0)  # noqa: B023
+            index = self.task(lambda docs: [together.wait() * 0] * len(docs), chunk_wait=NEVER)  # noqa: B023
+            for size in range(2, 6):
+                self.task(queue=f"idle{size}", chunk=size)
+            stop = self.start()
+            handles = index.enqueue_many(docs(30 * slots)) if is_chunked else plain.enqueue_many([(0,)] * 3 * slots)
+            self.assertEqual(set(results(handles)), {0})
+            stop()
+
     def test_at_a_shutdown_a_gathering_chunk_starts_at_once(self):
         handles = self.task(chunk_wait=NEVER).enqueue_many(docs(3))
         stop = self.start()
@@ -734,13 +749,14 @@ class Threads(ChunkTest):
 
     def test_fresh_and_failed_jobs_of_one_fetch_run_in_separate_calls(self):
         self.with_slots(1)
-        index = self.task(chunk=8, chunk_wait=NEVER)
+        index = self.task(chunk=8)
         handles = index.enqueue_many(docs(5))
         self.disque.nack(*(job.id for job in self.disque.fetch("index", count=5)))
         handles += index.using(priority=1).enqueue_many([Doc(id) for id in (5, 6, 7)])
         self.start()
         self.assertEqual(results(handles), list(range(8)))
-        self.assertEqual((self.calls[0], self.sizes()), ([5, 6, 7], [3, 2, 2, 1]))
+        self.assertIn([5, 6, 7], self.calls)
+        self.assertEqual(self.sizes(), [3, 2, 2, 1])
 
     def test_max_tasks_counts_jobs(self):
         self.with_slots(1, max_tasks=15)

@@ -52,6 +52,24 @@ class OldServer(Relayed):
         for task in (*tasks, tasks[0].using(partition=1), tasks[2].using(partition=1)):
             self.assertEqual(task.enqueue().result(PATIENCE), 1)
 
+    def test_chunks_fill_without_the_option_chunk(self):
+        self.relay.replacements = {rb"WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)": b"WITHATTEMPT\r\n$4\r\nWHAT"}
+        self.worker = disque.Worker(self.relay.address)
+        size = lambda rows: [len(rows)] * len(rows)  # noqa: E731
+        task = self.worker.task(queue="q", chunk=4, chunk_wait=600, chunk_cost=100, partitioned=True)(size)
+        tasks = [task, task.using(partition=1), task.using(partition=2)]
+        handles = [each.enqueue({"id": id}) for id in range(8) for each in tasks]
+        self.start()
+        self.assertEqual({handle.result(PATIENCE) for handle in handles}, {4})
+
+    def test_a_cost_names_the_version_that_it_needs(self):
+        self.report_version("0.12.0")
+        self.relay.replacements |= {b"\nCOST": b"\nCOSX"}
+        client = self.client(self.relay)
+        task = disque.Worker(self.relay.address).task(queue="q", cost=lambda: 5)(lambda: None)
+        for add in (task.enqueue, lambda: task.enqueue_many([()]), lambda: client.add("q", "x", cost=5)):
+            self.assertRaisesRegex(disque.Refused, "cost needs servers of 0.13.0", add)
+
     def test_a_refused_option_is_not_dropped(self):
         client, task = self.client(self.relay), disque.Worker(self.relay.address).task(queue="q")(lambda: None)
         id = client.add("other", "x")

@@ -272,6 +272,15 @@ class Sending(OutboxTest):
         [job] = self.client(self.node).fetch("ship")
         self.assertIn(f"{span.get_span_context().trace_id:032x}", job.attributes["traceparent"])
 
+    def test_a_row_leaves_the_options_of_its_task_unchanged(self):
+        opentelemetry.enable(TracerProvider())
+        self.addCleanup(opentelemetry.disable)
+        self.commit(task := self.ship.using(delay=60, ttl=30), 1)
+        opentelemetry.disable()
+        shown = self.client(self.node).show(task.enqueue(2).id)
+        self.assertFalse(shown.get("attributes"))
+        self.assertGreater(shown["ttl"], 60)
+
     def test_flush_raises_the_errors_of_the_database(self):
         self.assertRaises(exc.OperationalError, Outbox(self.worker, create_engine("sqlite://"), MetaData()).flush)
 

@@ -1,7 +1,6 @@
 """What a task meets when it becomes partitioned: its policy, permissions, traces and tests."""
 
 import asyncio
-import shlex
 import threading
 import unittest
 import uuid
@@ -42,38 +41,6 @@ class WithoutServer(unittest.TestCase):
 class Threads(WorkerTest):
     def task(self, function, queue="sync", **options):
         return self.worker.task(queue=queue, partitioned=True, **options)(function)
-
-    def test_the_producer_warns_once_of_a_lost_policy_and_its_command_copies_that(self):
-        self.disque.set_policy("sync", dead_expired=True, dead_queue="grave yard", rate="5/s", in_flight=3, ttl="2d")
-        self.disque.set_policy("sync/*", rate="1/s")
-        self.disque.set_policy("*", ttl="2d")
-        self.disque.pause_for("sync", 600)
-        self.disque.command("QPURGE", "sync")
-        sync = self.task(partition)
-        with self.assertLogs("disque", "WARNING") as logs:
-            for key in "ab":
-                sync.using(partition=key).enqueue()
-        [warning] = logs.output
-        command = shlex.split(warning[warning.index("QCONF SET") :])
-        self.assertEqual(command[2:], ["sync/*", "dead-queue", "grave yard", "dead-expired", "yes", "in-flight", "3"])
-        self.disque.command(*command)
-        with self.assertNoLogs("disque", "WARNING"):
-            self.worker = self.package.Worker(self.node.address)
-            self.task(partition).using(partition="c").enqueue()
-
-    def test_the_worker_warns_of_a_lost_policy_before_its_first_job(self):
-        self.disque.set_policy("sync", dead_expired=True)
-        self.task(partition)
-        with self.assertLogs("disque", "WARNING") as logs:
-            self.start()
-            eventually(lambda: logs.output, "it warns")
-        self.assertIn("QCONF SET 'sync/*' dead-expired yes", logs.output[0])
-
-    def test_only_the_wildcard_pauses_all_customers(self):
-        self.disque.add_many("sync/a", ["", ""])
-        for name, fetched in (("sync", 1), ("sync/*", 0)):
-            self.disque.command("PAUSE", name, "out", "BCAST")
-            self.assertEqual(len(self.disque.fetch("sync/a", timeout=0)), fetched)
 
     def test_a_retry_after_of_0_uses_up_no_attempt(self):
         def run():

@@ -327,6 +327,23 @@ class DeadLetters(ServerTest):
         self.assertEqual(clients[0].redrive("sync/*", find="error 1"), 4)
         self.assertEqual(clients[0].redrive("sync/*"), 4)
 
+    def test_a_task_covers_its_partitions_and_nothing_else(self):
+        client = self.client(self.server())
+        client.set_policy("sync/own", dead_queue="graveyard")
+        client.set_policy("other", dead_queue="graveyard")
+        for queue in (*(covered := ["sync/a", "sync/ab", "sync/own", "sync"]), "syncing", "sync.a", "other"):
+            self.dead_letter(client, queue)
+        self.assertCountEqual([letter.queue for letter in client.dead_letters("sync")], covered)
+        self.assertEqual(len(client.dead_letters("sync", count=2)), 2)
+        self.assertEqual([letter.queue for letter in client.dead_letters("sync/a")], ["sync/a"])
+        self.assertEqual([client.redrive("sync/a"), client.redrive("sync")], [1, 3])
+        self.assertCountEqual([letter.queue for letter in client.dead_letters("*")], ["syncing", "sync.a", "other"])
+
+    def test_a_task_whose_own_queue_was_never_used_covers_its_partitions(self):
+        client = self.client(self.server())
+        self.dead_letter(client, "sync/a")
+        self.assertEqual((len(client.dead_letters("sync")), client.redrive("sync")), (1, 1))
+
     def test_a_queue_with_exactly_that_name_keeps_its_meaning(self):
         client = self.client(self.server())
         for queue in ("api.*", "api.a"):
@@ -339,6 +356,18 @@ class Permissions(WorkerTest):
         self.disque.command("ACL", "SETUSER", "fixer", "on", ">pw", "~*", "+@connection", "+@produce", "+enqueue")
         with disque.Disque(f"disque://fixer:pw@{self.node.address}") as client:
             self.assertEqual(client.redrive("sync/*"), 0)
+
+    def test_a_user_without_rights_to_partitions_works_with_the_own_queue(self):
+        for queue in ("sync", "sync", "sync/a", "sync/a"):
+            self.disque.add(queue, "")
+        for queue in ("sync", "sync/a"):
+            self.disque.nack(self.disque.fetch(queue)[0].id, dead=True)
+        rules = "~sync ~sync.* +@connection +@inspect +@produce +qconf|get +enqueue"
+        self.disque.command("ACL", "SETUSER", "shop", "on", ">secret", *rules.split())
+        client = self.enter(disque.Disque(f"disque://shop:secret@{self.node.address}"))
+        self.assertEqual([letter.queue for letter in client.dead_letters("sync")], ["sync"])
+        self.assertEqual((client.length("sync"), client.redrive("sync")), (1, 1))
+        self.assertRaises(disque.AccessDenied, client.redrive, "sync/*")
 
     def test_the_patterns_of_the_guide_are_enough(self):
         rules = "~sync ~sync.* ~sync/* +@connection +@consume +@inspect +@produce +qconf|get +enqueue"

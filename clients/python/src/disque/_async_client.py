@@ -128,7 +128,7 @@ class Disque:
         return await self._run(self._core.fields(["QSTAT", name]))
 
     async def length(self, queue: str) -> int:
-        """How many jobs of a queue wait in the cluster."""
+        """How many jobs of a queue and its partitions wait in the cluster."""
         return await self._run(self._core.length(queue))
 
     async def add_many(
@@ -137,14 +137,16 @@ class Disque:
         bodies: Iterable[str | bytes],
         *,
         keys: Iterable[str | bytes] | None = None,
+        costs: Iterable[int] | None = None,
         timeout: float = 5.0,
         **options: Unpack[AddOptions],
     ) -> list[str]:
         """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. Options as for `add`, except `key`.
 
         With `keys`, one for each body, it adds only the jobs that are missing, so it is safe to repeat within `window`.
+        `costs` has a `cost` for each body.
         """
-        return await self._run(_features.add_many(self._core, queue, bodies, keys, timeout, options))
+        return await self._run(_features.add_many(self._core, queue, bodies, keys, costs, timeout, options))
 
     @asynccontextmanager
     async def prepared(
@@ -241,11 +243,14 @@ class Disque:
         return await self._run(_features.history(self._core, id))
 
     async def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
-        """The newest jobs that failed in `queue`, from all reachable nodes. A name that ends with `*` is a prefix."""
+        """The newest jobs that failed in `queue` or its partitions, from all reachable nodes.
+
+        A name that ends with `*` is a prefix.
+        """
         return await self._run(_features.dead_letters(self._core, queue, count))
 
     async def redrive(self, queue: str, *, find: str | None = None) -> int:
-        """Sends the dead letters of `queue` back to it, and returns their number.
+        """Sends the dead letters of `queue` and its partitions back, and returns their number.
 
         `find` selects by ID, or by text in the attributes, the last error or the start of the body.
         A name that ends with `*` is a prefix.

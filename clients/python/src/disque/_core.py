@@ -12,7 +12,7 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Literal
 
-from ._client import _captured, _releases, _rerun, _resending, _tracing
+from ._client import _captured, _partitioned, _releases, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._client._plan import Plan
@@ -246,6 +246,10 @@ class Core:
         return end.result
 
     def length(self, queue: str) -> Call[int]:
+        own, partitions = (yield from self._length(queue)), _partitioned.pattern_of(queue)
+        return own + (yield from _partitioned.if_permitted(self._length(partitions), 0)) if partitions else own
+
+    def _length(self, queue: str) -> Call[int]:
         return int((yield from self.command(["QLEN", queue, "GLOBAL"], patience=GLOBAL_WAIT, repeatable=True))[0])
 
     def on_jobs(self, name: str, ids: Sequence[str]) -> Call[int]:
@@ -336,7 +340,7 @@ def to_job(row: list[Any]) -> Job:
         int(told.get("additional-deliveries", 0)),
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
-    )
+    )._with_cost(told.get("cost"))
     return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
 
 

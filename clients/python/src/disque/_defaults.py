@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from typing import Any, cast
 
-from ._client import _partitioned
 from ._client._options import DEFAULT_TYPES, parse_duration, seconds
 from ._client._plan import Plan
 from ._connection._protocol import Call, to_text
@@ -32,7 +31,6 @@ class QueuePolicies:
         self._command = command
         self._topology = topology
         self._cached: dict[str, tuple[float, dict[str, str]]] = {}
-        self._checked_tasks: set[str] = set()
 
     def of(self, queue: str) -> Call[dict[str, str]]:
         until, fields = self._cached.get(queue, (0.0, {}))
@@ -52,20 +50,25 @@ class QueuePolicies:
         self._cached[queue] = time.monotonic() + POLICY_CACHE, fields
         return fields
 
-    def check_partitioned(self, task: str) -> Call[None]:
-        """Warn once if the task has lost a part of its policy by becoming partitioned."""
-        if task not in self._checked_tasks:
-            self._checked_tasks.add(task)
-            yield from _partitioned.warn_of_lost_policy(self._command, task)
-
     def with_defaults[Options: Mapping[str, Any], T](
         self, queue: str, options: Options, send: Callable[[Options], Call[T]]
     ) -> Call[T]:
         """Call `send` with the options, in which a server of 0.12.0 must find no default."""
-        if not Plan.of(options).has_defaults:
-            return (yield from send(options))
-        if task := _partitioned.task_of(queue):
-            yield from self.check_partitioned(task)
+        call = self._send_defaults(queue, options, send) if Plan.of(options).has_defaults else send(options)
+        return call if options.get("cost") is None else self.explaining_cost(call)
+
+    def explaining_cost[T](self, call: Call[T]) -> Call[T]:
+        """A server of 0.12.0 takes a cost for a syntax error."""
+        try:
+            return (yield from call)
+        except Refused as error:
+            if error.code == "ERR" and "syntax error" in str(error) and self._topology.needs_ttl():
+                raise Refused("a job with a cost needs servers of 0.13.0 or later; upgrade them") from None
+            raise
+
+    def _send_defaults[Options: Mapping[str, Any], T](
+        self, queue: str, options: Options, send: Callable[[Options], Call[T]]
+    ) -> Call[T]:
         if not self._topology.needs_ttl_at:
             with suppress(ReplyLost):  # The handshake shows the version.
                 yield from self._command(["HELLO"], repeatable=True)

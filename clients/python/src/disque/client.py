@@ -66,6 +66,8 @@ class Disque:
         `priority`: higher numbers go first. `group`: workers do the jobs of a group one after the other, in the order of adding.
         `barrier`: the job waits until all earlier jobs of its group have ended, even where the queue runs them in parallel.
 
+        `cost`: what each delivery takes from a `cost-rate`, such as a number of tokens; 1 by default.
+
         `after`: a list of job IDs, of any queues. The job waits until they have ended, however they end.
 
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
@@ -155,7 +157,7 @@ class Disque:
         return self._run(self._core.fields(["QSTAT", name]))
 
     def length(self, queue: str) -> int:
-        """How many jobs of a queue wait in the cluster. Raises `Refused` with the code `PARTIAL` while a node does not answer."""
+        """How many jobs of a queue and its partitions wait in the cluster. Raises `Refused` with the code `PARTIAL` while a node does not answer."""
         return self._run(self._core.length(queue))
 
     def add_many(
@@ -164,14 +166,16 @@ class Disque:
         bodies: Iterable[str | bytes],
         *,
         keys: Iterable[str | bytes] | None = None,
+        costs: Iterable[int] | None = None,
         timeout: float = 5.0,
         **options: Unpack[AddOptions],
     ) -> list[str]:
         """ADDJOBS: adds up to 10,000 jobs, all or none, and returns their IDs. It takes the options of `add` except `key`.
 
         With `keys`, one for each body, it adds only the jobs that are missing, so it is safe to repeat within `window`.
+        `costs` has a `cost` for each body.
         """
-        return self._run(_features.add_many(self._core, queue, bodies, keys, timeout, options))
+        return self._run(_features.add_many(self._core, queue, bodies, keys, costs, timeout, options))
 
     @contextmanager
     def prepared(
@@ -263,11 +267,11 @@ class Disque:
         return self._run(_features.history(self._core, id))
 
     def dead_letters(self, queue: str, *, count: int = 100) -> list[DeadLetter]:
-        """The newest jobs that failed in `queue`, from all reachable nodes. A name that ends with `*` is a prefix."""
+        """The newest jobs that failed in `queue` or its partitions, from all reachable nodes. A name that ends with `*` is a prefix."""
         return self._run(_features.dead_letters(self._core, queue, count))
 
     def redrive(self, queue: str, *, find: str | None = None) -> int:
-        """Sends the dead letters of `queue` back to it, and returns their number.
+        """Sends the dead letters of `queue` and its partitions back, and returns their number.
 
         `find` selects by ID, or by text in the attributes, the last error or the start of the body.
         A name that ends with `*` is a prefix.

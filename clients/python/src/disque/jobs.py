@@ -60,6 +60,17 @@ class Job:
         return self
 
     @property
+    def _cost(self) -> int:
+        """The server gives it only for the jobs of a chunk."""
+        cost: int = self.__dict__.get("_known_cost", 1)
+        return cost
+
+    def _with_cost(self, cost: int | None) -> Job:
+        if cost is not None:
+            self.__dict__["_known_cost"] = cost
+        return self
+
+    @property
     def partition(self) -> str | None:
         """In a partitioned task, the key that the job was enqueued with, as text. Otherwise `None`."""
         return None if self._task_queue == self.queue else unquote(self.queue[len(self._task_queue) + 1 :])

@@ -77,6 +77,12 @@ class Policy(TypedDict, total=False):
     aging: float | str
     #: Such as `"100/s"`.
     rate: str
+    #: The same for the costs of the jobs.
+    cost_rate: str
+    #: For how long an idle rate may save up.
+    burst: float | str
+    #: The name of a shared limit.
+    limit: str
     in_flight: int
     group_in_flight: int
     group_order: Literal["soft", "strict"]

@@ -129,7 +129,8 @@ class Outbox:
     def _new_row(self, task: Task[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> Iterator[dict[str, str]]:
         if not isinstance(task, Task):
             raise TypeError(f"the outbox needs a task, as @worker.task returns it, not {type(task).__name__}")
-        body, options = task._single_job(args, kwargs)
+        body, plan = task._single_job(args, kwargs)
+        options = dict(plan)
         if "ttl" in task.options:  # The sender extends it by what is then left of the delay.
             options["ttl"] = task.options["ttl"]
         self._tasks[task._own_queue] = task

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 
 from . import _markers
 from ._client import _rerun
-from ._client._options import JobOptions, refuse_rerun
+from ._client._options import JobOptions, checked_cost, refuse_rerun
 from ._client._plan import Plan
 from ._results import LONGEST_RESULT, Then, arguments_json, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
@@ -21,8 +21,8 @@ from ._tasks._chunks import Chunking
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
 from ._tasks._failure_text import headline
 from ._tasks._final_failure import FinalFailure, Hook
-from ._tasks._producer import Keys, Producer, deadline
-from ._tasks._task_options import DEFAULTS, TaskOptions
+from ._tasks._producer import Jobs, Keys, Producer, deadline
+from ._tasks._task_options import DEFAULTS, TaskOptions, UsingOptions
 from ._tasks._threads import threads
 from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
 from .cancellation import Cancellation
@@ -50,6 +50,8 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     _conversion_class = Conversion
     #: Set for a `ChunkedTask`.
     _chunking: Chunking | None = None
+    #: Works out the cost of each job from its arguments.
+    _cost_of: Callable[..., int] | None = None
     #: The options for which a plan was last made, and that plan.
     _planned: tuple[JobOptions, Plan] | None = None
 
@@ -82,14 +84,16 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         """Run the function here and now."""
         return self.function(*args, **kwargs)
 
-    def using(self, *, partition: str | int | UUID = _NOT_GIVEN, **options: Unpack[TaskOptions]) -> Task[P, R_co]:
-        """Return a copy of the task with other options of `Disque.add`, such as `delay` or `at`.
+    def using(self, *, partition: str | int | UUID = _NOT_GIVEN, **options: Unpack[UsingOptions]) -> Task[P, R_co]:
+        """Return a copy of the task with other options of `Disque.add`, such as `delay`, `at` or `cost`.
 
         In a task with `partitioned=True`, `partition` names the customer whose queue gets the jobs.
         Raises `TypeError` for an unknown option, `ValueError` for `prepared` in a partition, and what `queue_of` does.
         """
         task = copy.copy(self)
         task.options = _task_options.merge(self.options, _task_options.normalize(self._own_queue, options))
+        if "cost" in options:
+            task._cost_of = None
         if partition is not _NOT_GIVEN:
             task.queue = self.queue_of(partition)
         if self._is_partitioned and task.queue != self._own_queue and task.options.get("prepared") is not None:
@@ -145,19 +149,19 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         With `keys`, one for each call, it adds only the jobs that are missing, so it is safe to repeat within `window`,
         which is three hours by default. Only then is it sent again after a lost reply, and an error may leave a part.
         """
-        bodies, options = self._bodies(calls), self._add_options()
+        jobs, options = self._many_jobs(calls), self._add_options()
         with deadline(options.get("timeout")):
-            return [self._handle(id) for id in self._producer.add_many(self, self.queue, bodies, keys, options)]
+            return [self._handle(id) for id in self._producer.add_many(self, self.queue, jobs, keys, options)]
 
     async def aenqueue_many(self, calls: Iterable[Arguments], *, keys: Keys = None) -> list[TaskHandle[R_co]]:
         """Like `enqueue_many`, for a coroutine."""
-        bodies, options = self._bodies(calls), self._add_options()
+        jobs, options = self._many_jobs(calls), self._add_options()
         with deadline(options.get("timeout")):
-            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, bodies, keys, options)]
+            return [self._handle(id) for id in await self._producer.aadd_many(self, self.queue, jobs, keys, options)]
 
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
-        body, options = self._body(args, kwargs), self._add_options()
+        body, options = self._body(args, kwargs), self._options_for(args, kwargs)
         self._check_group(_running_member())
         then = Then(self.queue, _batches.wrap(self._batch, body), **options)
         then._task = self
@@ -182,9 +186,23 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             self._planned = self.options, Plan(_task_options.for_add(self.options, self._declared))
         return self._planned[1]
 
+    def _options_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Plan:
+        """Call this after `_body`, which checks the arguments."""
+        plan = self._add_options()
+        return plan.with_cost(self._cost(self._cost_of, args, kwargs)) if self._cost_of else plan
+
+    def _cost(self, cost_of: Callable[..., int], args: tuple[Any, ...], kwargs: dict[str, Any]) -> int:
+        """The function gets the arguments as the task does in a worker: by position, and with their defaults."""
+        is_complete = not kwargs and len(args) == len(self._ordinary_names) > 0
+        if not (is_complete or self._chunking or self._conversion.is_decorated):
+            bound = self._signature.bind(*args, **kwargs)
+            bound.apply_defaults()
+            args, kwargs = bound.args, bound.kwargs
+        return checked_cost(cost_of(*args, **kwargs), f"the cost of a job of the task {self._own_queue}")
+
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
         """Return the body and the options. A job that gets a generated key needs no other sign that it is typed."""
-        body, options = self._body(args, kwargs), self._add_options()
+        body, options = self._body(args, kwargs), self._options_for(args, kwargs)
         if options.get("rerun"):
             _rerun.check(options, is_callback=self._batch is not None)
         if body.endswith(_markers.TYPED) and options.window:
@@ -211,18 +229,21 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self._own_queue} {rule}: {error}") from None
 
-    def _bodies(self, calls: Iterable[Arguments]) -> list[str]:
+    def _many_jobs(self, calls: Iterable[Arguments]) -> Jobs:
         if self.options.get("rerun"):
             refuse_rerun()
         if self.options.get("key") is not None:
             raise ValueError("enqueue_many takes no key, since all its jobs would share it; give it keys")
-        bodies = []
+        bodies, costs = [], []
         for call in calls:
             if not isinstance(call, (tuple, Mapping)):
                 raise TypeError(f"each call must be a tuple or a dict of arguments, not a {type(call).__name__}")
-            bodies.append(self._body(call, {}) if isinstance(call, tuple) else self._body((), dict(call)))
+            args, kwargs = (call, {}) if isinstance(call, tuple) else ((), dict(call))
+            bodies.append(_batches.wrap(self._batch, self._body(args, kwargs)))
+            if self._cost_of:
+                costs.append(self._cost(self._cost_of, args, kwargs))
         self._check_group()
-        return [_batches.wrap(self._batch, body) for body in bodies]
+        return Jobs(bodies, costs or None)
 
     def _check_group(self, predecessor: Job | None = None) -> None:
         self._producer.check_group(self._own_queue, self.queue, self.options, predecessor)

@@ -10,17 +10,17 @@ from .._connection import _deadline
 from .._connection._protocol import Call, ConnectionFailed, Request, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
+from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, ReplyLost, Unreachable
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
-from . import _captured, _lookup, _tracing
-from ._options import AddOptions, Duration, add_timeout, duration, milliseconds, option_words
+from . import _captured, _lookup, _partitioned, _tracing
+from ._options import AddOptions, Duration, add_timeout, checked_cost, duration, milliseconds, option_words
 
 log = logging.getLogger("disque")
 
 #: Extra seconds for a command that visits every job on every node.
 SCAN_TIMEOUT = 60.0
-#: How many dead letters one pipeline reads.
-SHOWS_AT_ONCE = 100
+#: How many dead letters or queues one pipeline reads.
+READS_AT_ONCE = 100
 
 
 def add_many(
@@ -28,6 +28,7 @@ def add_many(
     queue: str,
     bodies: Iterable[str | bytes],
     keys: Iterable[str | bytes] | None,
+    costs: Iterable[int] | None,
     timeout: float,
     options: AddOptions,
 ) -> Call[list[str]]:
@@ -35,6 +36,7 @@ def add_many(
         raise TypeError("bodies must be a list of bodies, not one body")
     bodies = list(bodies)
     keys = None if keys is None else keys_for(bodies, keys)
+    each_cost = [] if costs is None else _costs_words(bodies, costs, options)
     if not bodies:
         return []
     jobs = ["BODIES", *bodies] if keys is None else ["KEYED", *chain.from_iterable(zip(keys, bodies, strict=True))]
@@ -44,16 +46,22 @@ def add_many(
     timeout = add_timeout(timeout)
 
     def send(options: AddOptions) -> Call[Any]:
-        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), *jobs]
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), *each_cost, *jobs]
         return core.command(words, patience=timeout, repeatable=is_repeatable)
 
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
         options = {**options, "attributes": sending.attributes}
-        ids = yield from core.policies.with_defaults(
-            queue, options, lambda all: core.after.add(queue, bodies, all, send)
-        )
-        return [to_text(id) for id in ids]
+        call = core.policies.with_defaults(queue, options, lambda all: core.after.add(queue, bodies, all, send))
+        return [to_text(id) for id in (yield from core.policies.explaining_cost(call) if each_cost else call)]
+
+
+def _costs_words(bodies: Sequence[object], costs: Iterable[int], options: AddOptions) -> list[Word]:
+    if options.get("cost") is not None:
+        raise ValueError("give either cost or costs")
+    if len(costs := list(map(checked_cost, costs))) != len(bodies):
+        raise ValueError(f"there must be one cost for each job, not {len(costs)} for {len(bodies)}")
+    return ["COSTS", len(costs), *costs]
 
 
 def keys_for(bodies: Sequence[object], keys: Iterable[str | bytes]) -> list[str | bytes]:
@@ -218,17 +226,23 @@ def _failed_attempt(fields: Mapping[str, Any]) -> FailedAttempt:
 
 
 def redrive(core: Core, queue: str, find: str | None) -> Call[int]:
-    return in_state(core, "ENQUEUE", queue, "dead", find)
-
-
-def _is_prefix(queue: object) -> bool:
-    return isinstance(queue, str) and queue.endswith("*")
+    count = yield from in_state(core, "ENQUEUE", queue, "dead", find)
+    if partitions := _partitioned.pattern_of(queue):
+        count += yield from _partitioned.if_permitted(in_state(core, "ENQUEUE", partitions, "dead", find), 0)
+    return count
 
 
 def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
-    """A name that ends with `*` is a prefix, unless a queue with exactly this name has dead letters."""
     if count < 1:
         raise ValueError("count must be at least 1")
+    found = yield from _dead_letters_of(core, queue, count)
+    if partitions := _partitioned.pattern_of(queue):
+        found |= yield from _partitioned.if_permitted(_dead_letters_of(core, partitions, count), {})
+    return _newest(found.values(), count)
+
+
+def _dead_letters_of(core: Core, queue: str, count: int) -> Call[dict[str, DeadLetter]]:
+    """A name that ends with `*` is a prefix, unless a queue with exactly this name has dead letters."""
     dead_queue = (yield from policy(core, queue))["dead_queue"]
     own = f"{queue}.dead" if dead_queue == "default" else dead_queue
 
@@ -238,13 +252,15 @@ def dead_letters(core: Core, queue: str, count: int) -> Call[list[DeadLetter]]:
     found = yield from _from_all_nodes(
         core, lambda node: _newest_letters(core, node, is_origin, own, count), is_origin, own
     )
-    if not found and _is_prefix(queue):
-        prefix = queue.removesuffix("*")
-        named = {dead_queue, *(yield from _named_dead_queues(core, prefix))} - {"default"}
-        found = yield from _from_all_nodes(
+    if found or not (isinstance(queue, str) and queue.endswith("*")):
+        return found
+    prefix = queue.removesuffix("*")
+    named = {dead_queue, *(yield from _named_dead_queues(core, prefix))} - {"default"}
+    return (
+        yield from _from_all_nodes(
             core, lambda node: _newest_of_prefix(core, node, prefix, named, count), lambda name: name.startswith(prefix)
         )
-    return _newest(found.values(), count)
+    )
 
 
 def _newest(letters: Iterable[DeadLetter], count: int) -> list[DeadLetter]:
@@ -274,12 +290,7 @@ def _from_all_nodes(
 
 def _named_dead_queues(core: Core, prefix: str) -> Call[set[str]]:
     """The values of `dead-queue` that are set within the prefix, if the user may list policies."""
-    try:
-        rows = plain((yield from core.command(["QCONF", "LIST"], repeatable=True)))
-    except Refused as error:
-        if error.code != "NOPERM":
-            raise
-        return set()
+    rows = plain((yield from _partitioned.if_permitted(core.command(["QCONF", "LIST"], repeatable=True), [])))
     return {value for name, field, value, *_ in rows if field == "dead-queue" and name.startswith(prefix)}
 
 
@@ -296,12 +307,21 @@ def _newest_of_prefix(
         words: list[Word] = ["QSCAN", cursor or 0, "COUNT", 1000, "MINLEN", 1]
         cursor, names = yield from core.command(words, repeatable=True, node=node)
         dead_queues.update(name for name in map(to_text, names) if name.startswith(prefix) and name.endswith(".dead"))
+    # The last two show which queues have only one.
+    peeks = yield from _pipelined(core, node, [["QPEEK", name, -2] for name in dead_queues])
+    rows_of = {name: rows for name, rows in zip(dead_queues, peeks, strict=True) if rows}
+    shown = yield from _show_all(core, node, [rows[0][1] for rows in rows_of.values()])
     latest: list[tuple[datetime, str]] = []
-    for dead_queue in dead_queues:
-        latest += [
-            (letter.failed_at, dead_queue) for letter in _newest((yield from newest_in(dead_queue, 1)).values(), 1)
-        ]
     found: list[DeadLetter] = []
+    for (dead_queue, rows), letter in zip(rows_of.items(), map(_dead_letter, shown), strict=True):
+        if not (letter and letter.queue.startswith(prefix)):
+            latest += [
+                (each.failed_at, dead_queue) for each in _newest((yield from newest_in(dead_queue, 1)).values(), 1)
+            ]
+        elif len(rows) > 1:
+            latest.append((letter.failed_at, dead_queue))
+        else:
+            found.append(letter)
     for failed_at, dead_queue in sorted(latest, reverse=True):
         if (wanted := count - sum(letter.failed_at >= failed_at for letter in found)) < 1:
             break
@@ -330,17 +350,21 @@ def _newest_letters(
 
 
 def _show_all(core: Core, node: Address | None, ids: Sequence[bytes]) -> Call[list[Mapping[str, Any]]]:
-    shown: list[Mapping[str, Any]] = []
-    for some in batched(ids, SHOWS_AT_ONCE, strict=False):
-        requests = [
-            Request(["SHOW", id], core.pool.reply_timeout, _deadline.current.get(), is_repeatable=True) for id in some
-        ]
+    return list(map(to_fields, (yield from _pipelined(core, node, [["SHOW", id] for id in ids]))))
+
+
+def _pipelined(core: Core, node: Address | None, commands: Sequence[Sequence[Word]]) -> Call[list[Any]]:
+    """Send commands that only read, and return their replies."""
+    replies = []
+    for some in batched(commands, READS_AT_ONCE, strict=False):
+        deadline = _deadline.current.get()
+        requests = [Request(words, core.pool.reply_timeout, deadline, is_repeatable=True) for words in some]
         yield from core.pool.exchange(requests, node)
         try:
-            shown += [to_fields(request.result()) for request in requests]
+            replies += [request.result() for request in requests]
         except ConnectionFailed as error:
-            raise ReplyLost(f"no reply to SHOW: {error}") from None
-    return shown
+            raise ReplyLost(f"no reply to {to_text(some[0][0])}: {error}") from None
+    return replies
 
 
 def _replicated_letters(

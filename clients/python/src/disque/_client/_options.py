@@ -1,6 +1,7 @@
 """The options of a job, and how they are sent."""
 
 import functools
+import operator
 import re
 from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta
@@ -10,6 +11,7 @@ from .._connection._protocol import Word
 
 #: How long the replication of a new job may take by default.
 ADD_TIMEOUT = 5.0
+MAX_COST = 2**32 - 1
 _UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 
 #: Seconds, or a `timedelta`.
@@ -65,6 +67,7 @@ class AddOptions(CommonOptions, total=False):
     """What may be said about a job when it is added. `Disque.add` explains it."""
 
     retry: Duration | None
+    cost: int | None
 
 
 class JobOptions(AddOptions, total=False):
@@ -96,6 +99,7 @@ def option_words(
     backoff: tuple[Duration, Duration] | Duration | str | None = None,
     prepared: Duration | None = None,
     after: Collection[str] | None = None,
+    cost: int | None = None,
     **unknown: object,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
@@ -127,7 +131,21 @@ def option_words(
     words += _after_words(after) if after is not None else []
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
-    return words + attribute_words(attributes)
+    return words + cost_words(cost) + attribute_words(attributes)
+
+
+def cost_words(cost: object) -> list[Word]:
+    return [] if cost is None else ["COST", checked_cost(cost)]
+
+
+def checked_cost(cost: Any, what: str = "cost") -> int:
+    """An integer of another library, such as NumPy, is converted."""
+    if isinstance(cost, bool) or not hasattr(cost, "__index__"):
+        advice = "; round it with math.ceil" if isinstance(cost, float) else ""
+        raise TypeError(f"{what} must be an integer, not {type(cost).__name__}{advice}")
+    if not 0 <= (number := operator.index(cost)) <= MAX_COST:
+        raise ValueError(f"{what} must be from 0 to {MAX_COST}, not {number}")
+    return number
 
 
 def attribute_words(attributes: Mapping[str, str] | None) -> list[Word]:

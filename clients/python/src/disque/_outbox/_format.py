@@ -67,7 +67,7 @@ _DURATION = _Codec(
 _INTEGER = _Codec(_is_integer, lambda number: _capped(int(_text(number))))
 _OPTIONS = {
     **dict.fromkeys(["delay", "retry", "ttl", "window", "keep"], _DURATION),
-    **dict.fromkeys(["replicate", "max_len", "priority", "max_deliveries"], _INTEGER),
+    **dict.fromkeys(["replicate", "max_len", "priority", "max_deliveries", "cost"], _INTEGER),
     **dict.fromkeys(["sync", "replace", "rerun"], _Codec(lambda value: isinstance(value, bool), bool)),
     **dict.fromkeys(["key", "group"], _TEXT),
     "backoff": _Codec(_TEXT.is_valid, lambda backoff: option_words(backoff=backoff)[1]),

@@ -190,9 +190,8 @@ class Capture:
 
     def _add(self, task: Runnable, queue: str, body: str | bytes, options: Mapping[str, Any]) -> str:
         id = f"D-00000000-{len(self.enqueued):024}-0001"
-        job = Job(
-            id, queue, body.encode() if isinstance(body, str) else body, attributes=options.get("attributes") or {}
-        )
+        data = body.encode() if isinstance(body, str) else body
+        job = Job(id, queue, data, attributes=options.get("attributes") or {})._with_cost(options.get("cost"))
         job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
         given = {name: value for name, value in options.items() if not isinstance(value, (*FALLBACKS, NoneType))}
         # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
@@ -310,7 +309,7 @@ class Capture:
 
     def _begin(self, first: EnqueuedTask) -> _Run:
         chunking, run = getattr(first._task, "_chunking", None), _Run()
-        for entry in self._chunk_of(first, chunking.size) if chunking else [first]:
+        for entry in self._chunk_of(first, chunking) if chunking else [first]:
             entry._snapshot = entry._snapshot._replace(state="running", attempt=1)
             batch = _batches.unwrap(entry._job.body)[0]
             if failure := _batches.failure(batch, {id: self._state_of_member(id).reason for _, id in batch.members}):
@@ -321,14 +320,14 @@ class Capture:
             run.job = _chunks.stand_in([each._job for each in run.entries]) if chunking else first._job
         return run
 
-    def _chunk_of(self, first: EnqueuedTask, size: int) -> list[EnqueuedTask]:
+    def _chunk_of(self, first: EnqueuedTask, chunking: _chunks.Chunking) -> list[EnqueuedTask]:
         """The waiting jobs of its queue, with one job of each group. `rerun` makes a group of its key."""
         by_group: dict[object, EnqueuedTask] = {}
         for entry in (first, *self._waiting()):
-            if entry.queue == first.queue and len(by_group) < size:
+            if entry.queue == first.queue and len(by_group) < chunking.size:
                 group = entry.options.get("key" if entry.options.get("rerun") else "group")
                 by_group.setdefault(id(entry) if group is None else group, entry)
-        return list(by_group.values())
+        return list(by_group.values())[: chunking.fitting(each._job for each in by_group.values())]
 
     def _end(self, run: _Run) -> list[tuple[EnqueuedTask, BaseException]]:
         """Record how each job has ended, and return the failed ones."""

@@ -14,7 +14,7 @@ from . import _chunks, _handlers, _outcomes
 from ._conversion import Direction, UnknownField
 from ._items import ItemConversion, fields_of
 from ._producer import Keys, Producer
-from ._task_options import TaskOptions
+from ._task_options import TaskOptions, UsingOptions
 from ._threads import threads
 
 Item = TypeVar("Item")
@@ -37,7 +37,7 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):  # noqa: UP046
         return self.function(cast(Any, items))
 
     def using(
-        self, *, partition: str | int | UUID = _NOT_GIVEN, **options: Unpack[TaskOptions]
+        self, *, partition: str | int | UUID = _NOT_GIVEN, **options: Unpack[UsingOptions]
     ) -> ChunkedTask[Item, R_co]:
         """Like `Task.using`. Also raises `ValueError` for a `lease` of 0."""
         task = super().using(partition=partition, **options)

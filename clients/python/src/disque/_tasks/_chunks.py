@@ -1,12 +1,12 @@
 """The rules of chunks, which workers and captures share. A chunk is the jobs that one call of a task gets."""
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import timedelta
 from typing import Any, NamedTuple
 
-from .._client._options import Duration, seconds
+from .._client._options import MAX_COST, Duration, seconds
 from .._work import NeedsNewerWorker, is_at_most_once
 from ..cancellation import Cancellation, Reason
 from ..jobs import Job
@@ -19,29 +19,41 @@ SHRINKAGE = 4
 
 
 class Chunking(NamedTuple):
-    """The options `chunk` and `chunk_wait` of a task."""
+    """The options `chunk`, `chunk_wait` and `chunk_cost` of a task."""
 
     size: int
     wait: float
+    cost: int | None = None
 
     def size_for(self, job: Job) -> int:
         """The largest chunk that the job may join. One that cannot run again must not fail for the fault of another."""
         return 1 if is_at_most_once(job) else max(1, self.size // int(SHRINKAGE ** min(job.failures, LARGEST)))
 
+    def fitting(self, jobs: Iterable[Job]) -> int:
+        """How many of the first jobs are within `chunk_cost`. One that costs more runs alone."""
+        count = total = 0
+        for job in jobs:
+            if (total := total + job._cost) > (self.cost or math.inf) and count:
+                break
+            count += 1
+        return count
 
-def declare(size: object, wait: Duration | None) -> Chunking | None:
+
+def declare(size: object, wait: Duration | None, cost: int | None) -> Chunking | None:
     """Check the options of a task."""
     if size is None:
-        if wait is not None:
-            raise TypeError("chunk_wait needs the option chunk")
+        if wait is not None or cost is not None:
+            raise TypeError(f"{'chunk_cost' if wait is None else 'chunk_wait'} needs the option chunk")
         return None
     if type(size) is not int or not 1 <= size <= LARGEST:
         raise ValueError(f"chunk must be a whole number from 1 to {LARGEST}, not {size!r}")
+    if cost is not None and (type(cost) is not int or not 1 <= cost <= MAX_COST):
+        raise ValueError(f"chunk_cost must be a whole number from 1 to {MAX_COST}, not {cost!r}")
     if wait is None:
-        return Chunking(size, DEFAULT_WAIT)
+        return Chunking(size, DEFAULT_WAIT, cost)
     if not isinstance(wait, (int, float, timedelta)) or not 0 <= seconds(wait) < math.inf:
         raise ValueError(f"chunk_wait must be a number of seconds, not {wait!r}")
-    return Chunking(size, seconds(wait))
+    return Chunking(size, seconds(wait), cost)
 
 
 def check_lease(options: Mapping[str, Any]) -> None:

@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import Any
+from typing import Any, NamedTuple
 
 from .. import _async_client as aio
 from .. import client
@@ -24,6 +24,13 @@ BATCH_WINDOW = 3 * 3600
 
 #: One key for each job of a batch, if it has any.
 Keys = Iterable[str] | None
+
+
+class Jobs(NamedTuple):
+    """The jobs of one `enqueue_many`."""
+
+    bodies: Sequence[str]
+    costs: Sequence[int] | None = None
 
 
 def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> AbstractContextManager[None]:
@@ -83,28 +90,26 @@ class Producer:
         client = self.asyncio()
         return await client._run(_add(client._core, queue, body, options, ""))
 
-    def add_many(
-        self, task: Runnable, queue: str, bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
-    ) -> list[str]:
+    def add_many(self, task: Runnable, queue: str, jobs: Jobs, keys: Keys, options: Mapping[str, Any]) -> list[str]:
         if not (capture := _capture.active):
-            return self.blocking().add_many(queue, bodies, keys=keys, **options)
-        jobs = _captured_jobs(bodies, keys, options)
+            return self.blocking().add_many(queue, jobs.bodies, keys=keys, costs=jobs.costs, **options)
+        captured = _captured_jobs(jobs, keys, options)
         if not getattr(task, "_chunking", None):
-            return [self.add(task, queue, *job) for job in jobs]
-        ids = [capture._add(task, queue, *job) for job in jobs]
+            return [self.add(task, queue, *job) for job in captured]
+        ids = [capture._add(task, queue, *job) for job in captured]
         if capture._eager:
             capture.run()
         return ids
 
     async def aadd_many(
-        self, task: Runnable, queue: str, bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
+        self, task: Runnable, queue: str, jobs: Jobs, keys: Keys, options: Mapping[str, Any]
     ) -> list[str]:
         if not (capture := _capture.active):
-            return await self.asyncio().add_many(queue, bodies, keys=keys, **options)
-        jobs = _captured_jobs(bodies, keys, options)
+            return await self.asyncio().add_many(queue, jobs.bodies, keys=keys, costs=jobs.costs, **options)
+        captured = _captured_jobs(jobs, keys, options)
         if not getattr(task, "_chunking", None):
-            return [await self.aadd(task, queue, *job) for job in jobs]
-        ids = [capture._add(task, queue, *job) for job in jobs]
+            return [await self.aadd(task, queue, *job) for job in captured]
+        ids = [capture._add(task, queue, *job) for job in captured]
         if capture._eager:
             await capture.arun()
         return ids
@@ -150,15 +155,14 @@ class Producer:
         return found
 
 
-def _captured_jobs(
-    bodies: Sequence[str], keys: Keys, options: Mapping[str, Any]
-) -> list[tuple[str, Mapping[str, Any]]]:
+def _captured_jobs(jobs: Jobs, keys: Keys, options: Mapping[str, Any]) -> list[tuple[str, Mapping[str, Any]]]:
     """The body and the options of each job of a batch."""
-    if keys is None:
-        return [(body, options) for body in bodies]
-    window = BATCH_WINDOW if options.get("window") is None else options["window"]
-    pairs = zip(bodies, _features.keys_for(bodies, keys), strict=True)
-    return [(body, {**options, "key": key, "window": window}) for body, key in pairs]
+    each = [{**options, "cost": cost} for cost in jobs.costs] if jobs.costs else [options] * len(jobs.bodies)
+    if keys is not None:
+        window = BATCH_WINDOW if options.get("window") is None else options["window"]
+        pairs = zip(each, _features.keys_for(jobs.bodies, keys), strict=True)
+        each = [{**own, "key": key, "window": window} for own, key in pairs]
+    return list(zip(jobs.bodies, each, strict=True))
 
 
 def _add(core: Core, queue: str, body: str, options: Mapping[str, Any], label: str) -> Call[str]:

@@ -49,6 +49,12 @@ class TaskOptions(CommonOptions, total=False):
     enqueue_timeout: Duration | None
 
 
+class UsingOptions(TaskOptions, total=False):
+    """The options of `Task.using`. Only a declaration takes a function as the cost."""
+
+    cost: int | None
+
+
 def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
     """Check the options that a user has given, and return them under the names of `Disque.add`."""
     if "timeout" in options:

@@ -14,7 +14,7 @@ from .._connection._pool import process_name
 from .._connection._protocol import Call
 from .._core import Core
 from .._tasks._threads import on_thread
-from .._work import CLEANUP, POLL, WAIT, is_at_most_once, new_job_context
+from .._work import CLEANUP, WAIT, is_at_most_once, new_job_context
 from ..cancellation import JobAborted, Reason
 from ..errors import AccessDenied
 from ..jobs import Job
@@ -113,10 +113,6 @@ class AsyncSlots:
         self._is_closed = True
         self._watch_all()
         self._start(self._run_chore(self._process.put_back_parked(self._core)))
-        # Cancelling the fetch of a chunk could drop jobs on their way.
-        until = time.monotonic() + WAIT
-        while self._process.gathering and time.monotonic() < until:
-            await asyncio.sleep(POLL / 5)
         for delivery in self._running.values():
             delivery.abort("shutdown")
         try:
@@ -170,7 +166,7 @@ class AsyncSlots:
 
     async def _fetch(self, fetch: Fetch) -> None:
         try:
-            deliveries = await self._run(self._process.fetch(self._core, fetch, TaskDelivery, TaskChunk))
+            deliveries = await self._run(self._process.fetch(self._core, fetch, TaskDelivery))
         except AccessDenied as error:
             self.failure = error
             return self._stopping.set()

@@ -1,6 +1,7 @@
 """One call of a chunked task in a worker. To the slots it is a delivery, with one slot and one time limit."""
 
 import itertools
+import math
 import random
 import time
 from collections.abc import Callable, Sequence
@@ -12,7 +13,7 @@ from .._tasks import _chunks, _rules
 from .._tasks._failure_text import describe
 from .._work import POLL, log
 from ..cancellation import JobAborted
-from ._delivery import FIRST_RENEWAL, Delivery, Outcome
+from ._delivery import Delivery, Outcome
 from ._gathering import Gatherer, Gathering, claim, renew, split
 from ._member import Member
 from ._together import together
@@ -21,7 +22,7 @@ _numbers = itertools.count()
 
 
 class Chunk(Delivery):
-    """Gathers jobs in `inspect`, and divides them into calls. It is the first, and `next_call` makes the others."""
+    """Divides the jobs of a gathering into calls. It is the first, and `next_call` makes the others."""
 
     #: Its jobs were parked, so it starts even after a stop.
     was_parked = False
@@ -34,7 +35,7 @@ class Chunk(Delivery):
         self._gathering = gathering
         #: The jobs of its call.
         self._call: list[Member] = []
-        #: The calls that follow in its slot. `None` until its jobs are gathered.
+        #: The calls that follow in its slot. `None` until `inspect` has planned them.
         self._later: list[list[Member]] | None = None
         #: The jobs that have an outcome without a call.
         self._left_out: dict[Member, Outcome] = {}
@@ -48,7 +49,7 @@ class Chunk(Delivery):
 
     def inspect(self, core: Core) -> Call[Outcome | None]:
         if self._later is None:
-            yield from self._gatherer.fill(core, self._gathering)
+            yield from self._gatherer.begin(core, self._gathering)
             self._later = yield from self._plan_calls(core)
         while not self._call and (members := self._take_first_call()):
             # Only a renewal shows that a job was cancelled while it waited.
@@ -83,8 +84,7 @@ class Chunk(Delivery):
 
     @property
     def due(self) -> float:
-        # A job that joins later must not wait for the renewal of the earlier ones.
-        return min([time.monotonic() + FIRST_RENEWAL / 2, *(each.due for each in self._gathering.members.copy())])
+        return min((each.due for each in self._gathering.members.copy()), default=math.inf)
 
     def renew(self, core: Core) -> Call[None]:
         soon = time.monotonic() + POLL

@@ -2,7 +2,7 @@
 
 It leases no job that it cannot start: an open fetch reserves its slots, and its places within the limits of its queues.
 One fetch is open at a time, and the slots that become free meanwhile share the next. A second one opens only for queues
-that the first has left out.
+that the first has left out. A chunk needs one slot, however many jobs it has.
 """
 
 import time
@@ -65,6 +65,10 @@ class Fetches:
     def reserved(self) -> int:
         return sum(fetch.count for fetch in self.open)
 
+    @property
+    def expected_jobs(self) -> int:
+        return sum(max(fetch.count, *(entry.chunk for entry in fetch.entries)) for fetch in self.open)
+
     def plan(self, most: float) -> Fetch | None:
         """A fetch for at most so many jobs, if one could start that no open fetch would get."""
         if any(fetch.covers_all for fetch in self.open):
@@ -83,7 +87,8 @@ class Fetches:
         queues, limits, count, covered = self._within_limits(queues, wanted)
         if not set(queues).difference(*(fetch.covered for fetch in self.open)):
             return None
-        return Fetch(self._shares.entries(queues), count, limits, covered, len(covered) == len(served), free <= kept)
+        entries = self._shares.entries(queues, most)
+        return Fetch(entries, count, limits, covered, len(covered) == len(served), free <= kept)
 
     def begin(self, fetch: Fetch) -> None:
         self.open.add(fetch)
@@ -91,14 +96,15 @@ class Fetches:
             self._taken[limit] += fetch.count
 
     def end(self, fetch: Fetch, deliveries: list[Delivery], jobs: int) -> None:
-        """There are fewer `deliveries` than `jobs` if some of those share a chunk."""
+        """The `jobs` of a chunk are not among the `deliveries`. They get their slot when they are due."""
         self.open.remove(fetch)
         for limit in fetch.limits:
             self._taken[limit] -= fetch.count
         for delivery in deliveries:
             self.occupy(delivery)
         self._last_served = {delivery.job._task_queue for delivery in deliveries}
-        self._batch = 1 if jobs < fetch.count else min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
+        if deliveries or not jobs:
+            self._batch = 1 if jobs < fetch.count else min(max(self._batch, 2 * fetch.count), LARGEST_BATCH)
 
     def has_room(self, task: str) -> bool:
         """Whether a job of the task could start in a place that no fetch has reserved."""

@@ -1,9 +1,8 @@
 """Fills the chunks of a worker process.
 
-The worker's own fetches reserve a slot for each job. The jobs of one reply with the same queue and size share one of
-those slots, where they form a *gathering*. That takes over the jobs that have waited for it, and fetches those that the
-server has ready. If it is then neither full nor due, its jobs are *parked*, and the slot is free again. Parked jobs
-join the next gathering, or get a slot of their own when they are due.
+The jobs that a fetch brings are *parked*, where they take no slot, and join those with the same queue and size. Once
+they fill a call, or the first has waited for `chunk_wait`, they get a slot as a *gathering*. The oldest go first, so
+there are never more gatherings than fetches, which a shared limit counts as calls.
 """
 
 import math
@@ -11,7 +10,6 @@ import threading
 import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
-from operator import attrgetter
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -29,8 +27,6 @@ LONGEST_HOLD = 30.0
 #: Seconds between two checks of a task's `in-flight` for the warning.
 POLICY_INTERVAL = 60.0
 
-#: Fetches up to so many jobs of a queue, without blocking. Returns `None` if the process may fetch no more.
-FetchMore = Callable[[Core, str, int], Call[list[Member] | None]]
 #: The queue and the size of a gathering.
 Key = tuple[str, int]
 
@@ -38,17 +34,16 @@ Key = tuple[str, int]
 class Gathering:
     """The jobs that one slot holds, oldest first."""
 
-    def __init__(self, members: list[Member], key: Key | None = None) -> None:
+    def __init__(self, members: list[Member]) -> None:
         self.members = members
         self.first = members[0].job
-        self.key = key or (self.first.queue, members[0].size)
-        #: Its jobs have been given an outcome, so it takes no more.
+        self.key = self.first.queue, members[0].size
+        #: Its jobs have been given an outcome.
         self.is_closed = False
 
 
 class Gatherer:
-    def __init__(self, fetch_more: FetchMore, may_wait: Callable[[], bool], settled: Callable[[Member], None]) -> None:
-        self._fetch_more = fetch_more
+    def __init__(self, may_wait: Callable[[], bool], settled: Callable[[Member], None]) -> None:
         self._may_wait = may_wait
         self._settled = settled
         self.slots = 0
@@ -58,21 +53,26 @@ class Gatherer:
         self.held: dict[str, Member] = {}
         self.parked: dict[Key, list[Member]] = {}
         self._parked_jobs = 0
-        #: No parked jobs are due before this time.
+        #: When the parked jobs of each key are to get a slot. None are due before `next_due`.
+        self._due_at: dict[Key, float] = {}
         self.next_due = math.inf
-        self._filling: dict[Key, set[Gathering]] = {}
         #: By queue: how many jobs are in calls, and the first of the jobs that wait for their end.
         self._calling: Counter[str] = Counter()
         self._behind_calls: dict[str, Member] = {}
         self._next_policy_check: dict[str, float] = {}
 
-    def open(self, members: Iterable[Member]) -> list[Gathering]:
-        """Put the jobs of one fetch into as few gatherings as possible."""
-        gatherings = list(map(Gathering, split(members)))
+    def park(self, members: list[Member], is_ending: Callable[[], bool]) -> list[Member]:
+        """Return the jobs that have come too late. Pass them to `put_back`."""
         with self.lock:
-            for each in gatherings:
-                self._filling.setdefault(each.key, set()).add(each)
-        return gatherings
+            if is_ending():
+                self._forget(members)
+                return members
+            for key, alike in _by_key(members).items():
+                parked = self.parked.get(key, []) + alike
+                if self._parked_jobs + len(alike) > max(MOST_PARKED, self.slots * key[1]):
+                    parked[0].starts_at = parked[0].fetched_at
+                self._store(key, parked)
+        return []
 
     def find_due(self, has_room: Callable[[str], bool]) -> Key | None:
         """The parked jobs that are to get a slot now. `has_room` is asked for their task."""
@@ -80,44 +80,41 @@ class Gatherer:
         if now < self.next_due:
             return None
         with self.lock:
-            firsts = {key: members[0] for key, members in self.parked.items() if key not in self._filling}
-            self.next_due = min((first.starts_at for first in firsts.values()), default=math.inf)
-            due = [key for key, first in firsts.items() if first.starts_at <= now and has_room(first.job._task_queue)]
-            return min(due, key=lambda key: firsts[key].starts_at, default=None)
+            self.next_due = min(self._due_at.values(), default=math.inf)
+            due = [key for key, at in self._due_at.items() if at <= now]
+            due = [key for key in due if has_room(self.parked[key][0].job._task_queue)]
+            return min(due, key=self._due_at.__getitem__, default=None)
 
     def resume(self, key: Key) -> Gathering | None:
-        """Put parked jobs into a gathering, unless another has taken them meanwhile."""
+        """Put parked jobs into a gathering, unless they have been given back meanwhile."""
         with self.lock:
-            if not (members := self._unpark(key, key[1])):
+            if not (members := self.parked.get(key)):
                 return None
-            self._filling.setdefault(key, set()).add(gathering := Gathering(members, key))
-            return gathering
+            count = _fitting(members, key[1])
+            self._store(key, members[count:])
+            return Gathering(members[:count])
 
-    def fill(self, core: Core, gathering: Gathering) -> Call[None]:
-        """Return when its jobs are to run, or are parked."""
-        may_wait, limit, (queue, size) = True, 0, gathering.key
-        # It fetches once even if it is due, or a backlog would not fill it.
-        while room := self._take_parked(gathering):
-            members = yield from self._fetch_more(core, queue, room)
-            yield from self._add(core, gathering, members or [])
-            may_wait = members is not None
-            if not members or any(first.starts_at <= time.monotonic() for first in gathering.members[:1]):
-                break
-        if 0 < len(members := gathering.members) < size:
-            limit = yield from self._in_flight(core, members[0])
+    def begin(self, core: Core, gathering: Gathering) -> Call[None]:
+        """Return when its jobs are to run, or are parked again."""
+        members, (queue, size) = gathering.members, gathering.key
+        limit = (yield from self._in_flight(core, members[0])) if members and not _is_full(members, size) else 0
         with self.lock:
-            self._join_parked(gathering)
-            self._stop_filling(gathering)
-            if not (may_wait and self._park(gathering, limit)):
-                for member in gathering.members:
-                    member.is_in_call = True
-                    self._calling[queue] += 1
+            members, calling = gathering.members, self._calling[queue]
+            # Two short chunks that share the whole limit would take turns, and so stay short.
+            shares_limit = members and calling and 0 < limit <= min(size, calling + len(members))
+            if shares_limit and queue not in self._behind_calls and self._may_wait():
+                self._behind_calls[queue] = members[0]
+                members[0].starts_at += LONGEST_HOLD
+                self._store(gathering.key, members + self.parked.get(gathering.key, []))
+                gathering.members = []
+            for member in gathering.members:
+                member.is_in_call = True
+                self._calling[queue] += 1
 
     def close(self, gathering: Gathering) -> list[Member]:
         """Take its jobs, to settle them."""
         with self.lock:
             members, gathering.members, gathering.is_closed = gathering.members, [], True
-            self._stop_filling(gathering)
             self._forget(members)
         return members
 
@@ -133,7 +130,7 @@ class Gatherer:
             if first := self._behind_calls.pop(queue, None):
                 # The jobs that the calls have made room for may come in several replies.
                 first.starts_at = max(first.starts_at - LONGEST_HOLD, time.monotonic() + DEFAULT_WAIT)
-                self.next_due = min(self.next_due, first.starts_at)
+                self._store(key := (queue, first.size), self.parked.get(key, []))
 
     def claim_parked(self) -> list[Member]:
         """Return the parked jobs whose leases are due. Pass them to `renew`."""
@@ -143,67 +140,27 @@ class Gatherer:
 
     def put_back_parked(self, core: Core) -> Call[None]:
         with self.lock:
-            members = [member for key in list(self.parked) for member in self._unpark(key, key[1])]
+            members = [member for alike in self.parked.values() for member in alike]
+            for key in list(self.parked):
+                self._store(key, [])
             self._forget(members)
         while any(member.is_renewing for member in members):
             yield "sleep", POLL / 10
-        yield from self._put_back(core, members)
+        yield from self.put_back(core, members)
 
-    def _put_back(self, core: Core, members: list[Member]) -> Call[None]:
+    def put_back(self, core: Core, members: list[Member]) -> Call[None]:
         yield from together(core, [member.put_back(core) for member in members])
         for member in members:
             self.settled(member)
 
-    def _add(self, core: Core, gathering: Gathering, members: list[Member]) -> Call[None]:
-        with self.lock:
-            if not gathering.is_closed:
-                gathering.members += members
-                return
-        yield from self._put_back(core, members)  # The worker has closed meanwhile.
-
-    def _take_parked(self, gathering: Gathering) -> int:
-        """Return how many more jobs it has room for."""
-        with self.lock:
-            return self._join_parked(gathering)
-
-    def _join_parked(self, gathering: Gathering) -> int:
-        if gathering.is_closed:
-            return 0
-        if parked := self._unpark(gathering.key, gathering.key[1] - len(gathering.members)):
-            gathering.members = sorted(parked + gathering.members, key=attrgetter("fetched_at"))
-        return gathering.key[1] - len(gathering.members)
-
-    def _unpark(self, key: Key, count: int) -> list[Member]:
-        members = self.parked.pop(key, [])
-        if members[count:]:
-            self.parked[key] = members[count:]
-        self._parked_jobs -= len(members[:count])
-        return members[:count]
-
-    def _park(self, gathering: Gathering, in_flight: int) -> bool:
-        members, (queue, size) = gathering.members, gathering.key
-        if not (0 < len(members) < size and self._may_wait()):
-            return False
-        first, calling = members[0], self._calling[queue]
-        # Two short chunks that share the whole limit would take turns, and so stay short.
-        if calling and 0 < in_flight <= min(size, calling + len(members)) and queue not in self._behind_calls:
-            self._behind_calls[queue] = first
-            first.starts_at += LONGEST_HOLD
-        # Another gathering that is filling takes them over.
-        is_due = first.starts_at <= time.monotonic() and gathering.key not in self._filling
-        if is_due or self._parked_jobs + len(members) > max(MOST_PARKED, self.slots * size):
-            return False
-        self.parked[gathering.key], gathering.members = members, []
-        self._parked_jobs += len(members)
-        self.next_due = min(self.next_due, first.starts_at)
-        return True
-
-    def _stop_filling(self, gathering: Gathering) -> None:
-        (others := self._filling.get(gathering.key, set())).discard(gathering)
-        if not others:
-            self._filling.pop(gathering.key, None)
-        if parked := self.parked.get(gathering.key):
-            self.next_due = min(self.next_due, parked[0].starts_at)
+    def _store(self, key: Key, members: list[Member]) -> None:
+        """Replace the parked jobs of a key."""
+        self._parked_jobs += len(members) - len(self.parked.get(key, ()))
+        if members:
+            due_at = members[0].fetched_at if _is_full(members, key[1]) else members[0].starts_at
+            self.parked[key], self._due_at[key], self.next_due = members, due_at, min(self.next_due, due_at)
+        elif self.parked.pop(key, None):
+            del self._due_at[key]
 
     def _forget(self, members: list[Member]) -> None:
         for member in members:
@@ -227,10 +184,27 @@ class Gatherer:
 
 def split(members: Iterable[Member]) -> list[list[Member]]:
     """Divide jobs into calls. Those of one call have the same queue and the same size limit."""
+    alike = _by_key(members)
+    return [each[start : start + size] for (_, size), each in alike.items() for start in range(0, len(each), size)]
+
+
+def _by_key(members: Iterable[Member]) -> dict[Key, list[Member]]:
     alike: dict[Key, list[Member]] = defaultdict(list)
     for member in members:
         alike[member.job.queue, member.size].append(member)
-    return [each[start : start + size] for (_, size), each in alike.items() for start in range(0, len(each), size)]
+    return alike
+
+
+def _fitting(members: list[Member], size: int) -> int:
+    return members[0].chunking.fitting(member.job for member in members[:size])
+
+
+def _is_full(members: list[Member], size: int) -> bool:
+    """The cost of the next job is not known, so it is taken to be that of the dearest."""
+    if len(members) >= size or not (most := members[0].chunking.cost):
+        return len(members) >= size
+    costs = [member.job._cost for member in members]
+    return sum(costs) + max(costs) > most
 
 
 def claim(members: Iterable[Member]) -> list[Member]:

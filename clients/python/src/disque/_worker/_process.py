@@ -10,7 +10,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, cast
+from typing import Any
 
 from .._connection._protocol import Call
 from .._core import Core
@@ -24,7 +24,6 @@ from . import _background, _child, _entries, _orphans, _procfs
 from ._child import Isolation, Message, StopRequests
 from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
-from ._entries import Entry
 from ._fetches import Fetch, Fetches
 from ._gathering import Gatherer, renew
 from ._job_table import Key, Record
@@ -56,11 +55,9 @@ class WorkerProcess:
         self._lock = threading.Lock()
         self._fetches = Fetches(functions)
         self._fetched = self._fetch_failures = 0
-        self._gatherer = Gatherer(self._fetch_more, self._may_chunks_wait, self.reporter.remove)
+        self._gatherer = Gatherer(self._may_chunks_wait, self.reporter.remove)
         #: Set once the slots fetch no more.
         self._is_ending = False
-        #: How many jobs the open fetches of chunks ask for.
-        self.gathering = 0
         #: The chunks in whose slots further calls may wait.
         self._with_later_calls: list[Chunk] = []
         #: The jobs whose code is running, and those of them that have outlasted their time limit and `CLEANUP`.
@@ -85,7 +82,6 @@ class WorkerProcess:
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
         self._next_fetch = self._next_fetch_warning = 0.0
-        self._has_fetched = self._has_checked_policies = False
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
         if self.is_supervised:
@@ -136,8 +132,8 @@ class WorkerProcess:
                 self._fetches.begin(fetch)
             return fetch
 
-    def fetch[D: Delivery](self, core: Core, fetch: Fetch, kind: type[D], chunk_kind: type[Chunk]) -> Call[list[D]]:
-        """Call `settled` for each delivery when it is no longer held. `chunk_kind` is a subclass of `kind`.
+    def fetch[D: Delivery](self, core: Core, fetch: Fetch, kind: type[D]) -> Call[list[D]]:
+        """Call `settled` for each delivery when it is no longer held. The jobs of chunks come from `due_chunk`.
 
         Raises `AccessDenied`.
         """
@@ -156,10 +152,10 @@ class WorkerProcess:
         finally:
             singles, members = self._sort_out(jobs or [], fetch)
             deliveries = [self._accept(kind(job, self._functions), fetch) for job in singles]
-            for gathering in self._gatherer.open(members) if members else ():
-                chunk = chunk_kind(gathering.first, self._functions)
-                deliveries.append(cast(D, chunk.hold(self._gatherer, gathering)))
+            late = self._gatherer.park(members, lambda: self._is_ending or self._requests.stop) if members else []
             self._end_fetch(fetch, list(deliveries), len(jobs or ()), has_failed=jobs is None)
+        if late:
+            yield from self._gatherer.put_back(core, late)
         return deliveries
 
     def next_call[D: Delivery](self, delivery: D) -> D | None:
@@ -259,9 +255,6 @@ class WorkerProcess:
                 self._on_message(core, message)
         if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._reconciler.begin_if_due():
             yield self._set_schedules(core)
-        if not self._has_checked_policies and self._has_fetched and not self._is_isolator:
-            self._has_checked_policies = True
-            yield from map(core.policies.check_partitioned, self._functions._partitioned)
 
     def extend_limits_if_frozen(self) -> None:
         """Time in which another job has frozen the process counts against no limit. Call this before enforcing one."""
@@ -283,7 +276,7 @@ class WorkerProcess:
             _child.exit_now(0)
 
     def _plan_fetch(self) -> Fetch | None:
-        if not self._may_fetch():
+        if not self._may_fetch() or self._due_key():
             return None
         if self._is_isolator:
             return self._fetches.plan(1) if self._handed_over and not self._fetches.open else None
@@ -308,25 +301,7 @@ class WorkerProcess:
     def _quota(self) -> float:
         """How many more jobs `max_tasks` lets it ask for."""
         max_tasks = self._has_limits and self._functions.max_tasks
-        return max_tasks - self._fetched - self._fetches.reserved - self.gathering if max_tasks else math.inf
-
-    def _fetch_more(self, core: Core, queue: str, count: int) -> Call[list[Member] | None]:
-        """Fetch jobs for a chunk, which has its slot already. The worker's next own fetch reports an error."""
-        with self._lock:
-            count = int(min(count, self._quota()))
-            if count < 1 or self._requests.stop or self._is_isolator or not self._may_fetch():
-                return None
-            self.gathering += count
-        fetch, jobs = Fetch([Entry("QUEUE", queue)], count), []
-        try:
-            jobs = yield from _entries.fetch(core, fetch.entries, count, 0)
-            return self._sort_out(jobs, fetch)[1]
-        except DisqueError:
-            return None
-        finally:
-            with self._lock:
-                self.gathering, self._fetched = self.gathering - count, self._fetched + len(jobs)
-            self._check_max_tasks(len(jobs))
+        return max_tasks - self._fetched - self._fetches.expected_jobs if max_tasks else math.inf
 
     def _sort_out(self, jobs: list[Job], fetch: Fetch) -> tuple[list[Job], list[Member]]:
         """Accept the jobs of chunked tasks. Return the other jobs, and those."""
@@ -360,7 +335,6 @@ class WorkerProcess:
         with self._lock:
             self._fetches.end(fetch, deliveries, jobs)
             self._fetched += jobs
-            self._has_fetched |= not has_failed
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
             self._next_fetch = time.monotonic() + next_pause(self._fetch_failures)
         self._check_max_tasks(jobs)
@@ -428,7 +402,7 @@ class WorkerProcess:
 
     def _is_quiet(self) -> bool:
         # A job whose GETJOB is in flight at a crash is unknown to the supervisor, and would lose an attempt.
-        return self._running <= self._hung and not (self._fetches.open or self.gathering)
+        return self._running <= self._hung and not self._fetches.open
 
     def _end_turn(self, delivery: Delivery) -> None:
         """Let other jobs start again, if this one ran alone."""

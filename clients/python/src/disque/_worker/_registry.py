@@ -42,6 +42,7 @@ class DeclarationOptions(TaskOptions, total=False):
     give_up_on: ExceptionTypes | None
     on_final_failure: _final_failure.Hook | None
     partitioned: bool
+    cost: int | Callable[..., int] | None
 
 
 class Functions[F: Callable[[Job], Any]]:
@@ -127,7 +128,12 @@ class Functions[F: Callable[[Job], Any]]:
 
     @overload
     def task(
-        self, *, chunk: int, chunk_wait: Duration | None = None, **options: Unpack[DeclarationOptions]
+        self,
+        *,
+        chunk: int,
+        chunk_wait: Duration | None = None,
+        chunk_cost: int | None = None,
+        **options: Unpack[DeclarationOptions],
     ) -> ChunkedTaskDecorator: ...
 
     def task(  # type: ignore[misc]
@@ -144,6 +150,7 @@ class Functions[F: Callable[[Job], Any]]:
         partitioned: bool = False,
         chunk: int | None = None,
         chunk_wait: Duration | None = None,
+        chunk_cost: int | None = None,
         **options: Any,
     ) -> Any:
         """Makes the function below a `Task`, with a queue of its own: `queue`, or else the function's name.
@@ -157,6 +164,7 @@ class Functions[F: Callable[[Job], Any]]:
         - `partitioned`: `using(partition=KEY)` gives each customer a queue, which can have its own rate.
         - `chunk`: the function gets a list of up to so many items, one for each job, and returns nothing or an outcome
           for each. It is called when the list is full, or `chunk_wait` after its first job (0.1). See `ChunkedTask`.
+        - `chunk_cost`: the most that the jobs of one call may cost together. A job that costs more runs alone.
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
@@ -166,9 +174,12 @@ class Functions[F: Callable[[Job], Any]]:
         - `ttl`: how long after it is due an unfinished job expires (never).
         - `keep`: how long the status and result are stored (an hour).
 
-        It can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other options
-        of `Disque.add`, such as `delay`, `at`, `priority`, `group`, `key`, `window`, `replace`, `rerun`, `attributes`,
-        `max_len`, `replicate` and `sync`.
+        `cost` is what a job takes from a `cost-rate` (1): an integer, or a function that gets the task's arguments when
+        it is enqueued, or with `chunk` one item. `Task.using` takes an integer instead.
+
+        `using` can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other
+        options of `Disque.add`, such as `delay`, `at`, `priority`, `group`, `key`, `window`, `replace`, `rerun`,
+        `attributes`, `max_len`, `replicate` and `sync`.
 
         `on_final_failure(arguments, error)` is called after this worker has dead-lettered a job, with a dict of the
         task's arguments. It is not called if the server dead-letters the job, as after a lost machine.
@@ -179,7 +190,8 @@ class Functions[F: Callable[[Job], Any]]:
         if on_final_failure is not None:
             _final_failure.check(on_final_failure)
         retry_rule = RetryRule(retry_on, give_up_on)
-        chunking = _chunks.declare(chunk, chunk_wait)
+        chunking = _chunks.declare(chunk, chunk_wait, chunk_cost)
+        cost_of = options.pop("cost") if callable(options.get("cost")) else None
 
         def register(function: Callable[..., Any]) -> Task[..., Any]:
             if not callable(function):
@@ -191,6 +203,7 @@ class Functions[F: Callable[[Job], Any]]:
                 _partitions.check_task(name, map(str, self.by_queue))
             kind: Callable[..., Task[..., Any]] = ChunkedTask if chunking else Task
             task = kind(function, name, self._task_producer, options)
+            task._cost_of = cost_of
             if chunking:
                 task._chunking = self._chunking[name] = chunking
             if partitioned:
@@ -249,7 +262,8 @@ class Functions[F: Callable[[Job], Any]]:
             raise ValueError("a schedule takes no partition; schedule a task that enqueues a job for each customer")
         if not isinstance(task, Task) or task.queue not in self._tasks:
             raise TypeError("only a task of this worker can be scheduled")
-        body, options = task._body(tuple(args), dict(kwargs or {})), task._add_options()
+        call = tuple(args), dict(kwargs or {})
+        body, options = task._body(*call), task._options_for(*call)
         _periodic.declare(self._schedules, Periodic(task.queue, body, options, **timing))
 
     def select(self, only: Collection[str] = (), *, exclude: Collection[str] = ()) -> None:

@@ -55,14 +55,17 @@ class Shares:
         ahead = [task for task in tasks if task in partitioned and self._rank(task) < (sum(running), max(turns))]
         return ahead + handlers + [task for task in tasks if task not in ahead]
 
-    def entries(self, queues: Sequence[str]) -> list[Entry]:
+    def entries(self, queues: Sequence[str], most_jobs: float) -> list[Entry]:
         entries: list[Entry] = []
         for queue in queues:
+            own = Entry("QUEUE", queue)
+            if chunking := self._functions._chunking.get(queue):
+                own = Entry("QUEUE", queue, int(min(chunking.size, most_jobs)), chunking.cost)
             if queue in self._functions._partitioned:
-                both = [Entry("QUEUE", queue), Entry("PATTERN", f"{queue}/*")]
+                both = [own, own._replace(kind="PATTERN", name=f"{queue}/*")]
                 entries += both if self._of[queue].was_partition else reversed(both)
             else:
-                entries.append(Entry("QUEUE", queue))
+                entries.append(own)
         return entries
 
     def is_outnumbered(self, task: str, free: int) -> bool:

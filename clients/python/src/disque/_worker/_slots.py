@@ -249,7 +249,7 @@ class Slots:
         self._fetching += 1
         try:
             with self._unlocked():
-                deliveries = self._disque._run(self._process.fetch(self._core, fetch, LockedDelivery, LockedChunk))
+                deliveries = self._disque._run(self._process.fetch(self._core, fetch, LockedDelivery))
             self._arrived.extend(deliveries)
         except AccessDenied as error:
             self.failure = error
