@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 )
@@ -21,6 +20,7 @@ type Capture struct {
 
 	mutex sync.Mutex
 	jobs  []*capturedJob
+	byID  map[string]*capturedJob
 }
 
 type capturedJob struct {
@@ -50,7 +50,7 @@ func NewCapture(options ...Option) (*Capture, error) {
 	if err != nil {
 		return nil, err
 	}
-	client.capture = &Capture{client: client}
+	client.capture = &Capture{client: client, byID: map[string]*capturedJob{}}
 	return client.capture, nil
 }
 
@@ -91,7 +91,7 @@ func (c *Capture) record(ctx context.Context, add *addition) (ids []string, err 
 		if add.keys != nil {
 			job.settings.key = add.keys[at]
 		}
-		c.jobs, ids = append(c.jobs, job), append(ids, job.id)
+		c.jobs, c.byID[job.id], ids = append(c.jobs, job), job, append(ids, job.id)
 	}
 	return ids, nil
 }
@@ -109,18 +109,10 @@ func (c *Capture) check(ctx context.Context) error {
 
 func madeUpID() string { return "D-00000000-" + rand.Text()[:24] + "-0001" }
 
-// find returns the job with this ID, or nil. The caller has the lock.
-func (c *Capture) find(id string) *capturedJob {
-	if at := slices.IndexFunc(c.jobs, func(job *capturedJob) bool { return job.id == id }); at >= 0 {
-		return c.jobs[at]
-	}
-	return nil
-}
-
 func (c *Capture) cancel(ctx context.Context, id string) (isCancelled bool, err error) {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	job := c.find(id)
+	job := c.byID[id]
 	if err := c.check(ctx); err != nil || job == nil {
 		return false, err
 	}
@@ -131,7 +123,7 @@ func (c *Capture) cancel(ctx context.Context, id string) (isCancelled bool, err 
 func (c *Capture) state(id string) State {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	switch job := c.find(id); {
+	switch job := c.byID[id]; {
 	case job == nil:
 		return Unknown
 	case job.isCancelled:

@@ -9,6 +9,9 @@ const OLDEST = '0.12.0';
 /** Before this version, a job without a TTL expires after a day. */
 const FIRST_WITHOUT_TTL = '0.13.0';
 
+/** A numeric `localeCompare` would first load its tables. @param {string} version */
+const sortable = (version) => version.replace(/\d+/g, (number) => number.padStart(10, '0'));
+
 /**
  * A process warns only once.
  *
@@ -19,8 +22,7 @@ const FIRST_WITHOUT_TTL = '0.13.0';
 function checkVersion(hello, node, needsTtlAt) {
   /** @type {(version: string | undefined, isRc1?: boolean) => void} */
   const note = (version, isRc1 = false) => {
-    const isBefore = (/** @type {string} */ other) =>
-      isRc1 || (version ?? other).localeCompare(other, 'en', { numeric: true }) < 0;
+    const isBefore = (/** @type {string} */ other) => isRc1 || sortable(version ?? other) < sortable(other);
     needsTtlAt.set(node, isBefore(FIRST_WITHOUT_TTL));
     const text = `the server at ${node} runs version ${version}, but this package needs ${OLDEST} or later; upgrade the server`;
     if (isBefore(OLDEST)) warnOnce('DISQUE_OLD_SERVER', text, 'old server');

@@ -29,7 +29,6 @@ const { Task } = require('./task.js');
  * @property {string[]} memberIds The jobs that it waits for.
  * @property {TaskStatus} status
  * @property {unknown} [result]
- * @property {string} [key] The key that it has in the server, which differs from its option for a further job of `rerun`.
  * @property {number} reservedUntil The end of its `window`.
  * @property {boolean} [isReplaced]
  * @property {string} [successor]
@@ -58,6 +57,10 @@ class Capture {
   #isEager;
   /** @type {Map<string, Entry>} By ID, oldest first. */
   #entries = new Map();
+  /** @type {Set<Entry>} Those that may be unfinished. */
+  #open = new Set();
+  /** @type {Map<string, Entry>} The newest job for each queue and key. A further job of `rerun` has another key than its option. */
+  #keyHolders = new Map();
 
   /** @param {import('../testing.d.ts').CaptureOptions} [options] */
   constructor(options) {
@@ -96,8 +99,8 @@ class Capture {
   async run() {
     // Iteration also reaches the jobs that these jobs enqueue. A callback can be older than a member's successor.
     const isDue = (/** @type {Entry} */ entry) => this.#isDue(entry);
-    while (this.#entries.values().some(isDue))
-      for (const entry of this.#entries.values()) if (isDue(entry)) await this.#run(entry);
+    while (this.#unfinished().some(isDue))
+      for (const entry of this.#unfinished()) if (isDue(entry)) await this.#run(entry);
   }
 
   restore() {
@@ -136,11 +139,12 @@ class Capture {
         job,
         body,
         memberIds,
-        key,
         reservedUntil,
         status: { state: 'waiting', progress: null, attempt: 0, error: null },
       };
       this.#entries.set(id, entry);
+      this.#open.add(entry);
+      if (key !== undefined) this.#keyHolders.set(JSON.stringify([String(queue), key]), entry);
       return entry;
     });
     if (predecessor) predecessor.successor = entries[0].job.id;
@@ -172,8 +176,7 @@ class Capture {
    */
   #takeKey(queue, options) {
     if (options.key == null) return {};
-    const holderOf = (/** @type {string} */ key) =>
-      [...this.#entries.values()].findLast((entry) => entry.job.queue === queue && entry.key === key);
+    const holderOf = (/** @type {string} */ key) => this.#keyHolders.get(JSON.stringify([String(queue), key]));
     const second = secondKey(options);
     const isSecondTaken = second !== undefined && isUnfinished(holderOf(String(second)));
     let duplicate;
@@ -195,10 +198,18 @@ class Capture {
     return { duplicate };
   }
 
+  /** Yields the unfinished jobs, oldest first, also those that are added meanwhile. */
+  *#unfinished() {
+    for (const entry of this.#open) {
+      if (isUnfinished(entry)) yield entry;
+      else this.#open.delete(entry);
+    }
+  }
+
   /** A job that waits for a running one is left for the end of that. @param {Entry[]} entries */
   async #runEagerly(entries) {
     for (const entry of entries) if (this.#isDue(entry)) await this.#run(entry);
-    for (const entry of this.#entries.values())
+    for (const entry of this.#unfinished())
       if ((entry.memberIds.length > 0 || followsItsKey(entry.job)) && this.#isDue(entry)) await this.#run(entry);
   }
 
@@ -226,7 +237,7 @@ class Capture {
     if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#last(id)))) return false;
     const runsWithKey = (/** @type {Entry} */ other) =>
       other.status.state === 'running' && other.job.queue === job.queue && other.job.options.key === job.options.key;
-    return !(followsItsKey(job) && [...this.#entries.values()].some(runsWithKey));
+    return !(followsItsKey(job) && this.#unfinished().some(runsWithKey));
   }
 
   /** Runs a job, or the chunk that begins with it. Rejects with the first error. @param {Entry} first */
