@@ -9,7 +9,7 @@ const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
-const { listDeadLetters } = require('./dead-letters.js');
+const { listDeadLetters, newest } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
@@ -25,6 +25,7 @@ const { withOption } = require('./releases.js');
 const { end, fields, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
 const { SharedWaits } = require('./shared-waits.js');
+const { withPartitions } = require('./tasks/partitions.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
@@ -377,7 +378,8 @@ class Disque {
   }
 
   async length(queue) {
-    return Number((await this.#send(['QLEN', queue, 'GLOBAL'], { lane: 'lookup', patience: SERVER_WAIT, repeatable: true }))[0]);
+    const replies = await withPartitions(queue, (name) => this.#send(['QLEN', name, 'GLOBAL'], { lane: 'lookup', patience: SERVER_WAIT, repeatable: true }));
+    return sum(replies.map(([length]) => length));
   }
 
   async show(id) {
@@ -466,15 +468,15 @@ class Disque {
   async deadLetters(queue, options) {
     const { count = 100 } = checked(options, ['count']);
     if (!Number.isInteger(count) || count < 1) throw new TypeError(`count must be a positive integer, not ${count}`);
-    const { deadQueue } = await this.policy(queue);
-    return listDeadLetters(this.#cluster, queue, deadQueue, count);
+    const lists = await withPartitions(queue, async (name) => listDeadLetters(this.#cluster, name, (await this.policy(name)).deadQueue, count));
+    return newest(lists.flat(), count);
   }
 
   redrive(queue, options) {
     // Ignoring a selection would redrive every dead letter.
     const { find } = checked(options, ['find']);
-    const words = ['ENQUEUE', 'IN', queue, 'STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
-    return this.#send(words, { lane: 'pipeline', patience: LONGEST_WAIT });
+    const selection = ['STATE', 'dead', ...(find === undefined ? [] : ['FIND', find])];
+    return withPartitions(queue, (name) => this.#send(['ENQUEUE', 'IN', name, ...selection], { lane: 'pipeline', patience: LONGEST_WAIT })).then(sum);
   }
 
   command(...words) {
@@ -488,6 +490,10 @@ class Disque {
   [Symbol.dispose ?? Symbol.for('dispose')]() {
     this.close();
   }
+}
+
+function sum(numbers) {
+  return numbers.reduce((total, number) => total + Number(number), 0);
 }
 
 function fence(token) {

@@ -153,4 +153,4 @@ async function replicasAt(cluster, node, isOrigin, deadQueue) {
   return found;
 }
 
-module.exports = { listDeadLetters };
+module.exports = { listDeadLetters, newest };

@@ -324,7 +324,7 @@ export class Disque {
   working(id: string, options?: WorkingOptions): Promise<number>;
   /** Queues jobs now, whatever they wait for. */
   enqueue(...ids: (string | string[])[]): Promise<number>;
-  /** How many jobs of a queue wait in the cluster. Rejects with the code `PARTIAL` while a node does not answer. */
+  /** How many jobs of a queue and its partitions wait in the cluster. Rejects with the code `PARTIAL` while a node does not answer. */
   length(queue: string): Promise<number>;
   /** All that a node knows about a job. */
   show(id: string): Promise<Record<string, unknown> | null>;
@@ -346,7 +346,7 @@ export class Disque {
   policy(queue: string): Promise<Record<keyof Policy, string>>;
   /** Resets these fields, or all if none is named. Resolves to how many were set. */
   deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
-  /** PAUSE … FOR: pauses a queue on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays, and 0 does nothing. */
+  /** PAUSE … FOR: pauses a queue and its partitions on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays, and 0 does nothing. */
   pauseFor(queue: string, ms: number, options?: { direction?: PauseDirection }): Promise<void>;
   /** QBIND: `queue` gets each job that is added to `topic` and that matches `where`. */
   bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;
@@ -355,10 +355,10 @@ export class Disque {
   bindings(topic?: string): Promise<Binding[]>;
   /** The first and the last four failures of a job or dead letter, oldest first. Null if no reachable node knows it. */
   history(id: string): Promise<FailedAttempt[] | null>;
-  /** The newest `count` (100 by default) jobs that failed in `queue`, from all reachable nodes. A name that ends with `*` is a prefix. */
+  /** The newest `count` (100 by default) jobs that failed in `queue` or its partitions, from all reachable nodes. A name that ends with `*` is a prefix. */
   deadLetters(queue: string, options?: { count?: number }): Promise<DeadLetter[]>;
   /**
-   * Sends the dead letters of `queue` back to it, and resolves to their number. `find` selects by ID, or by text in the attributes, the last
+   * Sends the dead letters of `queue` and its partitions back, and resolves to their number. `find` selects by ID, or by text in the attributes, the last
    * error or the start of the body. A name that ends with `*` is a prefix.
    */
   redrive(queue: string, options?: { find?: string }): Promise<number>;

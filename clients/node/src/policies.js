@@ -8,8 +8,6 @@ const { isJobId, ttlMinutes } = require('./ids.js');
 const { CALL, DEFAULTS } = require('./internal.js');
 const { given } = require('./options.js');
 const { isOutage } = require('./replies.js');
-const { warnOfLostPolicy } = require('./tasks/lost-policy.js');
-const { declaredTaskOf } = require('./tasks/partitions.js');
 const { milliseconds } = require('./words.js');
 
 /** @typedef {Record<string, string | undefined>} SetFields */
@@ -25,8 +23,6 @@ class PolicyCache {
   /** @type {Map<string, { policy: Promise<SetFields>, isDone: boolean }>} */
   #policies = new Map();
   #clearedAt = -Infinity;
-  /** @type {Set<string>} */
-  #checkedTasks = new Set();
 
   /** @param {import('./cluster.js').Cluster} cluster */
   constructor(cluster) {
@@ -67,8 +63,7 @@ class PolicyCache {
    */
   async withDefaults(queue, options, send) {
     if (!options[DEFAULTS]) return send(options);
-    const [cluster, deadline, task] = [this.#cluster, options[CALL]?.deadline, declaredTaskOf(queue)];
-    if (task) await this.checkPartitioned(task, deadline);
+    const [cluster, deadline] = [this.#cluster, options[CALL]?.deadline];
     // The handshake shows the version.
     if (!cluster.hasMetNode)
       await cluster.send(['HELLO'], { lane: 'pipeline', repeatable: true, deadline }).catch(unlessLost);
@@ -83,18 +78,6 @@ class PolicyCache {
     return send(given(forOldServer(options, await this.of(queue, deadline))));
   }
 
-  /**
-   * Warns once if the task has lost a part of its policy by becoming partitioned. Never rejects.
-   *
-   * @param {string} task
-   * @param {Deadline} [deadline]
-   */
-  async checkPartitioned(task, deadline) {
-    if (this.#checkedTasks.has(task)) return;
-    this.#checkedTasks.add(task);
-    await warnOfLostPolicy(task, (queue) => this.#rows(queue, deadline));
-  }
-
   clear() {
     this.#policies.clear();
     this.#clearedAt = performance.now();
@@ -107,24 +90,15 @@ class PolicyCache {
    */
   async #read(queue, deadline) {
     try {
-      const rows = await this.#rows(queue, deadline);
-      return Object.fromEntries(rows.filter(([, , origin]) => origin !== 'default'));
+      /** @type {Buffer[][]} */
+      const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true, deadline });
+      return Object.fromEntries(rows.map((row) => row.map(String)).filter(([, , origin]) => origin !== 'default'));
     } catch (error) {
       // The user may not read policies, or the server has none.
       if (error instanceof Refused && !isOutage(error)) return {};
       this.#policies.delete(queue);
       throw error;
     }
-  }
-
-  /**
-   * @param {string} queue
-   * @param {Deadline} [deadline]
-   */
-  async #rows(queue, deadline) {
-    /** @type {Buffer[][]} */
-    const rows = await this.#cluster.send(['QCONF', 'GET', queue], { lane: 'pipeline', repeatable: true, deadline });
-    return rows.map((row) => row.map(String));
   }
 }
 

@@ -19,7 +19,7 @@ const { Fetcher } = require('./fetcher.js');
 const { Gatherer, mostParked } = require('./gathering.js');
 const { refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, DECLARATION, POLICIES, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
+const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
 const { LeaseKeeper } = require('./lease-keeper.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
@@ -428,7 +428,6 @@ class Worker extends EventEmitter {
     const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? Math.max(this.#untilChunkIsDue, SHORTEST_FETCH) : 0, signal);
     try {
       await this.#fetcher.next([...queues], this.#fetcher.isUneven(this.#freeSlots) ? 1 : count, ask).finally(() => this.#isolation.screened());
-      for (const task of this.#partitioned) if (queues.has(task) && !stopping.aborted && !this.#supervisor?.isIsolator) this.disque[POLICIES].checkPartitioned(task);
       this.#fetchFailures = 0;
     } catch (error) {
       if (signal.aborted) return;

@@ -18,8 +18,7 @@ async function setUp(t, options) {
   const { address, disque } = await single(t);
   const worker = new Worker(address, options);
   t.after(() => worker.disque.close());
-  const { mock } = t.mock.method(process, 'emitWarning', () => {});
-  return { address, disque, worker, warnings: () => mock.calls.map((call) => call.arguments[0]) };
+  return { address, disque, worker };
 }
 
 test('a pause does not leave a capture', async (t) => {
@@ -31,32 +30,6 @@ test('a pause does not leave a capture', async (t) => {
   await assert.rejects(disque.pauseFor('sync/a', -1), /no duration/);
   jobs.restore();
   await assert.rejects(disque.pauseFor('sync/a', 60_000), Unreachable);
-});
-
-test('the producer warns once of a lost policy, and names the command that copies it', async (t) => {
-  const { address, disque, warnings } = await setUp(t);
-  await disque.setPolicy('sync', { deadExpired: true, deadQueue: 'grave yard', rate: '5/s', inFlight: 3, ttl: '2d' });
-  await disque.setPolicy('sync/*', { rate: '1/s' });
-  await disque.setPolicy('*', { ttl: '2d' });
-  await disque.pauseFor('sync', 600_000);
-  await disque.command('QPURGE', 'sync');
-  for (const partition of 'ab') await disque.task('sync', PARTITIONED).enqueue(null, { partition });
-  assert.deepEqual(
-    warnings().map((text) => text.slice(text.indexOf('QCONF SET'))),
-    ["QCONF SET 'sync/*' dead-queue 'grave yard' dead-expired yes in-flight 3"],
-  );
-  await disque.setPolicy('sync/*', { deadExpired: true, deadQueue: 'grave yard', inFlight: 3 });
-  await client(t, address).task('sync', PARTITIONED).enqueue(null, { partition: 'c' });
-  assert.equal(warnings().length, 1);
-});
-
-test('the worker warns of a lost policy before its first job', async (t) => {
-  const { disque, worker, warnings } = await setUp(t);
-  await disque.setPolicy('sync', { deadExpired: true });
-  worker.task('sync', () => {}, PARTITIONED);
-  serve(t, worker);
-  await eventually(() => warnings().length > 0, 'it warns');
-  assert.match(warnings()[0], /QCONF SET 'sync\/\*' dead-expired yes$/);
 });
 
 test('a Retry-After of 0 uses up no attempt', async (t) => {

@@ -286,3 +286,33 @@ test('a redrive that finds nothing needs no right to inspect', async (t) => {
   await disque.command('ACL', 'SETUSER', 'fixer', 'on', '>pw', '~*', '+@connection', '+@produce', '+enqueue');
   assert.equal(await client(t, `disque://fixer:pw@${address}`).redrive('sync/*'), 0);
 });
+
+test('the name of a task covers its partitions, and no other queue', async (t) => {
+  const { disque } = await single(t);
+  await disque.setPolicy('sync/*', { deadQueue: 'graveyard' });
+  await disque.setPolicy('sync/b', { deadQueue: 'default' });
+  for (const queue of ['sync', 'sync/a', 'sync/b', 'syncing', 'sync.more/a']) await deadLetter(disque, queue, queue);
+  const origins = async (queue) => (await disque.deadLetters(queue)).map(({ queue }) => queue).sort();
+  assert.deepEqual([await origins('sync'), await origins('sync/a')], [['sync', 'sync/a', 'sync/b'], ['sync/a']]);
+  assert.equal((await disque.deadLetters('sync', { count: 2 })).length, 2);
+  assert.deepEqual([await disque.redrive('sync', { find: 'sync/a' }), await disque.length('sync')], [1, 1]);
+  assert.deepEqual([await disque.redrive('sync'), await disque.length('sync')], [2, 3]);
+  await disque.pauseFor('sync', 600_000);
+  assert.deepEqual(await disque.fetch(['sync', 'sync/a'], { timeout: 0 }), []);
+  assert.deepEqual([await origins('syncing'), await origins('sync.more')], [['syncing'], ['sync.more/a']]);
+});
+
+test('a user without a right to partitions works with the queue itself', async (t) => {
+  const { address, disque } = await single(t);
+  await disque.command('ACL', 'SETUSER', 'mailer', 'on', '>pw', '~mail', '~mail.*', '+@all');
+  for (const queue of ['mail', 'mail/other']) await deadLetter(disque, queue);
+  const mailer = client(t, `disque://mailer:pw@${address}`);
+  const answers = [
+    (await mailer.deadLetters('mail')).length,
+    await mailer.redrive('mail'),
+    await mailer.length('mail'),
+  ];
+  assert.deepEqual(answers, [1, 1, 1]);
+  await assert.rejects(mailer.redrive('sync'), { code: 'NOPERM' });
+  assert.equal((await disque.deadLetters('mail/other')).length, 1);
+});

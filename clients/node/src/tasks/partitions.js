@@ -4,6 +4,8 @@
 
 const { unescape } = require('node:querystring');
 
+const { Refused } = require('../errors.js');
+
 /** The most bytes of an encoded key. */
 const LONGEST_KEY = 128;
 /** Matches the names that the server refuses in a pattern, because they look like the wildcards of other brokers. */
@@ -64,6 +66,25 @@ function declaredTaskOf(queue) {
 const keyOf = (task, queue) => unescape(queue.slice(task.length + 1));
 
 /**
+ * Resolves to the answers for a name, and for its partitions. Any name may be that of a partitioned task of another program.
+ *
+ * @template T
+ * @param {any} queue
+ * @param {(name: any) => Promise<T>} ask
+ * @returns {Promise<T[]>} It lacks the second answer if the user has no permission for all partitions.
+ */
+async function withPartitions(queue, ask) {
+  const own = await ask(queue);
+  if (typeof queue !== 'string' || WILDCARD.test(queue)) return [own];
+  try {
+    return [own, await ask(`${queue}/*`)];
+  } catch (error) {
+    if (error instanceof Refused && error.code === 'NOPERM') return [own];
+    throw error;
+  }
+}
+
+/**
  * Checks and records the option `partitioned`, and returns it.
  *
  * @param {string} task
@@ -89,4 +110,4 @@ function refuseOverlap(queue, partitioned) {
     throw new TypeError(`the queue '${queue}' is a partition of the task ${task}; give its function another queue`);
 }
 
-module.exports = { queueOf, taskOf, declaredTaskOf, keyOf, declarePartitioned, refuseOverlap };
+module.exports = { queueOf, taskOf, declaredTaskOf, keyOf, declarePartitioned, refuseOverlap, withPartitions };
