@@ -28,6 +28,7 @@ type capturedJob struct {
 	// task is the queue of the job's task, and queue may be a partition of that.
 	task, queue string
 	settings    settings
+	cost        int
 	isCancelled bool
 }
 
@@ -39,7 +40,7 @@ type CapturedJob[Data any] struct {
 	Delay                 time.Duration
 	At                    time.Time
 	Key, Group, Partition string
-	Priority              int
+	Priority, Cost        int
 	Attributes            map[string]string
 	IsCancelled           bool
 }
@@ -74,7 +75,7 @@ func (t *Task[Data, Result]) Captured(capture *Capture) (jobs []CapturedJob[Data
 		jobs = append(jobs, CapturedJob[Data]{
 			ID: job.id, Queue: job.queue, Data: data, Delay: chosen.delay, At: chosen.at,
 			Key: chosen.key, Group: chosen.group, Partition: chosen.partition, Priority: chosen.priority,
-			Attributes: attributeMap(chosen.attributes), IsCancelled: job.isCancelled,
+			Cost: job.cost, Attributes: attributeMap(chosen.attributes), IsCancelled: job.isCancelled,
 		})
 	}
 	return jobs, nil
@@ -87,7 +88,7 @@ func (c *Capture) record(ctx context.Context, add *addition) (ids []string, err 
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
 	for at, data := range add.data {
-		job := &capturedJob{id: madeUpID(), data: data, task: add.task, queue: add.queue, settings: add.settings}
+		job := &capturedJob{id: madeUpID(), data: data, task: add.task, queue: add.queue, settings: add.settings, cost: add.costAt(at)}
 		if add.keys != nil {
 			job.settings.key = add.keys[at]
 		}

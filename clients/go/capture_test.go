@@ -29,7 +29,7 @@ func TestACaptureRecordsWhatAWorkerWouldGet(t *testing.T) {
 	check(t, "count", len(jobs), 3)
 	check(t, "first", fmt.Sprint(jobs[0]), fmt.Sprint(CapturedJob[order]{
 		ID: first.ID(), Queue: "shop:order/a%2Eb", Data: order{Number: 1}, Delay: time.Hour, Key: "k", Group: "g", Partition: "a.b",
-		Priority: 2, Attributes: map[string]string{"trace": "1"},
+		Priority: 2, Cost: 1, Attributes: map[string]string{"trace": "1"},
 	}))
 	check(t, "last", fmt.Sprint(jobs[2].Data.Number, jobs[1].IsCancelled, jobs[2].IsCancelled), "3 false true")
 	for want, job := range map[State]*Handle[int]{Delayed: first, Waiting: many[0], Cancelled: many[1], Unknown: task.Find(client, madeUpID())} {

@@ -82,6 +82,10 @@ type settings struct {
 	isPartitioned         bool
 	// keys has a key for each job of a batch.
 	keys []string
+	cost *int
+	// costFunc is a func(Data) int. Its results become cost, or for a batch, costs.
+	costFunc any
+	costs    []int
 	// attributes has names and values in turn.
 	attributes []string
 

@@ -77,7 +77,7 @@ func (c *Client) withDefaults(ctx context.Context, queue string, stated settings
 	if err != nil {
 		return err
 	}
-	return send(stated.withMarkedDefaults().forOldServer(policy))
+	return stated.explainCost(send(stated.withMarkedDefaults().forOldServer(policy)))
 }
 
 // withMarkedDefaults makes appendWords send a default for each option that the application has not stated.
@@ -164,7 +164,7 @@ func rangeText(backoff [2]time.Duration) string {
 
 // appendWords appends the options of ADDJOB and ADDJOBS.
 func (s *settings) appendWords(words []any) []any {
-	words = s.appendRules(words)
+	words = s.appendCosts(s.appendRules(words))
 	if s.ttl != nil {
 		words = append(words, "TTL", milliseconds(*s.ttl))
 	}

@@ -118,6 +118,9 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	if err != nil {
 		return nil, err
 	}
+	if err := applyCostFunc(&declared.job, data); err != nil {
+		return nil, err
+	}
 	declared.body = encodeBody(encoded, typedMark)
 	if declared.timing.name != "" {
 		declared.name += ":" + declared.timing.name

@@ -27,6 +27,9 @@ func NewTask[Data, Result any](name string, options ...Option) *Task[Data, Resul
 		err = errors.New("disque: the name of a task is empty")
 	} else if chosen.isPartitioned && foreignWildcard.MatchString(name) {
 		err = fmt.Errorf("disque: the name of the partitioned task %s contains a wildcard", name)
+	} else if err == nil {
+		// Without data, this only checks the function's type.
+		err = applyCostFunc[Data](&chosen)
 	}
 	return &Task[Data, Result]{name, chosen, err}
 }
@@ -106,7 +109,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 		}
 		add.data = append(add.data, encoded)
 	}
-	return add, nil
+	return add, applyCostFunc(chosen, data...)
 }
 
 func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition) (handles []*Handle[Result], err error) {
