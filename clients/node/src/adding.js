@@ -146,4 +146,22 @@ function keysFor(jobs, keys) {
   });
 }
 
-module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob, keysFor };
+/**
+ * Returns the words that give each job of a batch its cost.
+ *
+ * @param {unknown[]} jobs
+ * @param {{ cost?: number, costs?: Iterable<number> }} options
+ */
+function costWords(jobs, { cost, costs }) {
+  if (costs === undefined) return [];
+  if (cost !== undefined) throw new TypeError('give either cost or costs');
+  if (typeof costs === 'string' || !(Symbol.iterator in Object(costs)))
+    throw new TypeError('costs must be a list of numbers');
+  const list = [...costs];
+  if (list.length !== jobs.length)
+    throw new TypeError(`there must be one cost for each job, not ${list.length} for ${jobs.length}`);
+  for (const each of list) refuseWrongType('cost', each);
+  return ['COSTS', list.length, ...list];
+}
+
+module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob, costWords, keysFor };

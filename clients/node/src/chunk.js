@@ -1,4 +1,4 @@
-// The jobs of a chunked task that take one slot of a worker. They are gathered, and then run in one or more calls.
+// The jobs of a chunked task that take one slot of a worker. They run in one or more calls.
 
 'use strict';
 
@@ -20,7 +20,7 @@ const UNCONFIRMED = 50;
  * @typedef {object} Host What a chunk needs of its worker.
  * @property {import('./delivery.js').Context} context
  * @property {import('./tasks/runner.js').TaskRunner} task
- * @property {() => Promise<void>} [fill] Missing for jobs that are ready to run, or to be given back.
+ * @property {() => Promise<void>} [begin] Missing for jobs that are ready to run, or to be given back.
  * @property {() => void} onWaitingCalls
  * @property {(job: Job) => import('./tasks/limits.js').Verdict | Promise<import('./tasks/limits.js').Verdict>} screen
  * @property {(member: Member) => Promise<'elsewhere' | 'alone' | 'beside-others'>} place Where a call of one job runs.
@@ -44,7 +44,7 @@ class Chunk {
   #later = [];
 
   /**
-   * @param {Member[]} members The gatherer changes this list until `fill` resolves.
+   * @param {Member[]} members The gatherer may empty this list until `begin` resolves.
    * @param {Host} host
    */
   constructor(members, host) {
@@ -54,8 +54,8 @@ class Chunk {
 
   /** Never rejects. @param {(hasSucceeded: boolean) => void} freeSlot Learns whether no call has thrown. */
   async run(freeSlot) {
-    if (this.#host.fill) {
-      await this.#host.fill();
+    if (this.#host.begin) {
+      await this.#host.begin();
       await Promise.all(this.#members.map((member) => this.#inspect(member)));
     }
     // A crash also interrupts the calls that wait. In a fixed order, it would interrupt the same ones each time.

@@ -4,7 +4,7 @@
 
 const { StringDecoder } = require('node:string_decoder');
 
-const { addJob, keysFor } = require('./adding.js');
+const { addJob, costWords, keysFor } = require('./adding.js');
 const { AfterSupport } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
@@ -52,7 +52,7 @@ class Job {
 
   constructor(disque, row, node, at = positionsIn(row)) {
     this.#disque = disque;
-    this.#state = { node, isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
+    this.#state = { node, cost: Number(row[at.cost] ?? 1), isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
@@ -198,10 +198,11 @@ class Disque {
 
   async addMany(queue, bodies, options) {
     CAPTURE.current?.refusePlainJob(queue);
-    options = checked(options, [...ADD_OPTIONS, 'keys']);
+    options = checked(options, [...ADD_OPTIONS, 'keys', 'costs']);
     if (textOrBytes(bodies) !== undefined) throw new TypeError('bodies must be a list of bodies');
     const encoded = [...bodies].map(encodeBody);
     const keys = keysFor(encoded, options.keys);
+    const costs = costWords(encoded, options);
     if (encoded.length === 0) return [];
     const jobs = keys ? ['KEYED', ...keys.flatMap((key, at) => [key, encoded[at]])] : ['BODIES', ...encoded];
     // Without a window, a job may have ended and freed its key before a resend arrives.
@@ -209,7 +210,7 @@ class Disque {
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
     const sender = (options) => async (after, attributes) => {
-      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...after, ...attributeOptions({ attributes }), ...jobs];
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...costs, ...after, ...attributeOptions({ attributes }), ...jobs];
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;

@@ -27,6 +27,7 @@ const { textOrBytes } = require('./words.js');
  * @typedef {'succeeded' | 'failed' | 'dead_lettered' | 'returned'} Ending `returned` is a job that was given back without a failure.
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
+ * @property {number} cost Only a fetch that may bring a chunk tells it.
  * @property {boolean} isGrouped
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {AbortController} [controller]

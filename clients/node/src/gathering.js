@@ -1,14 +1,14 @@
 // Fills the chunks of a worker.
 //
-// The worker's own fetches reserve a slot for each job. The jobs of one reply with the same queue and size share one of
-// those slots, where they form a *gathering*. That takes over the jobs that have waited for it, and fetches those that
-// the server has ready. If it is then neither full nor due, its jobs are *parked*, and the slot is free again. Parked
-// jobs join the next gathering, or get a slot of their own when they are due.
+// The jobs that a fetch brings are *parked*, where they take no slot, and join those with the same queue and size. They
+// get a slot once they fill a call, or the first has waited for `chunkWait`. The oldest go first, so fresh jobs never
+// make more calls than fetches, which a shared limit counts.
 
 'use strict';
 
-const { POLICIES } = require('./internal.js');
+const { POLICIES, STATE } = require('./internal.js');
 const { warnOnce } = require('./options.js');
+const { fitting } = require('./tasks/chunks.js');
 
 /** How many jobs may be parked, unless a full chunk for each slot is more. Beyond that, chunks start early. */
 const MOST_PARKED = 2000;
@@ -25,6 +25,7 @@ const POLICY_INTERVAL = 60_000;
  * @property {Buffer} body As it was fetched.
  * @property {import('./delivery.js').Delivery} delivery
  * @property {string} task
+ * @property {import('./tasks/chunks.js').Chunking} chunking That of its task.
  * @property {number} fetchedAt
  * @property {number} startsAt When a chunk that begins with it starts, although that is not full.
  * @property {number} size The most jobs that its call may have.
@@ -33,11 +34,7 @@ const POLICY_INTERVAL = 60_000;
  * @property {boolean} [wasInCrash]
  * @property {boolean} [hasEnded]
  *
- * @typedef {{ members: Member[], key: string, queue: string, size: number }} Gathering Its jobs are oldest first.
- *
  * @typedef {object} Host What the gatherer needs of its worker.
- * @property {(queue: string, count: number) => Promise<Member[] | undefined>} fetchMore
- *   Does not block. Resolves to nothing if the worker may fetch no more. Never rejects.
  * @property {() => boolean} mayWait
  * @property {() => number} slots
  */
@@ -45,13 +42,11 @@ const POLICY_INTERVAL = 60_000;
 class Gatherer {
   #disque;
   #host;
-  /** @type {Map<string, Gathering>} By key. */
+  /** @type {Map<string, { members: Member[], dueAt: number }>} By key, with the oldest job first. */
   #parked = new Map();
   #parkedJobs = 0;
   /** No parked jobs are due before this time. */
   nextDue = Infinity;
-  /** @type {Map<string, number>} By key, how many gatherings have a slot. */
-  #filling = new Map();
   /** @type {Map<string, number>} By queue, how many jobs are in calls. */
   #calling = new Map();
   /** @type {Map<string, Member>} By queue, the first of the jobs that wait for the end of those calls. */
@@ -72,57 +67,56 @@ class Gatherer {
     return this.#parked.size > 0;
   }
 
-  /** Puts the jobs of one fetch into as few gatherings as possible. Each must then be filled. @param {Member[]} fetched */
-  open(fetched) {
-    return split(fetched).map((members) => {
-      const [key, { job, size }] = [keyOf(members[0]), members[0]];
-      count(this.#filling, key, 1);
-      return { members, key, queue: job.queue, size };
-    });
+  /** @param {Member[]} fetched */
+  park(fetched) {
+    for (const [key, alike] of Map.groupBy(fetched, keyOf)) {
+      const members = this.#membersOf(key).concat(alike);
+      const [first] = members;
+      if (this.#parkedJobs + alike.length > mostParked(this.#host.slots(), first.size))
+        first.startsAt = first.fetchedAt;
+      this.#store(key, members);
+    }
   }
 
   /**
-   * Returns parked jobs that are to get a slot now. They must then be filled.
+   * Returns the parked jobs that are to get a slot now. Pass them to `begin`.
    *
    * @param {(task: string) => boolean} hasRoom
    */
   takeDue(hasRoom) {
     const now = this.#host.mayWait() ? performance.now() : Infinity;
     if (now < this.nextDue) return undefined;
-    const waiting = [...this.#parked.values()].filter(({ key }) => !this.#filling.has(key));
-    waiting.sort((a, b) => a.members[0].startsAt - b.members[0].startsAt);
-    this.nextDue = waiting[0]?.members[0].startsAt ?? Infinity;
-    const due = waiting.find(({ members: [first] }) => first.startsAt <= now && hasRoom(first.task));
-    if (due) count(this.#filling, due.key, 1);
-    return due && { ...due, members: this.#unpark(due.key, due.size) };
+    const waiting = [...this.#parked.values()].sort((a, b) => a.dueAt - b.dueAt);
+    this.nextDue = waiting[0]?.dueAt ?? Infinity;
+    const { members } = waiting.find(({ members, dueAt }) => dueAt <= now && hasRoom(members[0].task)) ?? {};
+    if (!members) return undefined;
+    const [{ size, chunking }] = members;
+    const count = fitting(costsOf(members), { size, cost: chunking.cost });
+    this.#store(keyOf(members[0]), members.slice(count));
+    return members.slice(0, count);
   }
 
   /** Returns all parked jobs, to give them back. */
   takeAll() {
-    return [...this.#parked.values()].map(({ key, size }) => this.#unpark(key, size));
+    const all = [...this.#parked.values()].map(({ members }) => members);
+    this.#parked.clear();
+    this.#parkedJobs = 0;
+    return all;
   }
 
-  /**
-   * Resolves when its jobs are to run, or are parked.
-   *
-   * @param {Gathering} gathering
-   * @param {import('./tasks/chunks.js').Chunking} chunking
-   */
-  async fill(gathering, chunking) {
-    const { members, key, queue, size } = gathering;
-    let mayWait = true;
-    // It fetches once even if it is due, or a backlog would not fill it.
-    while (this.#joinParked(gathering) < size) {
-      const fetched = await this.#host.fetchMore(queue, size - members.length);
-      members.push(...(fetched ?? []));
-      mayWait = fetched !== undefined;
-      if (!fetched?.length || members[0].startsAt <= performance.now()) break;
+  /** Resolves when the jobs are to run. If they are parked again, the list is empty by then. @param {Member[]} members */
+  async begin(members) {
+    const [first] = members;
+    const { queue } = first.job;
+    const inFlight = isFull(members) ? 0 : await this.#inFlight(first);
+    const calling = this.#calling.get(queue) ?? 0;
+    // Two short chunks that share the whole limit would take turns, and so stay short.
+    const isLimited = calling > 0 && inFlight > 0 && inFlight <= Math.min(first.size, calling + members.length);
+    if (isLimited && !this.#behindCalls.has(queue) && this.#host.mayWait()) {
+      this.#behindCalls.set(queue, first);
+      first.startsAt += LONGEST_HOLD;
+      this.#store(keyOf(first), members.splice(0).concat(this.#membersOf(keyOf(first))));
     }
-    const limit = members.length < size ? await this.#inFlight(members[0], chunking.size) : 0;
-    this.#joinParked(gathering);
-    count(this.#filling, key, -1);
-    if (mayWait) this.#park(gathering, limit);
-    this.nextDue = Math.min(this.nextDue, this.#parked.get(key)?.members[0].startsAt ?? Infinity);
     for (const member of members) member.isInCall = true;
     count(this.#calling, queue, members.length);
   }
@@ -134,56 +128,34 @@ class Gatherer {
     if (!first) return;
     this.#behindCalls.delete(queue);
     first.startsAt = Math.max(first.startsAt - LONGEST_HOLD, performance.now() + AFTER_HOLD);
-    this.nextDue = Math.min(this.nextDue, first.startsAt);
+    this.#store(keyOf(first), this.#membersOf(keyOf(first)));
   }
 
-  /** Returns how many jobs it then has. @param {Gathering} gathering */
-  #joinParked({ members, key, size }) {
-    members.unshift(...this.#unpark(key, size - members.length));
-    return members.sort((a, b) => a.fetchedAt - b.fetchedAt).length;
-  }
-
-  /**
-   * @param {string} key
-   * @param {number} most
-   */
-  #unpark(key, most) {
-    const members = this.#parked.get(key)?.members ?? [];
-    if (members.length <= most) this.#parked.delete(key);
-    this.#parkedJobs -= Math.min(members.length, most);
-    return members.splice(0, most);
+  /** @param {string} key */
+  #membersOf(key) {
+    return this.#parked.get(key)?.members ?? [];
   }
 
   /**
-   * Takes its jobs, unless they are to run now.
+   * Replaces the parked jobs of a key.
    *
-   * @param {Gathering} gathering
-   * @param {number} inFlight
+   * @param {string} key
+   * @param {Member[]} members
    */
-  #park(gathering, inFlight) {
-    const { members, key, queue, size } = gathering;
-    if (members.length >= size || !this.#host.mayWait()) return;
-    const [[first], calling] = [members, this.#calling.get(queue) ?? 0];
-    // Two short chunks that share the whole limit would take turns, and so stay short.
-    const isLimited = calling > 0 && inFlight > 0 && inFlight <= Math.min(size, calling + members.length);
-    if (isLimited && !this.#behindCalls.has(queue)) {
-      this.#behindCalls.set(queue, first);
-      first.startsAt += LONGEST_HOLD;
-    }
-    // Another gathering that is filling takes them over.
-    const isDue = first.startsAt <= performance.now() && !this.#filling.has(key);
-    if (isDue || this.#parkedJobs + members.length > mostParked(this.#host.slots(), size)) return;
-    this.#parkedJobs += members.length;
-    this.#parked.set(key, { ...gathering, members: members.splice(0) });
+  #store(key, members) {
+    this.#parkedJobs += members.length - this.#membersOf(key).length;
+    if (members.length === 0) return void this.#parked.delete(key);
+    const dueAt = isFull(members) ? members[0].fetchedAt : members[0].startsAt;
+    this.#parked.set(key, { members, dueAt });
+    this.nextDue = Math.min(this.nextDue, dueAt);
   }
 
   /**
    * Resolves to the limit of the job's queue, if that matters now, and otherwise to 0.
    *
    * @param {Member} first
-   * @param {number} size
    */
-  async #inFlight({ task, job: { queue } }, size) {
+  async #inFlight({ task, job: { queue }, chunking: { size } }) {
     if (!this.#calling.has(queue) && performance.now() < (this.#nextPolicyCheck.get(task) ?? 0)) return 0;
     this.#nextPolicyCheck.set(task, performance.now() + POLICY_INTERVAL);
     const policy = await this.#disque[POLICIES].of(queue).catch(() => undefined);
@@ -199,6 +171,17 @@ const mostParked = (slots, size) => Math.max(MOST_PARKED, slots * size);
 
 /** @param {Member} member */
 const keyOf = ({ job, size }) => `${size} ${job.queue}`;
+
+/** @type {(members: Member[]) => number[]} */
+const costsOf = (members) => members.map(({ job }) => job[STATE].cost);
+
+/** The cost of the next job is not known, so it is taken to be that of the dearest. @param {Member[]} members */
+function isFull(members) {
+  const [{ size, chunking }] = members;
+  if (members.length >= size || chunking.cost === Infinity) return members.length >= size;
+  const costs = costsOf(members);
+  return costs.reduce((sum, cost) => sum + cost, Math.max(...costs)) > chunking.cost;
+}
 
 /**
  * Changes a counter, and returns its value. The map has none that is 0.

@@ -76,6 +76,8 @@ export interface AddOptions {
   keep?: number;
   /** Higher numbers go first: from -32768 to 32767. */
   priority?: number;
+  /** What each delivery uses of a `costRate`, such as its tokens: a whole number, 1 by default. It needs servers of 0.13.0. */
+  cost?: number;
   /** Workers do the jobs of a group one after the other, in the order in which they were added. */
   group?: string;
   /** The job waits until all earlier jobs of its `group` have ended, even where the queue runs them in parallel. */
@@ -138,6 +140,12 @@ export interface Policy {
   aging?: number | string;
   /** Such as `100/s`. */
   rate?: string;
+  /** The rate of the jobs' costs, such as `600000/m`. */
+  costRate?: string;
+  /** For how long an idle queue may save up its rates. */
+  burst?: number | string;
+  /** The name of a shared limit, whose policy this queue draws on too. */
+  limit?: string;
   inFlight?: number;
   groupInFlight?: number;
   groupOrder?: 'soft' | 'strict';
@@ -267,8 +275,8 @@ export class Disque {
   constructor(nodes?: string | string[], options?: DisqueOptions);
   /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
   add(queue: string, body: Body, options?: AddOptions & AfterOption): Promise<string>;
-  /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. With `keys`, one for each body, it adds only those that are missing. */
-  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'replace'> & AfterOption & { keys?: Iterable<string> }): Promise<string[]>;
+  /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. With `keys`, one for each body, it adds only those that are missing. `costs` has a `cost` for each. */
+  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'replace'> & AfterOption & { keys?: Iterable<string>; costs?: Iterable<number> }): Promise<string[]>;
   /**
    * Adds a job that is delivered only if `transaction` resolves, and cancels it if that rejects. If the process dies in between, a status
    * check appears in `QUEUE.check` after `prepared` (30 seconds by default), so the transaction must be shorter than that.
@@ -298,18 +306,18 @@ export class Disque {
   /** Only options of type `any` match this. They do not make a task partitioned. */
   task<Data = unknown, Result = unknown, Marker = unknown>(
     queue: string,
-    options: TaskOptions & { partitioned: never; schema: Schema<Data> },
+    options: TaskOptions<Data> & { partitioned: never; schema: Schema<Data> },
   ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** A task that runs elsewhere, for a producer that lacks its code. See `Worker.task`. */
   task<Data = unknown, Result = unknown, Marker = unknown>(
     queue: string,
-    options: TaskOptions & { partitioned: true; schema?: Schema<Data> },
+    options: TaskOptions<Data> & { partitioned: true; schema?: Schema<Data> },
   ): Replaceable<Marker, PartitionedTask<Data, Result>, Task<Data, Result>>;
   task<Data = unknown, Result = unknown, Marker = unknown>(
     queue: string,
-    options: TaskOptions & PartitionedOption & { schema: Schema<Data> },
+    options: TaskOptions<Data> & PartitionedOption & { schema: Schema<Data> },
   ): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
-  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions & PartitionedOption): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
+  task<Data = unknown, Result = unknown, Marker = unknown>(queue: string, options?: TaskOptions<Data> & PartitionedOption): Replaceable<Marker, QueueTask<Data, Result>, Task<Data, Result>>;
   /** Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`. */
   wait(ids: string | string[], options?: { timeout?: number; signal?: AbortSignal }): Promise<End[]>;
   /** `call` with the result parsed as JSON. */
@@ -440,61 +448,61 @@ export class Worker extends EventEmitter {
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & FinalFailureOption<Data> & { partitioned: never; schema: Schema<Input, Data> },
+    options: TaskOptions<Input> & FinalFailureOption<Data> & { partitioned: never; schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** A partitioned task with chunks and a schema. */
   task<Input, Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
     queue: string,
     run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Json<Input>>[], any>) => Outcomes | PromiseLike<Outcomes>,
-    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
+    options: TaskOptions<Input> & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
   ): Replaceable<Marker, PartitionedTask<Input, ResultOf<ChunkResult<Outcomes>>>, Task<Input, any>>;
   /** A task with chunks and a schema, which applies to each item. */
   task<Input, Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
     queue: string,
     run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Json<Input>>[], any>) => Outcomes | PromiseLike<Outcomes>,
-    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
+    options: TaskOptions<Input> & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<ChunkResult<Outcomes>>>, Task<Input, any>>;
   /** A partitioned task with a schema. */
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
+    options: TaskOptions<Input> & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true; schema: Schema<Input, Data> },
   ): Replaceable<Marker, PartitionedTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** A task whose data is validated and converted by a schema, when it is enqueued and before it runs. */
   task<Input, Data, Result, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Json<Input>>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
+    options: TaskOptions<Input> & HandlerOptions & RunOptions & FinalFailureOption<Data> & { schema: Schema<Input, Data> },
   ): Replaceable<Marker, QueueTask<Input, ResultOf<Awaited<Result>>>, Task<Input, any>>;
   /** Only options of type `any` match this, in a call with one or two type arguments. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options: TaskOptions & { partitioned: never },
+    options: TaskOptions<Data> & { partitioned: never },
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** A partitioned task with chunks. The jobs of a chunk have the same partition. */
   task<Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
     queue: string,
     run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Data>[], any>) => Outcomes | PromiseLike<Outcomes>,
-    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true },
+    options: TaskOptions<Data> & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data> & { partitioned: true },
   ): Replaceable<Marker, JsonTask<Data, ResultOf<ChunkResult<Outcomes>>, PartitionedTask<Data, ResultOf<ChunkResult<Outcomes>>>>, Task<Data, any>>;
   /** A task whose function gets the data of many jobs at once, and returns nothing or an outcome for each. It is enqueued with one item. */
   task<Data, Outcomes extends ChunkOutcomes, Marker = unknown>(
     queue: string,
     run: (items: Data[], jobs: Replaceable<Marker, TaskJob<Data>[], any>) => Outcomes | PromiseLike<Outcomes>,
-    options: TaskOptions & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data>,
+    options: TaskOptions<Data> & HandlerOptions & RunOptions & ChunkOptions & FinalFailureOption<Data>,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<ChunkResult<Outcomes>>>, Task<Data, any>>;
   /** A task with a queue for each customer, which can have its own rate. Enqueue it with the option `partition`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true },
+    options: TaskOptions<Data> & HandlerOptions & RunOptions & FinalFailureOption<Data> & { partitioned: true },
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>, PartitionedTask<Data, ResultOf<Awaited<Result>>>>, Task<Data, any>>;
   /** Makes `run` the handler of `queue`, with its data and result as JSON. Tasks take turns, after the queues of `handle`. */
   task<Data = void, Result = void, Marker = unknown>(
     queue: string,
     run: ((data: Data, job: TaskJob<Data>) => Result) & Function,
-    options?: TaskOptions & HandlerOptions & RunOptions & FinalFailureOption<Data>,
+    options?: TaskOptions<Data> & HandlerOptions & RunOptions & FinalFailureOption<Data>,
   ): Replaceable<Marker, JsonTask<Data, ResultOf<Awaited<Result>>>, Task<Data, any>>;
   /** Surrounds each job, for logging, tracing and reports. The job ends when both the hook and `next` have. */
   around(hook: Hook): this;

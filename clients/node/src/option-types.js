@@ -7,9 +7,15 @@
 /** @type {(value: unknown) => boolean} */
 const isNumber = (value) => typeof value === 'number' && !Number.isNaN(value);
 
+const MAX_COST = 2 ** 32 - 1;
+
 /** @satisfies {Record<string, { text: string, accepts: (value: unknown) => boolean }>} */
 const TYPES = {
   number: { text: 'a number', accepts: isNumber },
+  cost: {
+    text: `a whole number from 0 to ${MAX_COST}`,
+    accepts: (value) => Number.isInteger(value) && Number(value) >= 0 && Number(value) <= MAX_COST,
+  },
   boolean: { text: 'true or false', accepts: (value) => typeof value === 'boolean' },
   text: { text: 'text', accepts: (value) => typeof value === 'string' },
   // A database's ID may be a number, or an object with its own `toString`.
@@ -34,6 +40,7 @@ const NAMES = [
     priority count token poolSize maxBlocking connectTimeout replyTimeout rounds refresh grace renewInterval deployWindow`,
   ],
   ['boolean', 'asynchronous sync replace rerun barrier onlyIfSucceeded dead json overlap eager discard batch'],
+  ['cost', 'cost'],
   ['text', 'cron tz missed direction'],
   ['name', 'key group'],
   ['record', 'attributes'],
@@ -44,16 +51,18 @@ const NAMES = [
 const TYPE_OF = new Map(NAMES.flatMap(([type, names]) => names.split(/\s+/).map((name) => [name, type])));
 
 /**
- * The error does not quote the value, which may be secret.
+ * The error does not quote a value that may be secret.
  *
  * @param {string} name
- * @param {unknown} value Neither null nor undefined.
+ * @param {unknown} value
  * @param {OptionType} [type]
+ * @param {string} [subject] What has the value, if that is not the option itself.
  */
-function refuseWrongType(name, value, type = TYPE_OF.get(name)) {
+function refuseWrongType(name, value, type = TYPE_OF.get(name), subject = undefined) {
   if (type === undefined || TYPES[type].accepts(value)) return;
-  const found = Number.isNaN(value) ? 'NaN' : `a value of the type ${Object(value).constructor?.name ?? 'Object'}`;
-  throw new TypeError(`the option '${name}' must be ${TYPES[type].text}, not ${found}`);
+  const isPlain = typeof value === 'number' ? type === 'cost' || Number.isNaN(value) : value == null;
+  const found = isPlain ? value : `a value of the type ${Object(value).constructor?.name ?? 'Object'}`;
+  throw new TypeError(`${subject ?? `the option '${name}'`} must be ${TYPES[type].text}, not ${found}`);
 }
 
-module.exports = { refuseWrongType };
+module.exports = { MAX_COST, refuseWrongType };

@@ -38,7 +38,7 @@ function withCall(options, call) {
 /** The options of every job, also of a task or a schedule. */
 const JOB_OPTIONS =
   `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
-  rerun keep priority group barrier prepared`.split(/\s+/);
+  rerun keep priority cost group barrier prepared`.split(/\s+/);
 const ADD_OPTIONS = [...JOB_OPTIONS, 'after'];
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 

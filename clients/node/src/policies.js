@@ -62,8 +62,9 @@ class PolicyCache {
    * @returns {Promise<T>}
    */
   async withDefaults(queue, options, send) {
-    if (!options[DEFAULTS]) return send(options);
     const [cluster, deadline] = [this.#cluster, options[CALL]?.deadline];
+    if (options.cost != null || options.costs) send = needingCosts(cluster, send);
+    if (!options[DEFAULTS]) return send(options);
     // The handshake shows the version.
     if (!cluster.hasMetNode)
       await cluster.send(['HELLO'], { lane: 'pipeline', repeatable: true, deadline }).catch(unlessLost);
@@ -101,6 +102,20 @@ class PolicyCache {
     }
   }
 }
+
+/**
+ * Explains the syntax error with which a server of 0.12.0 refuses a cost.
+ *
+ * @template T
+ * @param {import('./cluster.js').Cluster} cluster
+ * @param {(options: any) => Promise<T>} send
+ * @returns {(options: any) => Promise<T>}
+ */
+const needingCosts = (cluster, send) => (options) =>
+  send(options).catch((error) => {
+    if (!(error instanceof Refused && cluster.needsTtl && error.message.includes('syntax error'))) throw error;
+    throw new Refused('ERR a job with a cost needs servers of 0.13.0 or later');
+  });
 
 /** A lost reply must not say that a job may exist. @param {unknown} error */
 function unlessLost(error) {

@@ -12,8 +12,9 @@ const ACTIVE = 5000;
 
 /**
  * @typedef {import('./entries.js').Entry} Entry
+ * @typedef {import('./tasks/chunks.js').Chunking} Chunking
  * @typedef {{ running: number, turnAt: number }} Rank `turnAt` is when its last job has begun, or its rest ends.
- * @typedef {Rank & { kind: 'handler' | 'task' | 'partitioned', limit: number, wasPartition: boolean }} Share
+ * @typedef {Rank & { kind: 'handler' | 'task' | 'partitioned', limit: number, chunking?: Chunking, wasPartition: boolean }} Share
  *   `limit` is its `concurrency`. After a job of a partition, its own queue is listed first.
  */
 
@@ -28,9 +29,11 @@ class Shares {
   /**
    * @param {string} queue
    * @param {Share['kind']} kind
+   * @param {number} [limit]
+   * @param {Chunking} [chunking]
    */
-  declare(queue, kind, limit = Infinity) {
-    this.#all.set(queue, { kind, limit, running: 0, turnAt: -Infinity, wasPartition: false });
+  declare(queue, kind, limit = Infinity, chunking = undefined) {
+    this.#all.set(queue, { kind, limit, chunking, running: 0, turnAt: -Infinity, wasPartition: false });
     this.#hasPartitions ||= kind === 'partitioned';
   }
 
@@ -80,9 +83,10 @@ class Shares {
     /** @type {Entry[]} */
     const entries = [];
     for (const queue of queues) {
-      const { kind, wasPartition } = this.of(queue);
-      entries.push(['QUEUE', queue]);
-      if (kind === 'partitioned') entries.splice(wasPartition ? entries.length : -1, 0, ['PATTERN', `${queue}/*`]);
+      const { kind, chunking, wasPartition } = this.of(queue);
+      entries.push(['QUEUE', queue, chunking]);
+      if (kind === 'partitioned')
+        entries.splice(wasPartition ? entries.length : -1, 0, ['PATTERN', `${queue}/*`, chunking]);
     }
     return entries;
   }

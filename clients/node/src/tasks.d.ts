@@ -1,7 +1,11 @@
 import type { AddOptions, RunningJob, Then } from './index.js';
 
 /** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
-export type TaskOptions = { [Name in Exclude<keyof AddOptions, 'retry' | 'timeout'>]?: AddOptions[Name] | null } & {
+export type TaskOptions<Data = unknown> = {
+  [Name in Exclude<keyof AddOptions, 'retry' | 'timeout' | 'cost'>]?: AddOptions[Name] | null;
+} & {
+  /** What each delivery uses of a `costRate`, such as its tokens: a whole number, 1 by default. A function gets the data of each job as it is enqueued. */
+  cost?: number | null | CostFunction<NoInfer<Data>>;
   /** How often a job may fail before it is dead-lettered; 14 by default, and 0 is no limit. The same as `maxDeliveries`. */
   maxAttempts?: number | null;
   /** How long the job of a worker that has died waits for another; a minute by default. With 0 it runs at most once. */
@@ -9,6 +13,9 @@ export type TaskOptions = { [Name in Exclude<keyof AddOptions, 'retry' | 'timeou
   /** The deadline of an enqueue, with connecting, failover and replication; 5 seconds by default, and 0 is none. */
   enqueueTimeout?: number | null;
 };
+
+/** As the type of a method, it lets options without a type argument fit every task. */
+type CostFunction<Data> = { cost(data: Data): number }['cost'];
 
 export interface PartitionedOption {
   /** Lets the option `partition` give each customer a queue, which can have its own rate. */
@@ -21,6 +28,8 @@ export interface ChunkOptions {
   chunk: number;
   /** How long after its first job a chunk starts although it is not full; 100 ms by default. */
   chunkWait?: number;
+  /** The most that the jobs of one call may cost together. A job that costs more runs alone. */
+  chunkCost?: number;
 }
 
 /** What the function of a task with `chunk` returns: nothing, or for each job a result, a successor or an error. */

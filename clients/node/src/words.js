@@ -98,6 +98,7 @@ function jobOptions(options) {
   add('MAXLEN', options.maxLength);
   add('DEDUP', options.key);
   add('PRIORITY', options.priority);
+  add('COST', options.cost);
   add('GROUP', options.group);
   add('MAXDELIVERIES', options.maxDeliveries);
   add('BACKOFF', backoff(options.backoff));
@@ -138,6 +139,7 @@ const DURATION_FIELDS = new Set([
   'working-limit',
   'keep',
   'aging',
+  'burst',
   'idle-delete',
 ]);
 

@@ -78,9 +78,8 @@ class Worker extends EventEmitter {
   #fetches = new Set();
   #fetchFailures = 0;
   #gatherer;
-  /** The jobs of chunks that have no outcome yet, by ID, and how many more their open fetches ask for. */
+  /** The jobs of chunks that have no outcome yet, by ID. */
   #members = new Map();
-  #gathering = 0;
   /** The chunks in whose slots further calls may wait, each with its task's queue. */
   #withLaterCalls = [];
   #isolation = new Isolation();
@@ -118,7 +117,6 @@ class Worker extends EventEmitter {
     this.grace = grace;
     this.disque = new Disque(nodes, options);
     this.#gatherer = new Gatherer(this.disque, {
-      fetchMore: (queue, count) => this.#fetchMore(queue, count),
       mayWait: () => !(this.#stopping.signal.aborted || this.#supervisor?.quota === 0 || this.#supervisor?.isIsolator || this.#isolation.capacity === 0),
       slots: () => this.concurrency,
     });
@@ -160,7 +158,7 @@ class Worker extends EventEmitter {
     }
     const runner = new TaskRunner(run, { ...task[DECLARATION], retryOn, giveUpOn, onFinalFailure }, this.#context);
     this.handle(queue, (job) => runner.handle(job), { timeLimit });
-    this.#shares.declare(queue, partitioned ? 'partitioned' : 'task', concurrency);
+    this.#shares.declare(queue, partitioned ? 'partitioned' : 'task', concurrency, runner.chunking);
     this.#tasks.set(queue, runner);
     if (partitioned) this.#partitioned.push(queue);
     return task;
@@ -203,7 +201,7 @@ class Worker extends EventEmitter {
     const task = this.#tasks.get(taskOf(queue, this.#partitioned));
     if (!task) return undefined;
     return {
-      chunk: task.chunking?.size,
+      chunking: task.chunking,
       run: (job) => (this.#identify(job), this.#call(() => task.handleInTest(job), job)),
       runChunk: (call) => (call.jobs.forEach((job) => this.#identify(job)), this.#call(() => task.handleChunk(call, 'test'), call.jobs[0])),
       afterDeadLetter: (job, error) => task.afterDeadLetter(job, error),
@@ -364,7 +362,7 @@ class Worker extends EventEmitter {
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       if (this.#withLaterCalls.length > 0) this.#withLaterCalls = this.#withLaterCalls.filter(({ chunk }) => chunk.hasWaitingCall);
       // A fetch reserves all the slots that it may, so it gets only one while calls wait.
-      const most = Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota - this.#gathering, this.#isolation.capacity);
+      const most = Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota, this.#isolation.capacity);
       const reservation = this.#capacity.reserve(this.#served(), this.#freeSlots, most);
       if (!reservation) {
         if (!this.#startWaitingCall()) await this.#nextChange();
@@ -395,9 +393,9 @@ class Worker extends EventEmitter {
   /** Gives a free slot to parked jobs that are due. Returns whether it has. */
   #startDueChunk() {
     if (!this.#gatherer.hasParked || this.#isolation.capacity === 0) return false;
-    const gathering = this.#gatherer.takeDue((task) => this.#capacity.hasRoom(task, this.#freeSlots));
-    if (gathering) this.#startChunk(gathering.members, gathering);
-    return gathering !== undefined;
+    const members = this.#gatherer.takeDue((task) => this.#capacity.hasRoom(task, this.#freeSlots));
+    if (members) this.#startChunk(members, () => this.#gatherer.begin(members));
+    return members !== undefined;
   }
 
   #giveBackParked() {
@@ -443,44 +441,20 @@ class Worker extends EventEmitter {
     return [...this.#handlers.keys()].filter(this.#isChosen);
   }
 
-  /** Fetches and starts up to `count` jobs, and resolves to them. */
-  #fetch(entries, count, timeout, signal) {
-    return this.#receive(entries, count, timeout, signal, (jobs) => {
-      const members = [];
-      for (const job of jobs) this.#start(job, members);
-      if (members.length > 0) for (const gathering of this.#gatherer.open(members)) this.#startChunk(gathering.members, gathering);
-    });
-  }
-
-  /** Fetches jobs for a chunk, which has its slot already. The worker's next own fetch reports an error. */
-  async #fetchMore(queue, wanted) {
-    const count = Math.min(wanted, (this.#supervisor?.quota ?? Infinity) - this.#gathering);
-    if (count < 1 || this.#stopping.signal.aborted || this.#supervisor?.isIsolator || this.#isolation.capacity === 0) return undefined;
-    const members = [];
-    this.#gathering += count;
-    try {
-      await this.#receive([['QUEUE', queue]], count, 0, this.#closing.signal, (jobs) => jobs.forEach((job) => this.#start(job, members)));
-      return members;
-    } catch {
-      return undefined;
-    } finally {
-      this.#gathering -= count;
-      this.#wake();
-    }
-  }
-
-  /** Resolves to the jobs of one GETJOB. `accept` gets those that are not given back at once. */
-  async #receive(entries, count, timeout, signal, accept) {
+  /** Sends one GETJOB, starts or parks its jobs, and resolves to them. */
+  async #fetch(entries, count, timeout, signal) {
     const [closing, stopping] = [this.#closing.signal, this.#stopping.signal];
     const wasBlocked = this.#context.keeper.watchForBlock();
     let jobs = await (this.#supervisor?.isIsolator
       ? this.#supervisor.takeSuspects(WAIT)
-      : this.#callers.run(() => fetchEntries(this.disque, entries, { count, timeout, signal })).catch((error) => Promise.reject(withRules(error, entries))));
+      : this.#callers.run(() => fetchEntries(this.disque, entries, { count, timeout, signal }, this.#supervisor?.quota || Infinity)).catch((error) => Promise.reject(withRules(error, entries))));
     if (wasBlocked()) jobs = await this.#stillLeased(jobs);
     const isLate = (job) => closing.aborted || (stopping.aborted && isAtLeastOnce(job.id));
     const [late, timely] = [jobs.filter(isLate), jobs.filter((job) => !isLate(job))];
     if (this.#supervisor) await this.#supervisor.hold(timely.map((job) => this.#held(job)));
-    accept(timely);
+    const members = [];
+    for (const job of timely) this.#start(job, members);
+    if (members.length > 0) this.#gatherer.park(members);
     if (late.length > 0) await Promise.all(late.map((job) => putBack(this.disque[CLUSTER], job).catch((error) => this.#tell(error, job))));
     return jobs;
   }
@@ -507,20 +481,20 @@ class Worker extends EventEmitter {
     const delivery = new Delivery(job, this.#context, task);
     if (!task?.chunking) return this.#occupy(job, queue, delivery);
     const fetchedAt = performance.now();
-    const member = { job, body: job.body, delivery, task: queue, fetchedAt, startsAt: fetchedAt + task.chunking.wait, size: sizeFor(task.chunking, job) };
+    const member = { job, body: job.body, delivery, task: queue, chunking: task.chunking, fetchedAt, startsAt: fetchedAt + task.chunking.wait, size: sizeFor(task.chunking, job) };
     this.#members.set(job.id, member);
     members.push(member);
   }
 
-  /** Without a `gathering`, the jobs are one call that is ready to run. */
-  #startChunk(members, gathering) {
+  /** Without `begin`, the jobs are one call that is ready to run. */
+  #startChunk(members, begin) {
     const [{ job }] = members;
     const queue = this.#identify(job);
     const task = this.#tasks.get(queue);
     const chunk = new Chunk(members, {
       context: this.#context,
       task,
-      fill: gathering && (() => this.#gatherer.fill(gathering, task.chunking)),
+      begin,
       onWaitingCalls: () => {
         this.#withLaterCalls.push({ chunk, queue });
         this.#wake();

@@ -623,16 +623,34 @@ describe('a worker', { concurrency: 4 }, () => {
     });
   }
 
+  for (const [slots, isChunked] of [1, 3].flatMap((slots) => [true, false].map((flag) => [slots, flag]))) {
+    test(`a backlog gets every slot beside idle tasks of all kinds: ${slots}, chunks ${isChunked}`, async (t) => {
+      const { worker, task } = await setUp(t, { concurrency: slots });
+      let [arrived, round] = [0, latch()];
+      const together = async () => {
+        const own = round;
+        if (++arrived % slots === 0) [round] = [latch(), own.resolve()];
+        await own;
+      };
+      const [plain, index] = [worker.task('plain', together), task({ chunkWait: NEVER }, together)];
+      for (const chunk of [2, 3, 4, 5]) task({ chunk }, ids, `idle${chunk}`);
+      serve(t, worker);
+      const handles = await (isChunked ? index.enqueueMany(docs(30 * slots)) : plain.enqueueMany(docs(3 * slots)));
+      const ends = await worker.disque.wait(ids(handles));
+      assert.deepEqual(new Set(ends.map(({ reason }) => reason)), new Set(['acknowledged']));
+    });
+  }
+
   test('fresh and failed jobs of one fetch run in separate calls', async (t) => {
     const { disque, worker, task, calls, sizes } = await setUp(t, { concurrency: 1 });
-    const index = task({ chunk: 8, chunkWait: NEVER });
+    const index = task({ chunk: 8 });
     const handles = await index.enqueueMany(docs(5));
     await disque.nack(ids(await disque.fetch('index', { count: 5 })));
     handles.push(...(await index.enqueueMany(docs(8).slice(5), { priority: 1 })));
     serve(t, worker);
     assert.deepEqual(await results(handles), range(8));
     assert.deepEqual(
-      [calls[0], sizes()],
+      [calls.find((call) => call.includes(5)), sizes()],
       [
         [5, 6, 7],
         [3, 2, 2, 1],

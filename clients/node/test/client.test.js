@@ -120,13 +120,13 @@ test('jobs can be iterated over', async (t) => {
   assert.deepEqual(seen, ['a', 'b', 'c']);
 });
 
-test('an add whose reply was lost is not sent again', async (t) => {
+test('an add or a LIMIT whose reply was lost is not sent again', async (t) => {
   let adds = 0;
   const server = createServer((socket) => {
     socket.on('error', () => {});
     socket.on('data', (bytes) => {
       const request = bytes.toString();
-      if (request.includes('ADDJOB')) {
+      if (/ADDJOB|LIMIT/.test(request)) {
         adds++;
         socket.destroy();
       } else if (request.includes('HELLO')) socket.write('*2\r\n:1\r\n$1\r\na\r\n'.repeat(request.match(/HELLO/g).length));
@@ -136,7 +136,8 @@ test('an add whose reply was lost is not sent again', async (t) => {
   await new Promise((resolve) => server.listen(0, '127.0.0.1', resolve));
   t.after(() => server.close());
   await assert.rejects(new Disque(`127.0.0.1:${server.address().port}`).add('q', 'x'), ReplyLost);
-  assert.equal(adds, 1);
+  await assert.rejects(new Disque(`127.0.0.1:${server.address().port}`).command('LIMIT', 'TAKE', 'llm'), ReplyLost);
+  assert.equal(adds, 2);
 });
 
 test('another node is found when one dies or leaves', async (t) => {

@@ -47,6 +47,7 @@ async function warnings(address) {
 
 const warning = (address, version) =>
   `the server at ${address} runs version ${version}, but this package needs 0.12.0 or later; upgrade the server`;
+const WITHOUT_LIST = [/WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)/g, 'WITHATTEMPT\r\n$4\r\nWHAT'];
 const reporting = (version) => [[/version\r\n\$\d+\r\n.*/g, `version\r\n$${version.length}\r\n${version}`]];
 
 describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
@@ -58,7 +59,7 @@ describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
   });
 
   test('serves partitions without a list in GETJOB', async (t) => {
-    const relay = await relayed(t, [[/WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)/g, 'WITHATTEMPT\r\n$4\r\nWHAT']]);
+    const relay = await relayed(t, [WITHOUT_LIST]);
     const worker = new Worker(relay.address);
     const [a, plain, b] = ['a', 'plain', 'b'].map((name) =>
       worker.task(name, () => 1, { partitioned: name !== 'plain' }),
@@ -66,6 +67,18 @@ describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
     serve(t, worker);
     for (const [task, partition] of [[a], [plain], [b], [a, 1], [b, 1]])
       assert.equal(await (await task.enqueue(null, partition && { partition })).result(), 1);
+  });
+
+  test('names the version that a cost needs, and serves chunks without CHUNK', async (t) => {
+    const relay = await relayed(t, [...reporting('0.12.0'), ['COST', 'WHAT'], WITHOUT_LIST]);
+    const worker = new Worker(relay.address);
+    const embed = worker.task('embed', (items) => items.map(() => items.length), { chunk: 30, chunkCost: 20 });
+    const refusal = { name: 'Refused', message: 'ERR a job with a cost needs servers of 0.13.0 or later' };
+    await assert.rejects(embed.enqueue(1, { cost: 2 }), refusal);
+    await assert.rejects(worker.disque.addMany('q', ['x'], { costs: [2] }), refusal);
+    const handles = await embed.enqueueMany(Array(40).fill(0));
+    const errors = serve(t, worker);
+    assert.deepEqual([await Promise.all(handles.map((handle) => handle.result())), errors], [Array(40).fill(20), []]);
   });
 
   test('is none from 0.12.0 on', async (t) => {

@@ -239,8 +239,7 @@ test('a producer reads no policy for a partition', async (t) => {
   const { disque } = await single(t);
   const sync = disque.task('sync', PARTITIONED);
   for (let partition = 0; partition < 10; partition++) await sync.enqueue(null, { partition });
-  // One lookup is for the task's own queue.
-  assert.match(String(await disque.command('INFO', 'commandstats')), /qconf.*?calls=1,/);
+  assert.doesNotMatch(String(await disque.command('INFO', 'commandstats')), /qconf/);
 });
 
 async function deadLetter(disque, queue, reason) {

@@ -242,3 +242,13 @@ worker.task('one', (doc: Doc) => [doc.id], { chunk: 100 });
 worker.task('count', (docs: Doc[]) => docs.length, { chunk: 100 });
 // @ts-expect-error It would arrive as a string.
 worker.task('times', (rows: { at: Date }[]) => void rows, { chunk: 100 }).enqueue({ at: new Date() });
+
+// The function `cost` gets the data as it is enqueued.
+const embed = worker.task('embed', (docs: Doc[]) => void docs, { chunk: 32, chunkCost: 8000, cost: (doc) => doc.id });
+await embed.enqueue({ id: 1 }, { cost: 5 });
+worker.task('measured', (size) => size + 1, { schema: z.string().transform(Number), cost: (text) => text.length });
+await worker.disque.setPolicy('llm', { costRate: '600000/m', burst: 2000, limit: 'all' });
+// @ts-expect-error Only a task takes a function.
+await worker.disque.add('q', 'x', { cost: () => 5 });
+// @ts-expect-error The data has no such field.
+worker.task('misread', (doc: Doc) => doc.id, { cost: (doc) => doc.tokens });

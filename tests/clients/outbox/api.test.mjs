@@ -492,6 +492,15 @@ test('a sender starts no send when its time is up', async (t) => {
   assert.equal((await rows()).length, 1);
 });
 
+test('a job keeps its cost', async () => {
+  const embed = worker.disque.task('embed', { cost: (text) => text.length });
+  await transaction((client) => outbox.enqueue(client, embed, 'abc'));
+  await assert.rejects(outbox.enqueue(pool, embed, 'abc', { cost: -1 }), /'cost' must be a whole number/);
+  await outbox.flush();
+  const [{ id }] = await worker.disque.fetch('embed');
+  assert.equal((await worker.disque.show(id)).cost, 3);
+});
+
 test('waiting for a busy pool leaves time to send', async (t) => {
   await fill('busy', 1);
   await slowOutbox(t, 0, 5000).flush();

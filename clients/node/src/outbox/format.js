@@ -51,6 +51,7 @@ const OPTIONS = {
   keep: DURATION,
   replicate: INTEGER,
   priority: INTEGER,
+  cost: INTEGER,
   max_len: { ...INTEGER, name: 'maxLength' },
   max_deliveries: { ...INTEGER, name: 'maxDeliveries' },
   sync: FLAG,

@@ -15,7 +15,7 @@ const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { parseExactly } = require('../integers.js');
 const { decodeBody } = require('./body.js');
-const { ChunkCall } = require('./chunks.js');
+const { ChunkCall, fitting } = require('./chunks.js');
 const { taskOf } = require('./partitions.js');
 const { unwrap } = require('./runner.js');
 const { Task } = require('./task.js');
@@ -114,26 +114,27 @@ class Capture {
   /**
    * @param {string} queue
    * @param {string[]} bodies
-   * @param {Options & { keys?: string[] }} all
+   * @param {Options & { keys?: string[], costs?: number[] }} all
    * @param {Entry} [predecessor]
    * @returns {Promise<string[]>}
    */
-  async #add(queue, bodies, { keys, ...options }, predecessor) {
+  async #add(queue, bodies, { keys, costs, ...options }, predecessor) {
+    const optionsOf = (/** @type {number} */ at) => (costs ? { ...options, cost: costs[at] } : options);
     if (keys) {
       const ids = [];
       for (const [at, key] of keys.entries())
-        ids.push(...(await this.#add(queue, [bodies[at]], { window: BATCH_WINDOW, ...options, key })));
+        ids.push(...(await this.#add(queue, [bodies[at]], { window: BATCH_WINDOW, ...optionsOf(at), key })));
       return ids;
     }
     const { key, duplicate } = this.#takeKey(queue, options);
     if (duplicate && options.replace) throw new Refused(NOT_REPLACED);
     if (duplicate) return [duplicate.job.id];
     const reservedUntil = options.window ? Date.now() + Number(options.window) : 0;
-    const entries = bodies.map((body) => {
+    const entries = bodies.map((body, at) => {
       const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
       const { data, batch } = decodeBody(body);
       const memberIds = batch?.members.map(([, member]) => member) ?? options.after ?? [];
-      const job = { id, queue, data, options: Object.fromEntries(Object.entries(options)) };
+      const job = { id, queue, data, options: Object.fromEntries(Object.entries(optionsOf(at))) };
       /** @type {Entry} */
       const entry = {
         job,
@@ -245,11 +246,11 @@ class Capture {
     const { queue } = first.job;
     const task = this.#workers.map((worker) => worker[RUN_HERE](queue)).find(Boolean);
     if (!task) throw new TypeError(`the task ${queue} cannot be run: pass its worker, as in capture({ worker })`);
-    const started = (task.chunk ? this.#chunkOf(first, task.chunk) : [first]).map((entry) => this.#begin(entry));
+    const started = (task.chunking ? this.#chunkOf(first, task.chunking) : [first]).map((entry) => this.#begin(entry));
     const ready = started.filter(({ ending }) => !ending);
     if (ready.length > 0) {
       const call = new ChunkCall(ready.map(({ job }) => job));
-      const running = task.chunk
+      const running = task.chunking
         ? task.runChunk(call)
         : task.run(ready[0].job).then((result) => [{ failed: false, result }]);
       const endings = await running.then(
@@ -280,18 +281,19 @@ class Capture {
    * The waiting jobs of its queue, with one job of each group. `rerun` makes a group of its key.
    *
    * @param {Entry} first
-   * @param {number} size
+   * @param {import('./chunks.js').Chunking} chunking
    */
-  #chunkOf(first, size) {
-    /** @type {Map<unknown, Entry>} */
-    const byGroup = new Map();
-    for (const entry of [first, ...this.#entries.values()]) {
-      const { queue, options } = entry.job;
-      const group = (options.rerun ? options.key : options.group) ?? entry;
-      if (byGroup.size < size && queue === first.job.queue && !byGroup.has(group) && this.#isDue(entry))
-        byGroup.set(group, entry);
+  #chunkOf(first, chunking) {
+    const groupOf = (/** @type {Entry} */ { job }) => (job.options.rerun ? job.options.key : job.options.group) ?? job;
+    const byGroup = new Map([[groupOf(first), first]]);
+    for (const entry of this.#unfinished()) {
+      if (byGroup.size === chunking.size) break;
+      if (entry.job.queue === first.job.queue && !byGroup.has(groupOf(entry)) && this.#isDue(entry))
+        byGroup.set(groupOf(entry), entry);
     }
-    return [...byGroup.values()];
+    const entries = [...byGroup.values()];
+    const costs = entries.map(({ job }) => job.options.cost ?? 1);
+    return entries.slice(0, fitting(costs, chunking));
   }
 
   /**

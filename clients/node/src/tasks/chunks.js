@@ -3,6 +3,7 @@
 'use strict';
 
 const { isAtLeastOnce } = require('../ids.js');
+const { MAX_COST } = require('../option-types.js');
 
 const LARGEST = 1000;
 /** How long after its first job a chunk starts although it is not full. */
@@ -12,7 +13,7 @@ const SHRINKAGE = 4;
 
 /**
  * @typedef {import('../client.js').Job} Job
- * @typedef {{ size: number, wait: number }} Chunking The options `chunk` and `chunkWait` of a task.
+ * @typedef {{ size: number, wait: number, cost: number }} Chunking The options `chunk`, `chunkWait` and `chunkCost` of a task.
  * @typedef {{ failed: false, result: unknown } | { failed: true, error: unknown, isShared?: boolean }} Ending
  *   What a call has made of one job. `isShared`: it has thrown the error for several jobs.
  */
@@ -20,19 +21,22 @@ const SHRINKAGE = 4;
 /**
  * Checks the options of a task.
  *
- * @param {{ chunk?: number, chunkWait?: number }} options
+ * @param {{ chunk?: number, chunkWait?: number, chunkCost?: number }} options
  * @returns {Chunking | undefined}
  */
-function declareChunking({ chunk: size, chunkWait: wait }) {
+function declareChunking({ chunk: size, chunkWait: wait, chunkCost: cost }) {
   if (size === undefined) {
     if (wait !== undefined) throw new TypeError('chunkWait needs the option chunk');
+    if (cost !== undefined) throw new TypeError('chunkCost needs the option chunk');
     return undefined;
   }
   if (!Number.isInteger(size) || size < 1 || size > LARGEST)
     throw new TypeError(`chunk must be a whole number from 1 to ${LARGEST}, not ${size}`);
   if (wait !== undefined && !(Number.isFinite(wait) && wait >= 0))
     throw new TypeError(`chunkWait must be a number of milliseconds, not ${wait}`);
-  return { size, wait: wait ?? DEFAULT_WAIT };
+  if (cost !== undefined && !(Number.isInteger(cost) && cost >= 1 && cost <= MAX_COST))
+    throw new TypeError(`chunkCost must be a whole number from 1 to ${MAX_COST}, not ${cost}`);
+  return { size, wait: wait ?? DEFAULT_WAIT, cost: cost ?? Infinity };
 }
 
 /** @param {Record<string, any>} options */
@@ -49,6 +53,18 @@ function checkLease({ retry }) {
  */
 const sizeFor = ({ size }, job) =>
   isAtLeastOnce(job.id) ? Math.max(1, Math.floor(size / SHRINKAGE ** job.failures)) : 1;
+
+/**
+ * How many of these jobs, from the first on, fit into one call. A first job that costs too much runs alone.
+ *
+ * @param {number[]} costs
+ * @param {{ size: number, cost: number }} most
+ */
+function fitting(costs, { size, cost }) {
+  let [count, sum] = [0, 0];
+  while (count < Math.min(size, costs.length) && ((sum += costs[count]) <= cost || count === 0)) count++;
+  return count;
+}
 
 /** One call of a chunked task. */
 class ChunkCall {
@@ -82,4 +98,4 @@ class ChunkCall {
   }
 }
 
-module.exports = { ChunkCall, checkLease, declareChunking, sizeFor };
+module.exports = { ChunkCall, checkLease, declareChunking, fitting, sizeFor };

@@ -3,6 +3,7 @@
 'use strict';
 
 const { DEFAULTS } = require('../internal.js');
+const { refuseWrongType } = require('../option-types.js');
 const { JOB_OPTIONS, given, refuseUnknown } = require('../options.js');
 const { jobOptions, milliseconds } = require('../words.js');
 
@@ -45,7 +46,10 @@ function readOptions(queue, options, others) {
   if (options === undefined || options === null) return {};
   for (const [name, advice] of Object.entries(MISLEADING))
     if (options[name] !== undefined) throw new TypeError(`the task ${queue} has no option '${name}'; ${advice}`);
-  refuseUnknown(options, [...TASK_OPTIONS, ...others]);
+  refuseUnknown(typeof options.cost === 'function' ? { ...options, cost: null } : options, [
+    ...TASK_OPTIONS,
+    ...others,
+  ]);
   /** @type {Options} */
   const read = {};
   for (const [name, value] of Object.entries(options)) {
@@ -81,6 +85,20 @@ function mergeOptions(task, call, declared) {
   if (isMistakable('maxDeliveries', EARLIER_ATTEMPTS) || isMistakable('retry', SERVER_LEASE))
     merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
   return merged;
+}
+
+/**
+ * Replaces the function `cost` by its result, or by `costs` for several jobs.
+ *
+ * @param {string} queue
+ * @param {Options} options
+ * @param {unknown[]} items
+ */
+function applyCostFunction(queue, options, items) {
+  const { cost: costOf } = options;
+  const costs = items.map((data) => costOf(data));
+  for (const cost of costs) refuseWrongType('cost', cost, 'cost', `the result of the cost function of ${queue}`);
+  Object.assign(options, costs.length === 1 ? { cost: costs[0] } : { cost: undefined, costs });
 }
 
 /**
@@ -128,6 +146,7 @@ module.exports = {
   EARLIER_ATTEMPTS,
   SERVER_LEASE,
   OWN_OPTIONS,
+  applyCostFunction,
   boundsOf,
   readOptions,
   mergeOptions,

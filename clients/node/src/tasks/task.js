@@ -17,7 +17,7 @@ const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
 const { describePath, findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
+const { applyCostFunction, mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
 const { declarePartitioned, queueOf } = require('./partitions.js');
 const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
@@ -33,7 +33,16 @@ const { runSteps } = require('./steps.js');
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
-const RUN_OPTIONS = ['timeLimit', 'concurrency', 'retryOn', 'giveUpOn', 'onFinalFailure', 'chunk', 'chunkWait'];
+const RUN_OPTIONS = [
+  'timeLimit',
+  'concurrency',
+  'retryOn',
+  'giveUpOn',
+  'onFinalFailure',
+  'chunk',
+  'chunkWait',
+  'chunkCost',
+];
 /** The options that make a job a callback. */
 const BATCH_OPTIONS = ['after', 'onlyIfSucceeded'];
 
@@ -201,6 +210,7 @@ class Task {
     if (hasPartition && merged.prepared != null)
       throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
     if (this.#chunking) checkLease(merged);
+    if (typeof merged.cost === 'function') applyCostFunction(this.queue, merged, items);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
   }
 
