@@ -43,12 +43,15 @@ class Fetcher {
   }
 
   /**
-   * Whether the next GETJOB is to ask for one job, so that its order decides.
+   * How many single jobs the next GETJOB is to ask for. With one, its order decides.
    *
+   * @param {number} reserved
    * @param {number} free
    */
-  isUneven(free) {
-    return this.#lastServed.values().some((task) => this.#shares.isOutnumbered(task, free));
+  count(reserved, free) {
+    if (this.#lastServed.values().some((task) => this.#shares.isOutnumbered(task, free))) return 1;
+    // Chunks take no turns within a reply of single jobs, which would therefore get all slots.
+    return this.#shares.hasActiveChunks ? Math.ceil(reserved / 2) : reserved;
   }
 
   /**

@@ -25,6 +25,8 @@ class Shares {
   /** @type {Map<string, Share>} */
   #all = new Map();
   #hasPartitions = false;
+  /** When a chunk has last begun or ended. */
+  #chunkAt = -Infinity;
 
   /**
    * @param {string} queue
@@ -51,6 +53,7 @@ class Shares {
   occupy(task, isPartition, now) {
     const share = this.of(task);
     share.running++;
+    if (share.chunking) this.#chunkAt = now;
     share.wasPartition = isPartition;
     share.turnAt = Math.max(share.turnAt, now);
   }
@@ -62,7 +65,12 @@ class Shares {
   release(task, beganAt) {
     const [share, now] = [this.of(task), performance.now()];
     share.running--;
+    if (share.chunking) this.#chunkAt = now;
     if (now - beganAt > LONG_JOB) share.turnAt = Math.max(share.turnAt, now + Math.min(now - beganAt, LONGEST_REST));
+  }
+
+  get hasActiveChunks() {
+    return performance.now() - this.#chunkAt < ACTIVE;
   }
 
   /** Handlers keep their order and precede tasks, except the partitioned ones that have had less than they. @param {string[]} queues */

@@ -425,7 +425,7 @@ class Worker extends EventEmitter {
   async #fetchReserved({ queues, count }, signal, stopping) {
     const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? Math.max(this.#untilChunkIsDue, SHORTEST_FETCH) : 0, signal);
     try {
-      await this.#fetcher.next([...queues], this.#fetcher.isUneven(this.#freeSlots) ? 1 : count, ask).finally(() => this.#isolation.screened());
+      await this.#fetcher.next([...queues], this.#fetcher.count(count, this.#freeSlots), ask).finally(() => this.#isolation.screened());
       this.#fetchFailures = 0;
     } catch (error) {
       if (signal.aborted) return;

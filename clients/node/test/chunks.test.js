@@ -641,6 +641,17 @@ describe('a worker', { concurrency: 4 }, () => {
     });
   }
 
+  test('a backlog of chunks shares the slots with one of long jobs', async (t) => {
+    const { worker, task, calls } = await setUp(t, { concurrency: 5 });
+    const [mayEnd, long] = [latch(), []];
+    t.after(mayEnd.resolve);
+    await task({}, () => mayEnd).enqueueMany(docs(100));
+    await worker.task('long', (doc) => (long.push(doc), mayEnd)).enqueueMany(docs(10));
+    serve(t, worker);
+    await eventually(() => calls.length + long.length === 5, 'all slots are taken');
+    assert.deepEqual([calls.length, long.length].sort(), [2, 3]);
+  });
+
   test('fresh and failed jobs of one fetch run in separate calls', async (t) => {
     const { disque, worker, task, calls, sizes } = await setUp(t, { concurrency: 1 });
     const index = task({ chunk: 8 });
