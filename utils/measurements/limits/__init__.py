@@ -1,0 +1,1 @@
+"""A document pipeline whose tasks share the limits of one API."""
