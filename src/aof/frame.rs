@@ -47,7 +47,7 @@ const MAJOR: u16 = 1;
 /// The version of files whose records may refer to segments. Earlier releases must refuse them, because they
 /// would load such a record as a job with an empty body. That includes release 0.2, which wrote version 2 and
 /// knows no references with a key.
-const MAJOR_WITH_REFERENCES: u16 = 3;
+pub(super) const MAJOR_WITH_REFERENCES: u16 = 3;
 /// The version of files with shared bodies. Earlier releases would skip the records of jobs that share a
 /// body.
 pub(crate) const MAJOR_WITH_SHARED_BODIES: u16 = 4;
@@ -123,13 +123,7 @@ impl FileHeader {
 
     /// Encodes both copies of the header, with major version 1.
     pub fn encode(&self) -> [u8; HEADER_LEN] {
-        self.encode_for(false)
-    }
-
-    /// Like `encode`, but with the major version that allows references to segments if `has_references` is
-    /// set.
-    pub(crate) fn encode_for(&self, has_references: bool) -> [u8; HEADER_LEN] {
-        self.encode_as(if has_references { MAJOR_WITH_REFERENCES } else { MAJOR })
+        self.encode_as(MAJOR)
     }
 
     /// Encodes both copies of the header, with this major version.

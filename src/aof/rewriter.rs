@@ -18,7 +18,9 @@
 use std::io;
 
 use super::chain::{Base, Chain, Names};
-use super::frame::{FileHeader, FileKind, Framer, HEADER_LEN, MAJOR_WITH_SHARED_BODIES};
+use super::frame::{
+    FileHeader, FileKind, Framer, HEADER_LEN, MAJOR_WITH_REFERENCES, MAJOR_WITH_SHARED_BODIES,
+};
 use super::layer::{FileLayer, uninterrupted, write_all};
 use super::owner::Entry;
 use super::record::Record;
@@ -47,9 +49,6 @@ pub struct Rewriter<L: FileLayer> {
     sync_interval_bytes: u64,
     /// Whether the current base is a file of Disque 1.0-rc1.
     replaces_rc1: bool,
-    /// Whether the records of new files may refer to segments, the files of bodies that were moved out of
-    /// memory.
-    allows_references: bool,
     /// Whether new files may also store equal bodies only once (`shared_bodies.rs`).
     shares_bodies: bool,
 }
@@ -86,18 +85,11 @@ impl<L: FileLayer> Rewriter<L> {
             base: None,
             sync_interval_bytes: BASE_SYNC_BYTES,
             replaces_rc1,
-            allows_references: false,
             shares_bodies: false,
         }
     }
 
-    /// Sets whether new files get the format in which records may refer to segments. Earlier releases refuse
-    /// it.
-    pub fn allow_references(&mut self, allows: bool) {
-        self.allows_references = allows;
-    }
-
-    /// Sets whether new files get the format in which records may also share bodies. Releases up to 0.4.0
+    /// Sets whether new files get the format in which records may share bodies. Releases up to 0.4.0
     /// refuse it.
     pub(crate) fn share_bodies(&mut self, shares: bool) {
         self.shares_bodies = shares;
@@ -131,11 +123,8 @@ impl<L: FileLayer> Rewriter<L> {
 
     fn create_with_header(&mut self, name: &str, header: &FileHeader) -> Result<L::File, Failure> {
         let file = self.call("open", |layer| layer.create(name))?;
-        let bytes = if self.shares_bodies {
-            header.encode_as(MAJOR_WITH_SHARED_BODIES)
-        } else {
-            header.encode_for(self.allows_references)
-        };
+        let major = if self.shares_bodies { MAJOR_WITH_SHARED_BODIES } else { MAJOR_WITH_REFERENCES };
+        let bytes = header.encode_as(major);
         write_all(&mut self.layer, &file, 0, &bytes).map_err(|error| Failure::new("write", &error))?;
         Ok(file)
     }

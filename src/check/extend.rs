@@ -23,9 +23,7 @@ pub(super) fn extend_ttls(dir: &Path, aof_name: &str, extension: Millis, now: Un
     let mut loader = Loader::new(files.clone().read_only(), names.clone()).map_err(io::Error::other)?;
 
     let mut rewriter = Rewriter::new(files, names, &chain);
-    // Chooses the file format in which records may refer to segments and share bodies, as the copied ones
-    // may.
-    rewriter.allow_references(true);
+    // The copied records may share bodies.
     rewriter.share_bodies(true);
     let base = origin()?;
     rewriter.make_log(number, origin()?).map_err(failed)?;

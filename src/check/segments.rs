@@ -115,7 +115,6 @@ pub(super) fn drop_lost_jobs(dir: &Path, names: &Names, lost: &[Reference]) -> i
     let chain = names.chain(&layer.list()?).map_err(io::Error::other)?;
     let (number, origin) = (chain.logs.last().map_or(1, |last| last + 1), convert::origin()?);
     let mut rewriter = Rewriter::new(layer.clone(), names.clone(), &Chain::default());
-    rewriter.allow_references(true);
     let log = rewriter.make_log(number, origin).map_err(convert::failed)?;
     let (mut framer, mut bytes, mut payload) =
         (Framer::new(origin.salt, HEADER_LEN as u64), Vec::new(), Vec::new());

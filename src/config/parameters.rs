@@ -227,7 +227,7 @@ parameters! {
         NoAppendFsyncOnRewrite = "no-appendfsync-on-rewrite", no_appendfsync_on_rewrite: bool = false,
             AtRunTime;
 
-        /// Rewrite the AOF when it has grown by this percentage since the last rewrite, or is mostly dead.
+        /// Rewrite a partly dead AOF when it has grown by this percentage, and a mostly dead one anyway.
         /// 0 disables both. Lower values trade disk writes for smaller files.
         AutoAofRewritePercentage = "auto-aof-rewrite-percentage", auto_aof_rewrite_percentage: u32 = 100,
             AtRunTime, in 0..=MAX_INTEGER;

@@ -20,8 +20,8 @@ pub(super) enum HelperTask {
     Begin { number: u64, log: Origin, base: Origin, incremental_sync: bool },
     /// Start another base for an existing log.
     BeginAgain { number: u64, base: Origin },
-    /// Set whether the records of the next files may refer to segments, and share bodies.
-    Format { allows_references: bool, shares_bodies: bool },
+    /// Set whether the records of the next files may share bodies.
+    ShareBodies(bool),
     /// Append frames to the base.
     Base(Vec<u8>),
     /// Finish the base, whose frames have all been sent.
@@ -51,10 +51,7 @@ pub(super) fn run<L: FileLayer>(
                 failed = failure.is_some();
                 failure.into_iter().for_each(|failure| shared.report(Event::Failed(failure)));
             }
-            HelperTask::Format { allows_references, shares_bodies } => {
-                rewriter.allow_references(allows_references);
-                rewriter.share_bodies(shares_bodies);
-            }
+            HelperTask::ShareBodies(shares) => rewriter.share_bodies(shares),
             HelperTask::Base(bytes) => {
                 // Take the bytes off the backlog, whether or not they can be written.
                 shared.base_written(bytes.len());

@@ -310,9 +310,9 @@ where
         self.send_to_helper(HelperTask::BeginAgain { number, base });
     }
 
-    /// Chooses the format of the next rewrite.
-    pub(crate) fn set_format(&self, allows_references: bool, shares_bodies: bool) {
-        self.send_to_helper(HelperTask::Format { allows_references, shares_bodies });
+    /// Sets whether the files of the next rewrite have the format in which records share bodies.
+    pub(crate) fn share_bodies(&self, shares: bool) {
+        self.send_to_helper(HelperTask::ShareBodies(shares));
     }
 
     /// Appends frames to the base.

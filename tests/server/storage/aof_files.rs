@@ -9,7 +9,7 @@ use disque::resp::Value;
 
 use crate::storage::aof::{files, kill, start};
 use crate::support::{Scratch, Server, free_port, lacks};
-use crate::tools::{PROGRAM, bodies, info, launch, signal, wait_until, words};
+use crate::tools::{PROGRAM, bodies, info, launch, signal, text, wait_until, words};
 
 const CHECK_AOF: &str = env!("CARGO_BIN_EXE_disque-check-aof");
 
@@ -108,8 +108,9 @@ fn a_grown_aof_is_rewritten_only_once() {
     let server = start(dir.path(), "--auto-aof-rewrite-min-size 1mb --logfile my.log");
     let mut client = server.connect();
     let body = "x".repeat(900);
-    for _ in 0..1800 {
-        client.run(&format!("ADDJOB q {body} 0"));
+    for _ in 0..1300 {
+        let id = text(&client.run(&format!("ADDJOB q {body} 0")));
+        client.run(&format!("ACKJOB {id}"));
     }
     wait_until("it is rewritten", || info(&mut client, "aof_last_rewrite_time_sec") != "-1");
     // A second one would have begun in the turn in which the first one ended.

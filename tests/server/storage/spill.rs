@@ -95,13 +95,8 @@ fn a_backlog_of_five_times_the_memory_survives_a_kill_and_gives_the_disk_back() 
     let dir = Scratch::new();
     let (server, mut client) = start(dir.path(), "");
     add(&mut client, "q", 0..500, "");
-    assert_eq!(
-        (segments(dir.path()).len(), major_version(dir.path())),
-        (0, 1),
-        "while jobs fit, nothing changes"
-    );
+    assert_eq!(segments(dir.path()).len(), 0, "while jobs fit, nothing spills");
     add(&mut client, "q", 500..10_000, "");
-    assert_eq!(major_version(dir.path()), 3);
     assert_eq!(client.run("DEBUG AUDIT"), Value::ok());
     kill(server);
     let (_server, mut client) = start(dir.path(), "");
@@ -110,8 +105,19 @@ fn a_backlog_of_five_times_the_memory_survives_a_kill_and_gives_the_disk_back() 
     assert_eq!(take(&mut client, "q", 10_000), Vec::from_iter(0..10_000));
     wait_until("the segments are deleted", || info_number(&mut client, "spill_segments") == 0);
     assert_eq!(segments(dir.path()), [] as [PathBuf; 0]);
-    rewrite(&mut client);
-    assert_eq!(major_version(dir.path()), 1, "earlier releases can read the files again");
+}
+
+/// A rewrite would write the bodies that are in memory a third time.
+#[test]
+fn a_growing_backlog_is_not_rewritten_until_the_aof_has_four_times_the_memory() {
+    let dir = Scratch::new();
+    let (_server, mut client) = start(dir.path(), "--auto-aof-rewrite-min-size 64kb");
+    add(&mut client, "q", 0..6000, "");
+    wait_until("bodies spill", || info_number(&mut client, "spill_bodies") > 4000);
+    let is_log = |name: &String| name.ends_with(".log");
+    assert_eq!(Vec::from_iter(files(dir.path()).into_iter().filter(is_log)), ["disque.aof.1.log"]);
+    add(&mut client, "q", 6000..9000, "");
+    wait_until("it is rewritten", || info_number(&mut client, "aof_current_size") < 4 * (2 << 20));
 }
 
 #[test]

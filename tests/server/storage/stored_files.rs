@@ -200,6 +200,6 @@ fn the_bodies_of_a_topic_are_stored_once() {
             client.run(&format!("QUNBIND topic q{queue}"));
         }
         rewrite(&mut client);
-        assert_eq!(major_version(dir), 1);
+        assert_eq!(major_version(dir), 3);
     }
 }

@@ -173,7 +173,6 @@ impl Storage {
         let (mut files, names, _lock) = self.take_over_files(engine, config, now)?;
         let (chain, number) = chain_and_next_number(&mut files, &names)?;
         let mut rewriter = Rewriter::new(files, names.clone(), &chain);
-        rewriter.allow_references(engine.segments().exist());
         // Each file gets its own header, with its own random salt.
         let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
         if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base, on_progress) {

@@ -278,7 +278,6 @@ fn begin_log_for_references(
     origin: Origin,
 ) -> Result<(), AofError> {
     let number = ready.log.number + 1;
-    ready.rewriter.allow_references(true);
     let made = ready.rewriter.make_log(number, origin);
     ready.log = made.map_err(|failure| AofError::Load(LoadError::Io { file: names.log(number), failure }))?;
     ready.salt = origin.salt;

@@ -85,7 +85,7 @@ pub(in crate::net) struct OpenFile {
     sync_wanted: Seq,
     /// The position up to which a sync was requested so that segments can be deleted.
     sync_asked: Seq,
-    /// Whether the log's format allows references to segments, and no rewrite is about to change that.
+    /// Whether the log's format allows references to segments. Earlier releases wrote logs that do not.
     allows_references: bool,
     /// Whether loading has skipped records, so that the files may refer to segments that the engine considers unused.
     keeps_segments: bool,
@@ -243,7 +243,6 @@ impl OpenFile {
         let lock = lock(&files, &names)?;
         let (chain, number) = chain_and_next_number(&mut files, &names)?;
         let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
-        rewriter.allow_references(engine.segments().exist());
         let origin = origin(engine.me(), now)?;
         let log = rewriter
             .make_log(number, origin)

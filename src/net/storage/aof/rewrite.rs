@@ -39,6 +39,11 @@ const MAX_RETRY_DELAY: Millis = Millis(60_000);
 /// The AOF is rewritten when its size reaches this percentage of its live records, or when it exceeds them by
 /// `auto-aof-rewrite-percentage` if that is more.
 const DEAD_PERCENTAGE: u64 = 300;
+/// Growth alone causes no rewrite until the AOF has this percentage of the size of its live records. A rewrite would
+/// only copy a backlog that is building up.
+const WORTHWHILE_PERCENTAGE: u64 = 150;
+/// Beside spilled bodies, the AOF may grow to this many times `maxmemory`. That bounds what a restart reads.
+const MAX_SIZE_BESIDE_SEGMENTS: u64 = 4;
 /// How often an idle node checks whether a large AOF has become mostly dead.
 const IDLE_CHECK_INTERVAL: Millis = Millis(1000);
 
@@ -71,7 +76,7 @@ pub(super) struct Rewrites {
 pub(crate) struct Rewrite {
     log_salt: u64,
     base_salt: u64,
-    /// Whether its files have the format in which records may refer to segments.
+    /// Whether records in its log may refer to segments. Only a log of an earlier release does not allow that.
     pub(super) allows_references: bool,
     /// Whether they have the format in which records share bodies.
     shares_bodies: bool,
@@ -163,8 +168,8 @@ impl Rewrites {
         self.last_failed
     }
 
-    /// Whether the AOF has grown enough since the last rewrite, or is mostly dead. `live` is the accounted bytes of the
-    /// jobs.
+    /// Whether the AOF has grown enough since the last rewrite and has dead records, or is mostly dead. `live` is the
+    /// accounted bytes of the jobs.
     fn is_due(&self, size: u64, live: u64, percentage: u64) -> bool {
         let exceeds = |base: u64, percent: u64| size.saturating_mul(100) / base.max(1) >= percent;
         // Records can be larger than jobs in memory, for example when bodies are shared. Scale by the ratio from the
@@ -172,9 +177,9 @@ impl Rewrites {
         let (base, live_then) = self.calibration;
         let scaled = u128::from(live) * u128::from(base) / u128::from(live_then.max(1));
         let needed = u64::try_from(scaled).unwrap_or(u64::MAX).max(live);
-        size > self.min_size
-            && (exceeds(self.base_size, 100 + percentage)
-                || exceeds(needed, DEAD_PERCENTAGE.max(100 + percentage)))
+        let growth = 100 + percentage;
+        let has_grown = exceeds(self.base_size, growth) && exceeds(needed, WORTHWHILE_PERCENTAGE.min(growth));
+        size > self.min_size && (has_grown || exceeds(needed, DEAD_PERCENTAGE.max(growth)))
     }
 
     fn failed(&mut self, now: UnixMillis) {
@@ -199,14 +204,25 @@ fn live_bytes(engine: &Engine) -> u64 {
     used.total() - used.shell - used.waiters
 }
 
+/// Returns the size up to which the AOF is not rewritten while `spilled` bytes of bodies are in segments.
+///
+/// The log's copies of those bodies are dead. But a growing backlog keeps making more of them, and each rewrite copies
+/// all that is in memory, so they count as live until the files reach their bound.
+fn min_size_beside_segments(spilled: u64, live: u64, maxmemory: u64) -> u64 {
+    if spilled == 0 {
+        0
+    } else {
+        (2 * (spilled + live)).min(maxmemory.saturating_mul(MAX_SIZE_BESIDE_SEGMENTS))
+    }
+}
+
 impl OpenFile {
     /// Starts a rewrite if one is requested or due, and possible.
     fn consider_rewrite(&mut self, config: &Configuration, engine: &Engine, now: UnixMillis) {
         let (size, live) = (self.size(), live_bytes(engine));
         let (rewrites, percentage) = (&mut self.rewrites, u64::from(config.auto_aof_rewrite_percentage));
-        // The log grows with spilled bodies but the base does not, so a growth threshold alone would start one rewrite
-        // after another.
-        let beside_segments = engine.segments().live_bytes().min(config.maxmemory.0.saturating_mul(2));
+        let beside_segments =
+            min_size_beside_segments(engine.segments().live_bytes(), live, config.maxmemory.0);
         // A percentage of 0 turns automatic rewrites off.
         rewrites.min_size =
             if percentage == 0 { u64::MAX } else { config.auto_aof_rewrite_min_size.0.max(beside_segments) };
@@ -256,12 +272,9 @@ impl OpenFile {
         let number = rewrites.next_number - u64::from(reuses_log);
         rewrites.asked = false;
         self.space.begin_rewrite(engine.segments().footprint().base, self.journal.seq());
-        // Without segments and shared bodies the files return to the format that earlier releases read.
-        let allows_references = engine.segments().exist() || shares_bodies;
-        self.allows_references &= allows_references;
-        self.disk.set_format(allows_references, shares_bodies);
+        self.disk.share_bodies(shares_bodies);
         rewrites.running = Some(Rewrite {
-            allows_references: if reuses_log { self.allows_references } else { allows_references },
+            allows_references: !reuses_log || self.allows_references,
             shares_bodies,
             log_salt: log.salt,
             base_salt: base.salt,
@@ -453,6 +466,13 @@ impl Storage {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn growth_causes_a_rewrite_only_if_a_third_of_the_aof_is_dead() {
+        let rewrites = Rewrites::new(1, 100);
+        assert_eq!([1500, 1001, 1000].map(|live| rewrites.is_due(1500, live, 100)), [false, false, true]);
+        assert!(rewrites.is_due(1500, 1200, 20), "a low percentage asks for smaller files");
+    }
 
     #[test]
     fn a_rewrite_is_due_when_most_of_the_aof_is_obsolete() {
