@@ -25,6 +25,15 @@ longer!(
     "requests must stop waiting for a node before it loses its jobs"
 );
 
+/// The longest time for which a member of a cluster sleeps (`cluster/rest.rs`).
+pub(crate) const MAX_REST: Millis = Millis(400);
+longer!(
+    KEY_TIMEOUT.0,
+    MAX_REST.0,
+    "a stall that makes other nodes give up on a key must outlast the sleep, to be noticed"
+);
+longer!(MIN_REQUEST_TIMEOUT.0, MAX_REST.0, "the end of a rest would look like a stall");
+
 /// An unanswered request counts against its receiver only after this time.
 pub(crate) const MIN_REQUEST_TIMEOUT: Millis = Millis(500);
 const _: () = {

@@ -76,6 +76,11 @@ impl Cluster {
         self.acceptance.is_removed || self.acceptance.hold.is_some()
     }
 
+    /// Whether nothing suggests that the members do not accept this node.
+    pub(super) fn is_plainly_accepted(&self) -> bool {
+        !(self.refused || self.holds_back_shared_jobs() || self.acceptance.is_banned_by_non_member)
+    }
+
     /// Begins the restart hold, unless this node is alone. Call this after loading shared jobs.
     pub(in crate::engine) fn begin_restart_hold(&mut self, now: UnixMillis) {
         self.acceptance.hold = (!self.is_alone()).then_some(RestartHold { since: now, is_logged: false });

@@ -67,13 +67,7 @@ impl Cluster {
         let timeout = step.settings.node_timeout;
         let ping_age = row.ping_sent.map(|ping| step.now.since(ping));
         if ping_age.is_none() {
-            let (watched, interval) = self.watched;
-            let interval = if watched.contains(node) { interval } else { self.ping_interval() };
-            let is_ping_due =
-                row.pong_received.is_none_or(|pong| step.now.since(pong) > Millis(timeout.0 / 2))
-                    || row.ping_interval_start().is_none_or(|at| step.now.since(at) >= interval)
-                    || self.lag.wants_ping(node);
-            if is_ping_due {
+            if self.next_ping_at(node, timeout) <= step.now || self.lag.wants_ping(node) {
                 self.ping(node, step);
             }
             return;
@@ -94,6 +88,16 @@ impl Cluster {
         if is_newly_suspected {
             self.suspect(node, step);
         }
+    }
+
+    /// Returns when a member that has answered all pings is due for the next.
+    pub(super) fn next_ping_at(&self, node: NodeIndex, node_timeout: Millis) -> UnixMillis {
+        let (row, (watched, interval)) = (&self.table[node], self.watched);
+        let interval = if watched.contains(node) { interval } else { self.ping_interval() };
+        let (Some(pong), Some(start)) = (row.pong_received, row.ping_interval_start()) else {
+            return UnixMillis(0);
+        };
+        (start + interval).min(pong + Millis(node_timeout.0 / 2 + 1))
     }
 
     /// Marks a member as suspected, and lets the others know.

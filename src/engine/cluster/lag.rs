@@ -474,6 +474,26 @@ impl Cluster {
         }
     }
 
+    /// Whether no member is in any of these states, and a tick would not change that before a ping goes unanswered.
+    pub(super) fn is_lag_settled(&self, is_full: bool, now: UnixMillis) -> bool {
+        let lag = &self.lag;
+        let troubled =
+            [lag.avoided, lag.overdue, lag.on_trial, lag.unheard, lag.silent, lag.sent_report.silent];
+        let is_prompt = |member: &PeerLag| {
+            member.avoided_until <= now && member.lost_members().is_empty() && member.stalls.are_over(now)
+        };
+        troubled.iter().all(|nodes| nodes.is_empty())
+            && self.members().iter().all(|node| is_prompt(&self.table[node].lag))
+            && self.with(Process::InCrashLoop).is_empty()
+            && lag.partial_partition.is_ruled_out()
+            && lag.to_ping.is_empty()
+            && lag.unanswered_ends.is_none()
+            && lag.probation == Probation::None
+            && lag.is_full == is_full
+            && lag.full == self.members_with(Features::FULL)
+            && lag.all_support_silence != self.has_rc1_member()
+    }
+
     /// Starts or ends this node's probation. At the end, pings all members, so that they learn of it at once.
     fn review_probation(&mut self, now: UnixMillis) {
         match self.lag.probation {

@@ -36,6 +36,7 @@ pub(super) mod placement;
 mod presence;
 mod purposes;
 pub(super) mod references;
+mod rest;
 mod seeds;
 mod sentinel_mode;
 mod special_cases;
@@ -135,6 +136,7 @@ pub(in crate::engine) struct Cluster {
     refused: bool,
     /// When the next tick is due, if there are other nodes.
     tick_at: UnixMillis,
+    rest: rest::Rest,
     random_ping_at: UnixMillis,
     /// The members that are monitored closely, and the longest interval between pings to them.
     watched: (NodeSet, Millis),
@@ -214,6 +216,7 @@ impl Cluster {
             non_members_refused: 0,
             refused: false,
             tick_at: now,
+            rest: rest::Rest::default(),
             random_ping_at: now,
             watched: (NodeSet::EMPTY, Millis(0)),
             next_link: 1,
@@ -355,7 +358,7 @@ impl Cluster {
     /// Returns when the next tick or seed attempt is due, or `None` if there are no other nodes to contact.
     pub(in crate::engine) fn next_deadline(&self) -> Option<UnixMillis> {
         let others = !self.table.is_alone() || !self.handshakes.is_empty();
-        let tick = others.then_some(self.tick_at);
+        let tick = others.then_some(self.rest.until.unwrap_or(self.tick_at));
         tick.into_iter().chain(self.seeds.next_deadline()).min()
     }
 

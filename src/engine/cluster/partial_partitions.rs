@@ -19,6 +19,12 @@ pub(super) struct PartialPartition {
     changed_at: Option<UnixMillis>,
 }
 
+impl PartialPartition {
+    pub(super) fn is_ruled_out(&self) -> bool {
+        !self.is_noticed && self.changed_at.is_none()
+    }
+}
+
 impl Cluster {
     /// Whether some link is broken while another node reaches both of its ends.
     pub(in crate::engine) fn is_partially_partitioned(&self) -> bool {

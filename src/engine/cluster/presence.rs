@@ -28,6 +28,10 @@ impl Absence {
         self.stopped_at.or(self.refused_since.map(|since| since + REFUSAL_GRACE).filter(|at| *at <= now))
     }
 
+    pub(super) fn is_none(&self) -> bool {
+        self.refused_since.is_none() && self.stopped_at.is_none()
+    }
+
     pub(super) fn has_exited(&self, now: UnixMillis) -> bool {
         self.exited_at(now).is_some()
     }
@@ -86,6 +90,11 @@ impl Cluster {
             .filter_map(|node| self.table[node].absence.exited_at(now))
             .max()
             .max(self.last_down_at())
+    }
+
+    /// Returns when the oldest unanswered ping to a node was sent.
+    pub(in crate::engine) fn unanswered_ping_at(&self, node: NodeIndex) -> Option<UnixMillis> {
+        self.table.get(node)?.ping_sent
     }
 
     /// Returns since when a member has been silent, if a ping to it has been unanswered for at least `timeout`.

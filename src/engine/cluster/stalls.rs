@@ -67,6 +67,13 @@ pub(super) struct Stalls {
     late_until: UnixMillis,
 }
 
+impl Stalls {
+    /// Whether the member is neither behind nor being compared with others.
+    pub(super) fn are_over(&self, now: UnixMillis) -> bool {
+        self.behind_since.is_none() && self.confirmations.at(now) < TOTAL_TO_WATCH
+    }
+}
+
 impl Cluster {
     /// Returns from when on a member has stalled, if it answers nothing that it was sent at `since`.
     ///

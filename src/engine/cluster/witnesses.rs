@@ -24,6 +24,12 @@ pub(super) struct Hearsay {
     requesters: NodeSet,
 }
 
+impl Hearsay {
+    pub(super) fn has_no_witness(&self) -> bool {
+        self.witnesses.iter().all(|witnesses| witnesses.is_empty())
+    }
+}
+
 impl Cluster {
     /// Asks about the members whose pings are overdue. Runs on every tick.
     pub(super) fn ask_for_witnesses(&mut self, step: &mut StepContext<'_>) {

@@ -19,6 +19,11 @@ use crate::engine::store::{Phase, Store, Usage};
 use crate::types::{NodeIndex, UnixMillis};
 
 impl Replicator {
+    /// Acts on what a tick of the cluster has found out about the other nodes.
+    pub(crate) fn nodes_were_checked(&mut self, local: &mut Local) {
+        self.takeovers.follow_tick(&mut local.store);
+    }
+
     /// Passes a change of the cluster, or of this node, to the parts of replication that it concerns.
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         match *event {

@@ -7,6 +7,7 @@ use rand::Rng as _;
 
 use crate::bus::{Features, Header, Message};
 use crate::engine::Engine;
+use crate::engine::api::input::{Control, Input};
 use crate::engine::api::reply::ClusterInfo;
 use crate::engine::api::request::ClusterRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -14,6 +15,23 @@ use crate::engine::cluster::{self, Cluster, Heartbeat, StepContext};
 use crate::engine::replication::adding::replica_receiver::has_capacity_for_replicas;
 use crate::engine::runtime::{Event, Lifecycle};
 use crate::types::{NodeId, UnixMillis};
+
+/// Whether an idle node gets this input too.
+#[inline(always)]
+pub(super) fn is_routine(input: &Input<'_>) -> bool {
+    matches!(
+        input,
+        Input::Control(Control::ShellMemory(_) | Control::Fragmentation(_))
+            | Input::Message {
+                message: Message::Ping { .. }
+                    | Message::Pong { .. }
+                    | Message::About { .. }
+                    | Message::Bans { .. }
+                    | Message::PolicyDigests { .. },
+                ..
+            }
+    )
+}
 
 impl Engine {
     /// Runs `act` on the cluster state, and broadcasts the resulting membership events.
@@ -32,6 +50,7 @@ impl Engine {
         // `Lifecycle` in `runtime/event.rs` describes each of the latter.
         self.deliver_events(out);
         for event in self.local.nodes.take_events() {
+            self.local.nodes.stay_awake(self.local.store.now);
             let event = match event {
                 cluster::Event::Back(node) => Lifecycle::NodeBack(node),
                 cluster::Event::Answers(node) => Lifecycle::NodeAnswers(node),
@@ -56,6 +75,25 @@ impl Engine {
         if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
             self.local.nodes.set_full(!has_capacity_for_replicas(&self.local.store));
             self.in_cluster(out, |nodes, step| nodes.tick(step));
+            self.replicator.nodes_were_checked(&mut self.local);
+        }
+    }
+
+    /// Makes the next tick due at its usual time, if this node was resting (`cluster/rest.rs`).
+    #[inline(always)]
+    pub(super) fn end_rest(&mut self) {
+        if let Some(tick_at) = self.local.nodes.end_rest(self.local.store.now) {
+            self.local.store.agenda.work_by(tick_at);
+        }
+    }
+
+    /// Lets an idle node sleep beyond its next tick.
+    #[inline(never)]
+    pub(super) fn begin_rest(&mut self) {
+        let (now, is_full) = (self.local.store.now, !has_capacity_for_replicas(&self.local.store));
+        let has_work = self.local.store.agenda.work_at <= now;
+        if !has_work && self.local.nodes.begin_rest(is_full, self.local.rt.settings.node_timeout, now) {
+            self.plan_work();
         }
     }
 

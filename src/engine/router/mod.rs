@@ -71,6 +71,9 @@ impl Engine {
     /// Processes one input, and appends its effects to `out`.
     pub fn step(&mut self, now: UnixMillis, input: Input<'_>, out: &mut Effects) {
         self.begin_step(now);
+        if !membership::is_routine(&input) {
+            self.local.nodes.stay_awake(self.local.store.now);
+        }
         match input {
             // Fast paths for the requests that every job needs. GETJOB and ADDJOB check memory themselves.
             Input::Request { client, request: Request::GetJob(request) } => {
@@ -100,6 +103,7 @@ impl Engine {
     #[inline(always)]
     fn begin_step(&mut self, now: UnixMillis) {
         self.local.store.now = self.local.store.now.max(now);
+        self.end_rest();
     }
 
     /// Does the step's deferred work, and emits the effects that store its changes.
@@ -108,6 +112,9 @@ impl Engine {
         self.settle(out);
         self.local.save_changed_nodes(out);
         self.local.store.write_journal(&self.local.nodes, out);
+        if self.local.nodes.may_rest(self.local.store.now) {
+            self.begin_rest();
+        }
     }
 
     /// Does a bounded amount of due work. If more is due, [`Engine::next_deadline`] says so.

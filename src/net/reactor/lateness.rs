@@ -10,6 +10,8 @@ use crate::types::{Millis, UnixMillis};
 
 /// An iteration that begins later than this counts as a stall.
 const STALL_THRESHOLD: Millis = Millis(20);
+/// A stall may have begun at any time of the sleep that it has prolonged. All of that sleep but this much counts towards it.
+const UNCOUNTED_SLEEP: Millis = Millis(100);
 /// The longest time for which timers are held back, so that clients that send continuously cannot stop them.
 const MAX_CATCH_UP: Millis = Millis(1000);
 
@@ -21,7 +23,7 @@ pub(in crate::net) struct Lateness {
 }
 
 impl Lateness {
-    /// Records the start of an iteration at `now`, and returns its delay if it is late.
+    /// Records the start of an iteration at `now`, and returns how long the process may have stalled if it is late.
     ///
     /// The previous iteration began at `last`, and was followed by a poll with `timeout` (`None` for no limit).
     /// `is_idle` says that no input has arrived and none is left over.
@@ -41,7 +43,7 @@ impl Lateness {
             Some(until) => Some(until).filter(|until| *until > now),
             None => late.map(|late| now + late.min(MAX_CATCH_UP)),
         };
-        late
+        late.map(|late| late.max(Millis(now.since(last).0.saturating_sub(UNCOUNTED_SLEEP.0))))
     }
 
     pub(in crate::net) fn is_catching_up(&self) -> bool {
@@ -52,6 +54,19 @@ impl Lateness {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_sleep_hides_no_more_of_a_stall_than_a_short_one() {
+        let stall = |timeout, now| {
+            let timeout = Some(Duration::from_millis(timeout));
+            Lateness::default().begin_iteration(UnixMillis(0), UnixMillis(now), timeout, true)
+        };
+        assert_eq!(
+            [0, 100, 400].map(|timeout| stall(timeout, 2100)),
+            [2100, 2000, 2000].map(|ms| Some(Millis(ms)))
+        );
+        assert_eq!(stall(400, 420), None);
+    }
 
     #[test]
     fn timers_are_held_back_after_a_stall_until_the_input_is_drained() {

@@ -58,7 +58,7 @@ impl Reactor {
     }
 
     /// Waits for events, and begins an iteration. `has_work` says that input is left from the previous one. Returns
-    /// the delay of an iteration that begins late.
+    /// how long the process may have stalled, if the iteration begins late.
     pub(in crate::net) fn wait(
         &mut self,
         events: &mut Events,

@@ -211,6 +211,9 @@ impl Server {
         self.follow_barrier();
         self.publish_failover();
         self.security.answer_failed_logins(&mut self.connections);
+        let has_requests =
+            events.iter().any(|event| !matches!(tokens::source(event.token()), Source::Link(_)));
+        self.storage.measure_disk(&mut self.engine, has_requests, self.reactor.now());
         self.housekeeping();
         self.storage.continue_rewrite(&self.engine);
         self.answer_http_calls();
@@ -352,7 +355,6 @@ impl Server {
             let action = self.connections.evict(slot);
             self.apply(slot, action);
         }
-        self.storage.measure_disk(&mut self.engine, self.reactor.now());
         self.storage.check_format(&self.engine, &self.config);
         self.storage.mark_if_stale(&self.engine);
         // Handle a due rewrite now, because the loop does not sleep while one is due.

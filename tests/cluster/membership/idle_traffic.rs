@@ -1,5 +1,7 @@
 //! What a cluster at rest costs.
 
+use std::collections::BTreeSet;
+
 use disque::engine::Control;
 use disque::types::Millis;
 
@@ -44,6 +46,42 @@ fn idle_pings_per_node_grow_linearly_with_the_cluster() {
         let longest = 144.0 + 104.0 * (count as f64 / 10.0).max(3.0);
         assert!(bytes <= frames * longest, "{count} nodes: {bytes} bytes per node and second");
     }
+}
+
+/// Returns how often in a minute a node must wake for its own timers.
+fn timer_wake_ups(net: &mut Net) -> usize {
+    let (end, mut times) = (net.now + Millis(60_000), BTreeSet::new());
+    net.run_until(Millis(60_000), |net| {
+        // A deadline counts only if it comes true, and no message has changed it.
+        let deadline = net.nodes[0].engine.next_deadline().filter(|at| *at < end);
+        times.retain(|at| *at <= net.now);
+        times.extend(deadline);
+        false
+    });
+    times.len()
+}
+
+#[test]
+fn an_idle_node_sleeps_through_most_ticks_with_or_without_replicas_and_policies() {
+    let mut net = Net::cluster(3);
+    net.run(Millis(30_000));
+    let empty = timer_wake_ups(&mut net);
+    for place in 0..3 {
+        net.add_job(place, "ADDJOB q x 0");
+    }
+    net.call(0, "QCONF SET q retry 60");
+    net.run(Millis(30_000));
+    let with_jobs = timer_wake_ups(&mut net);
+    assert!(empty <= 4 * 60 && with_jobs <= 4 * 60, "{empty} and {with_jobs} wake-ups in a minute");
+}
+
+#[test]
+fn a_node_skips_no_tick_while_a_ping_is_unanswered() {
+    let mut net = Net::cluster(3);
+    net.run(Millis(30_000));
+    net.stall(2);
+    net.run(Millis(1100));
+    assert!(timer_wake_ups(&mut net) >= 599);
 }
 
 /// How the addresses of nodes differ from those that their links come from.

@@ -30,6 +30,11 @@ pub(super) struct Recheck {
 }
 
 impl Recheck {
+    /// Returns when the running scan continues, if there is one.
+    pub(super) fn next_batch_at(&self) -> Option<UnixMillis> {
+        self.scan.is_running().then_some(self.next_at)
+    }
+
     /// Scans the next batch if it is due. Returns those of the `watched` nodes that may still own replicas.
     pub(super) fn advance(&mut self, local: &mut Local, watched: NodeSet, holder_timeout: Millis) -> NodeSet {
         let store = &mut local.store;

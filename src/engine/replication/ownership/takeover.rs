@@ -26,8 +26,10 @@ use crate::engine::timeouts::{BID_TIMEOUT, LOWER_RANK_DELAY, MIN_HOLDER_TIMEOUT,
 use crate::types::ownership::{Stage, Version};
 use crate::types::{Ctime, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How often the owners are checked.
-const CHECK_INTERVAL: Millis = Millis(100);
+/// The owners are checked after each tick of the cluster, and at least this often: a node without members has no ticks.
+const MAX_CHECK_INTERVAL: Millis = Millis(2000);
+/// How often a node that holds its jobs back checks whether it may bid.
+const HELD_BACK_PAUSE: Millis = Millis(100);
 /// How soon the stub of a transferred at-most-once job repeats its term, once it is watched (`transfer.rs`).
 const STUB_DELAY: Millis = Millis(100);
 /// The longest time between two pings to an owner.
@@ -155,10 +157,18 @@ impl Takeovers {
         self.scan_all(store);
     }
 
-    /// Checks the owners in the next step, because the state of a node has changed.
+    /// Checks the owners in the next step, because the state of a node may have changed.
     pub(in crate::engine::replication) fn check_owners_now(&mut self, store: &mut Store) {
         self.check_at = store.now;
         store.agenda.work_by(store.now);
+    }
+
+    /// Checks the owners in the next step, if there are any.
+    pub(in crate::engine::replication) fn follow_tick(&mut self, store: &mut Store) {
+        self.check_at = store.now;
+        if !self.watched.is_empty() {
+            store.agenda.work_by(store.now);
+        }
     }
 
     pub(in crate::engine::replication) fn forget_node(&mut self, store: &mut Store, node: NodeIndex) {
@@ -178,14 +188,32 @@ impl Takeovers {
         }
     }
 
-    /// Returns since when an owner has been silent, or has been ignoring this node, if that has lasted long enough to
-    /// matter for its replicas.
-    fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
+    /// Returns how long a ping to an owner may be unanswered.
+    fn silence_timeout(&self, node: NodeIndex) -> Millis {
         // Leave time for a ping and a bid, so that the job is taken over within its retry time.
         let timeout =
             self.holder_timeouts[usize::from(node.0)].0.saturating_sub(PING_INTERVAL.0 + BID_TIMEOUT.0);
-        let silent =
-            local.nodes.silent_since(node, Millis(timeout).max(MIN_SILENCE_TIMEOUT), local.store.now);
+        Millis(timeout).max(MIN_SILENCE_TIMEOUT)
+    }
+
+    /// Returns when the owners are checked if no tick comes first. That is when the first of them falls silent or late.
+    fn next_check(&self, local: &Local) -> UnixMillis {
+        let now = local.store.now;
+        let timeouts = self.watched.iter().flat_map(|node| {
+            // A ping of this instant is nearly always answered, and the next tick sees it otherwise.
+            let sent = local.nodes.unanswered_ping_at(node).filter(|sent| *sent < now);
+            sent.into_iter().flat_map(move |sent| [sent + self.silence_timeout(node), sent + RECALL_AFTER])
+        });
+        timeouts
+            .filter(|at| *at > now)
+            .chain(self.recheck.next_batch_at())
+            .fold(now + MAX_CHECK_INTERVAL, UnixMillis::min)
+    }
+
+    /// Returns since when an owner has been silent, or has been ignoring this node, if that has lasted long enough to
+    /// matter for its replicas.
+    fn silent_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
+        let silent = local.nodes.silent_since(node, self.silence_timeout(node), local.store.now);
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
@@ -297,7 +325,8 @@ impl Takeovers {
         {
             self.scan_all(&mut local.store);
         }
-        (self.absent, self.gone, self.late, self.check_at) = (absent, gone, late, now + CHECK_INTERVAL);
+        (self.absent, self.gone, self.late) = (absent, gone, late);
+        self.check_at = self.next_check(local);
         // Ping the owners at least once in 60 % of the shortest retry time.
         local.nodes.watch_closely(self.watched, PING_INTERVAL.min(Millis(shortest.0 / 10 * 6)));
     }
@@ -431,7 +460,7 @@ impl Replicator {
         // No bid can be opened now, so pause instead of polling.
         if free_bids == 0 && !self.takeovers.scan.is_running() {
             self.takeovers.continue_at =
-                now + if is_held_back && !local.rt.is_joining { CHECK_INTERVAL } else { Millis(1) };
+                now + if is_held_back && !local.rt.is_joining { HELD_BACK_PAUSE } else { Millis(1) };
         }
         // Free the list's memory.
         if self.takeovers.lower_ranked.is_empty() {

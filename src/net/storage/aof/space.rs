@@ -27,6 +27,8 @@ use crate::types::{Millis, UnixMillis, size_text};
 /// How often the disk is measured: while there is enough space and the loop is awake anyway, and while space is low.
 const PERIOD: Millis = Millis(1000);
 const PERIOD_WHEN_LOW: Millis = Millis(100);
+/// How much longer a measurement waits while the node has enough space, logs nothing and serves no client.
+const DELAY_WHEN_IDLE: Millis = Millis(4000);
 
 /// From this length on, a spilled body shrinks the reserve by clearly more than it takes with its reference.
 const LONG_BODY: u64 = 512;
@@ -295,11 +297,13 @@ impl Storage {
         }
     }
 
-    /// Measures the disk if it is time to.
-    pub(in crate::net) fn measure_disk(&mut self, engine: &mut Engine, now: UnixMillis) {
+    /// Measures the disk if it is time to. `has_requests` says that more than timers and other nodes have woken the loop.
+    pub(in crate::net) fn measure_disk(&mut self, engine: &mut Engine, has_requests: bool, now: UnixMillis) {
         if let Some(file) = &mut self.aof.file {
             file.take_reading(engine, now);
-            if file.space.measure_at <= now {
+            let is_in_order = file.space.level == Level::Ample && file.failure.is_none();
+            let is_idle = is_in_order && !has_requests && file.journal.seq() == file.space.written.log;
+            if file.space.measure_at + if is_idle { DELAY_WHEN_IDLE } else { Millis(0) } <= now {
                 file.measure(now);
             }
         }
