@@ -136,6 +136,15 @@ impl FrameWriter {
         self.push_any(header, message, now)
     }
 
+    /// Like `push_message`, for a message without durations that may be sent much later. It gets a frame of its own
+    /// without a send time, so that neither the link nor the messages that follow seem slow.
+    pub(crate) fn push_undated(&mut self, header: &Header, message: &Message<'_>) -> bool {
+        self.close_batch();
+        let is_supported = self.push_any(header, message, UnixMillis(0));
+        self.close_batch();
+        is_supported
+    }
+
     /// Appends a message to the batch, which must be open. Always returns true.
     #[inline(always)]
     fn push_to_batch(&mut self, message: &Message<'_>, now: UnixMillis) -> bool {

@@ -88,6 +88,7 @@ pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
 pub use store::restore::Requeueing;
 pub(crate) use stored::RowWalk;
+pub(crate) use timeouts::MAX_RANGE_DELAY;
 
 /// The seed of all of an engine's random numbers.
 #[derive(Clone, Copy, Debug)]

@@ -152,12 +152,19 @@ longer!(VOTE_RETENTION.0, VOTE_LIFETIME.0, "voters must remember a vote for as l
 
 /// The shortest time between two rounds of STORED, or of SETTLED.
 pub(crate) const RANGE_INTERVAL: Millis = Millis(50);
+/// How long the driver may keep a short STORED or SETTLED, so that it leaves with another message of its link.
+pub(crate) const MAX_RANGE_DELAY: Millis = Millis(250);
 /// How long an end waits for its confirmations before later ends are settled without it.
-pub(crate) const STORED_TIMEOUT: Millis = Millis(500);
+pub(crate) const STORED_TIMEOUT: Millis = Millis(600);
 longer!(
     STORED_TIMEOUT.0,
-    RANGE_INTERVAL.0 + ROUND_TRIP,
+    RANGE_INTERVAL.0 + MAX_RANGE_DELAY.0 + ROUND_TRIP,
     "STORED would be late, and every end be confirmed singly"
+);
+longer!(
+    LAG_TIMEOUT.0,
+    STORED_TIMEOUT.0,
+    "HELLO takes that much silence after an END for a network partition"
 );
 
 /// The delay before an unconfirmed END is repeated.
@@ -167,7 +174,7 @@ const FIRST_END_REPEAT: Millis = Millis(1000);
 pub(crate) const END_JITTER_MS: u64 = 500;
 longer!(
     FIRST_END_REPEAT.0,
-    STORED_TIMEOUT.0 + RANGE_INTERVAL.0,
+    STORED_TIMEOUT.0 + RANGE_INTERVAL.0 + MAX_RANGE_DELAY.0,
     "SETTLED must arrive before the holders repeat the END"
 );
 

@@ -37,6 +37,10 @@ impl Peers {
             return false;
         }
         let counts = self.flow.uncounted_since.take().is_some();
+        if counts {
+            // Messages that wait for company would hold up the bulk work.
+            self.flush_due(UnixMillis::NEVER, cx.registry);
+        }
         for slot in Vec::from_iter(self.own.values().copied()) {
             let Some(link) = self.links.get_mut(slot) else { continue };
             if counts {

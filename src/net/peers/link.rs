@@ -45,8 +45,8 @@ pub(super) struct Link {
     pub(super) hung_up: bool,
     /// Whether the link is in the list to flush at the end of this event-loop iteration.
     pub(super) dirty: bool,
-    /// Whether the link is in the list for a delayed flush.
-    pub(super) lazy: bool,
+    /// When the link must be flushed at the latest, if it has messages that wait for an urgent one.
+    pub(super) flush_by: Option<UnixMillis>,
     /// Whether the link is in the list to continue reading in the next iteration.
     pub(super) resuming: bool,
     /// When bytes were last received.
@@ -103,7 +103,7 @@ impl Link {
             readable: false,
             hung_up: false,
             dirty: false,
-            lazy: false,
+            flush_by: None,
             resuming: false,
             last_input: now,
             busy_since: None,

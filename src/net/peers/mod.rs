@@ -89,8 +89,6 @@ pub(super) struct Peers {
     dirty: Vec<u32>,
     /// The links whose pending output is not urgent.
     lazy: Vec<u32>,
-    /// The deadline for flushing the `lazy` links.
-    lazy_until: Option<UnixMillis>,
     /// The links to continue reading in the next iteration.
     resume: Vec<u32>,
     /// The links that have used up their write budget and still have output.
@@ -141,8 +139,6 @@ const SLOT_BITS: u32 = 24;
 const MAX_INPUT_HELD: usize = crate::bus::MAX_FRAME_LEN + 64 * 1024 * 1024;
 /// How often links are checked for having stalled in the middle of a frame.
 const CHECK_PERIOD: Millis = Millis(500);
-/// How long a non-urgent message may wait for other messages to share its frame.
-const LAZY_FLUSH_DELAY: Millis = Millis(1);
 
 impl Peers {
     /// Sets up the bus without any links. `members` is the stored node table.
@@ -172,7 +168,6 @@ impl Peers {
             last_inbound_serial: 0,
             dirty: Vec::new(),
             lazy: Vec::new(),
-            lazy_until: None,
             resume: Vec::new(),
             unwritten: Vec::new(),
             downs: VecDeque::new(),
@@ -209,7 +204,8 @@ impl Peers {
         let connect_by = self.connecting.first().map(|(at, _)| *at);
         let stalled = (self.input_held > 0).then_some(self.next_check);
         let seeds = self.resolver.as_ref().and_then(Resolver::next_deadline);
-        [connect_by, stalled, self.lazy_until, self.claims.next_deadline(), seeds, self.flow.deadline]
+        let flush_by = self.lazy.iter().filter_map(|slot| self.links.get(*slot)?.flush_by).min();
+        [connect_by, stalled, flush_by, self.claims.next_deadline(), seeds, self.flow.deadline]
             .into_iter()
             .flatten()
             .min()
@@ -385,29 +381,26 @@ impl Peers {
         }
     }
 
-    /// Schedules a link to be flushed within [`LAZY_FLUSH_DELAY`]. An urgent message flushes it sooner.
-    fn mark_lazy(&mut self, slot: u32, now: UnixMillis) {
-        if let Some(link) = self.links.get_mut(slot)
-            && !link.dirty
-            && !link.lazy
-        {
-            link.lazy = true;
+    /// Schedules a link to be flushed by `deadline`. An urgent message flushes it sooner.
+    fn mark_lazy(&mut self, slot: u32, deadline: UnixMillis) {
+        let Some(link) = self.links.get_mut(slot).filter(|link| !link.dirty) else { return };
+        if link.flush_by.is_none() {
             self.lazy.push(slot);
-            self.lazy_until.get_or_insert(now + LAZY_FLUSH_DELAY);
         }
+        link.flush_by = Some(link.flush_by.map_or(deadline, |earlier| earlier.min(deadline)));
     }
 
-    /// Schedules the links with a delayed flush to be flushed at the end of this iteration.
-    fn promote_lazy(&mut self) {
-        self.lazy_until = None;
-        for slot in std::mem::take(&mut self.lazy) {
-            if let Some(link) = self.links.get_mut(slot)
-                && std::mem::take(&mut link.lazy)
-                && link.output.pending() > 0
-            {
-                self.mark_dirty(slot);
+    /// Schedules the lazy links whose deadline is at most `now` to be flushed at the end of this iteration.
+    fn promote_lazy(&mut self, now: UnixMillis) {
+        let mut lazy = std::mem::take(&mut self.lazy);
+        lazy.retain(|slot| {
+            let Some(deadline) = self.links.get(*slot).and_then(|link| link.flush_by) else { return false };
+            if deadline <= now {
+                self.mark_dirty(*slot);
             }
-        }
+            deadline > now
+        });
+        self.lazy = lazy;
     }
 
     /// Schedules a link to be read again in the next iteration.

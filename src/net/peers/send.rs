@@ -15,7 +15,7 @@ use super::{Opening, Peers, backlog};
 use crate::admin::Cut;
 use crate::bus::{Features, Header, LinkNote, Message, Notice};
 use crate::config::Configuration;
-use crate::engine::{LinkId, SendTo};
+use crate::engine::{LinkId, MAX_RANGE_DELAY, SendTo};
 use crate::net::log_limit::LogTopic;
 use crate::net::reactor::Reactor;
 use crate::types::{Millis, UnixMillis};
@@ -24,6 +24,33 @@ use crate::types::{Millis, UnixMillis};
 const MIN_CONNECT_TIMEOUT: Millis = Millis(1_000);
 /// The output limit of an incoming link. It is small, since only PONGs are sent on such a link.
 const MAX_PEER_OUTPUT: usize = 1024 * 1024;
+/// How long a message that is nearly urgent waits for another one to share its frame.
+const SHORT_DELAY: Millis = Millis(1);
+/// A range of this many ends is worth a write of its own, since their records take memory until it arrives.
+const LONG_RANGE: u32 = 8;
+
+/// How soon a message must leave.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Urgency {
+    /// In this iteration, because a node waits for it or acts on outdated state without it.
+    Now,
+    /// Within [`SHORT_DELAY`].
+    Soon,
+    /// Within [`MAX_RANGE_DELAY`].
+    Later,
+}
+
+impl Urgency {
+    /// Only the messages that clean up ended jobs can wait to share a system call.
+    #[inline]
+    fn of(message: &Message<'_>) -> Urgency {
+        match message {
+            Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. } => Urgency::Soon,
+            Message::Stored { ends } | Message::Settled { ends } if ends.len < LONG_RANGE => Urgency::Later,
+            _ => Urgency::Now,
+        }
+    }
+}
 
 /// The event-loop context that link operations need: the poll registry, the configuration and the current time.
 #[derive(Clone, Copy)]
@@ -88,19 +115,46 @@ impl Peers {
         message: &Message<'_>,
         cx: LinkContext<'_>,
     ) {
-        let slot = match to {
-            SendTo::Own(link) => self.own_slot(link),
-            SendTo::Peer(link) => self.peer_slot(link),
-        };
-        if let Some(slot) = slot {
+        if let Some(slot) = self.slot_of(to) {
             self.send_on(slot, header, message, cx);
         }
+    }
+
+    /// Like `send`, for a link on which another message is about to follow. Both then leave in one write.
+    pub(in crate::net) fn send_with_next(
+        &mut self,
+        to: SendTo,
+        header: &Header,
+        message: &Message<'_>,
+        cx: LinkContext<'_>,
+    ) {
+        if let Some(slot) = self.slot_of(to) {
+            self.buffer(slot, (header, message), Urgency::Soon, cx);
+        }
+    }
+
+    fn slot_of(&self, to: SendTo) -> Option<u32> {
+        match to {
+            SendTo::Own(link) => self.own_slot(link),
+            SendTo::Peer(link) => self.peer_slot(link),
+        }
+    }
+
+    #[inline]
+    pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, cx: LinkContext<'_>) {
+        self.buffer(slot, (header, message), Urgency::of(message), cx);
     }
 
     /// Buffers a message on the link in `slot`, and schedules a flush. Drops the message if the link is not
     /// connected.
     #[inline]
-    pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, cx: LinkContext<'_>) {
+    fn buffer(
+        &mut self,
+        slot: u32,
+        (header, message): (&Header, &Message<'_>),
+        urgency: Urgency,
+        cx: LinkContext<'_>,
+    ) {
         let Some(link) = self.links.get_mut(slot) else { return };
         if !link.is_up() || overflows(link, cx) && !self.has_capacity_after_writing(slot, cx) {
             return;
@@ -125,16 +179,21 @@ impl Peers {
             _ => {}
         }
         let before = link.output.pending();
-        if !link.output.push_message(header, message, cx.now) {
+        let is_supported = if urgency == Urgency::Later && !link.dirty {
+            link.output.push_undated(header, message)
+        } else {
+            link.output.push_message(header, message, cx.now)
+        };
+        if !is_supported {
             return;
         }
         link.backlog.add(message, link.output.pending() - before, backlog::bound(cx.config));
         self.traffic.count_message_out();
         self.traffic.count_frames_out(link.output.take_frames());
-        if is_urgent(message) {
-            self.mark_dirty(slot);
-        } else {
-            self.mark_lazy(slot, cx.now);
+        match urgency {
+            Urgency::Now => self.mark_dirty(slot),
+            Urgency::Soon => self.mark_lazy(slot, cx.now + SHORT_DELAY),
+            Urgency::Later => self.mark_lazy(slot, cx.now + MAX_RANGE_DELAY),
         }
     }
 
@@ -162,6 +221,7 @@ impl Peers {
     /// Writes as much of a link's output as the socket accepts. Ends the link on an error.
     pub(super) fn write(&mut self, slot: u32, registry: &Registry) {
         let Some(link) = self.links.get_mut(slot) else { return };
+        link.flush_by = None;
         if !link.is_up() {
             return;
         }
@@ -182,22 +242,20 @@ impl Peers {
 impl Peers {
     /// Writes the output of all links that are due, usually with one system call each.
     pub(in crate::net) fn flush(&mut self, reactor: &Reactor) {
-        if reactor.ending().is_some() || self.lazy_until.is_some_and(|until| until <= reactor.now()) {
-            self.promote_lazy();
-        }
+        let horizon = if reactor.ending().is_some() { UnixMillis::NEVER } else { reactor.now() };
+        self.flush_due(horizon, reactor.registry());
+    }
+
+    /// Writes the dirty links, and the lazy ones whose deadline is at most `horizon`.
+    pub(super) fn flush_due(&mut self, horizon: UnixMillis, registry: &Registry) {
+        self.promote_lazy(horizon);
         for slot in std::mem::take(&mut self.dirty) {
             if let Some(link) = self.links.get_mut(slot) {
                 link.dirty = false;
-                self.write(slot, reactor.registry());
+                self.write(slot, registry);
             }
         }
     }
-}
-
-/// Whether a message must be sent in this iteration, because a node waits for it or acts on outdated state without
-/// it. GOTACK and DELJOB only clean up acknowledged jobs, so they can wait to share a frame and a system call.
-fn is_urgent(message: &Message<'_>) -> bool {
-    !matches!(message, Message::Notice { notice: Notice::GotAck { .. } | Notice::DelJob, .. })
 }
 
 /// Whether a link has too many unsent bytes to take another message.

@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use mio::{Events, Poll};
 
 use super::*;
-use crate::bus::{Features, FrameReader, Header, MAX_FRAME_LEN, Message, decode};
+use crate::bus::{EndRange, Features, FrameReader, Header, MAX_FRAME_LEN, Message, decode};
 use crate::config::{ByteSize, Configuration};
-use crate::engine::SendTo;
+use crate::engine::{MAX_RANGE_DELAY, SendTo};
 use crate::net::reactor::tokens::{Source, source};
 use crate::types::NodeId;
 
@@ -53,10 +53,7 @@ impl Harness {
     }
 
     fn flush(&mut self) {
-        for slot in std::mem::take(&mut self.bus.dirty) {
-            self.bus.links.get_mut(slot).unwrap().dirty = false;
-            self.bus.write(slot, self.poll.registry());
-        }
+        self.bus.flush_due(self.now, self.poll.registry());
     }
 
     /// Waits until a link is connected or lost.
@@ -123,6 +120,52 @@ fn messages_arrive_in_order_after_one_flush() {
     }
     assert!(counts.into_iter().eq(1..=50));
     assert_eq!(harness.bus.stats().output_bytes, 0);
+}
+
+/// Returns a harness whose link 1 leads to a node of this release.
+fn harness_with_current_peer() -> (Harness, TcpListener) {
+    let (listener, address) = listen();
+    let mut harness = Harness::new();
+    harness.open(1, address);
+    assert_eq!(harness.connect(), Some(LinkId(1)));
+    harness.bus.set_features(LinkId(1), Some(Features::OURS));
+    (harness, listener)
+}
+
+/// Sends each message in an iteration of its own at its time, and returns the times at which the link was written.
+fn times_of_writes(messages: &[(u64, Message<'_>)]) -> Vec<u64> {
+    let (mut harness, _listener) = harness_with_current_peer();
+    let mut is_written = |time: &u64| {
+        harness.now = NOW + Millis(*time);
+        let is_due = harness.bus.next_deadline().is_some_and(|at| at <= harness.now);
+        let message = messages.iter().find(|(at, _)| at == time);
+        message.iter().for_each(|(_, message)| harness.send(1, message));
+        let is_woken = is_due || message.is_some();
+        assert!(!is_due || harness.bus.stats().output_bytes > 0, "the loop wakes for nothing at {time}");
+        if is_woken {
+            harness.flush();
+        }
+        is_woken && harness.bus.stats().output_bytes == 0
+    };
+    (0..1000).filter(&mut is_written).collect()
+}
+
+#[test]
+fn a_short_range_of_ends_leaves_with_the_next_message_or_after_a_delay() {
+    let stored = |len| Message::Stored { ends: EndRange { first: 0, len } };
+    let settled = Message::Settled { ends: EndRange { first: 0, len: 1 } };
+    assert_eq!(times_of_writes(&[(0, stored(1)), (50, settled.clone()), (200, ping())]), [200]);
+    assert_eq!(times_of_writes(&[(0, stored(7)), (200, settled)]), [MAX_RANGE_DELAY.0]);
+    assert_eq!(times_of_writes(&[(0, stored(1)), (50, stored(8))]), [50]);
+}
+
+#[test]
+fn a_delayed_range_does_not_hold_up_bulk_work() {
+    let (mut harness, _listener) = harness_with_current_peer();
+    harness.send(1, &Message::Stored { ends: EndRange { first: 0, len: 1 } });
+    harness.flush();
+    let cx = LinkContext { registry: harness.poll.registry(), config: &harness.config, now: NOW };
+    assert!(harness.bus.has_written_bulk(1, None, cx));
 }
 
 #[test]

@@ -146,6 +146,9 @@ impl Server {
                     let header = header.get_or_insert_with(|| engine.header());
                     if needs_aof && !hold.is_none() {
                         storage.hold_message(hold, *to, &message);
+                    } else if matches!(message, Message::WantJobs { .. }) && storage.has_just_held(*to) {
+                        // The pull of an offered job leaves with the confirmation of its replica, which the job waits for.
+                        peers.send_with_next(*to, header, &message, cx);
                     } else {
                         peers.send(*to, header, &message, cx);
                     }

@@ -202,6 +202,11 @@ impl Storage {
         self.aof.hold_back(hold, to, message);
     }
 
+    /// Whether the last message that waits for the AOF is for this link.
+    pub(in crate::net) fn has_just_held(&self, to: SendTo) -> bool {
+        self.aof.held_messages[HeldFor::Policy as usize].back().is_some_and(|held| held.to == to)
+    }
+
     pub(in crate::net) fn holds_messages(&self) -> bool {
         self.aof.held_messages.iter().any(|held| !held.is_empty())
     }
