@@ -10,9 +10,9 @@
 //! For a rewrite, the event loop calls `begin_rewrite`, and on `Event::Begun` it *switches* to the new log.
 //! It then passes the snapshot to `write_base`, and calls `finish_rewrite`.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use std::{io, mem, thread};
@@ -28,6 +28,9 @@ use crate::types::Millis;
 
 /// A callback that wakes the event loop.
 pub type Wake = Box<dyn Fn() + Send + Sync>;
+
+/// A callback that gets the positions up to which the log is written, and durable.
+pub(crate) type OnProgress = Box<dyn Fn(Seq, Seq) + Send + Sync>;
 
 /// A monotonic clock that counts milliseconds since the threads were started.
 #[derive(Clone, Copy, Debug)]
@@ -87,6 +90,7 @@ pub(super) struct Shared<L: FileLayer> {
     /// The bytes of the base that are queued for the rewrite thread.
     base_backlog: AtomicUsize,
     wake: Wake,
+    on_progress: OnceLock<OnProgress>,
 }
 
 /// The work that is queued for the writer thread.
@@ -203,6 +207,7 @@ where
             events: Mutex::new(Vec::new()),
             base_backlog: AtomicUsize::new(0),
             wake,
+            on_progress: OnceLock::new(),
         });
         let (helper_tasks, receiver) = channel();
         let helper_shared = Arc::clone(&shared);
@@ -283,6 +288,11 @@ where
     /// is missed.
     pub fn await_progress(&self) {
         self.shared.awaited.store(true, Ordering::SeqCst);
+    }
+
+    /// Has the writer thread call `callback` whenever a position has advanced. It must not block.
+    pub(crate) fn on_progress(&self, callback: OnProgress) {
+        assert!(self.shared.on_progress.set(callback).is_ok(), "there is only one callback");
     }
 
     /// Returns the writer's status if its health has changed since the last call.
@@ -478,6 +488,9 @@ where
         }
         if changed || (advanced && shared.awaited.swap(false, Ordering::SeqCst)) {
             (shared.wake)();
+        }
+        if advanced && let Some(callback) = shared.on_progress.get() {
+            callback(progress.written, progress.durable);
         }
     }
 }

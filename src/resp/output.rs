@@ -145,6 +145,11 @@ impl Output {
         used
     }
 
+    /// Returns all unsent bytes, unless large or spilled bodies are among them.
+    pub(crate) fn as_slice(&self) -> Option<&[u8]> {
+        self.blocks.is_empty().then(|| &self.tail[self.sent..])
+    }
+
     /// Discards the first `len` bytes after they have been sent. `len` must not exceed [`Output::len`].
     pub fn consume(&mut self, len: usize) {
         assert!(len <= self.len(), "more bytes sent than there were");

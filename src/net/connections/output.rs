@@ -3,16 +3,22 @@
 //! A spilled body must be read before its reply can be written. At the end of each iteration, the event loop calls
 //! `take_dirty`, and then `flush` for each slot.
 
+use std::io;
+
 use super::client::{Closing, OutputState};
 use super::{Action, Connections};
 use crate::admin::Traffic;
 use crate::config::Configuration;
 use crate::engine::HandedJob;
-use crate::net::storage::Storage;
+use crate::net::storage::{HeldReply, Storage};
 use crate::types::{Millis, UnixMillis};
 
 /// How often a job's lease is renewed while its reply waits for a spilled body.
 const RENEWAL_PERIOD: Millis = Millis(100);
+/// The writer thread sends the output of at most this many clients, and this many bytes of each. For more, one wake-up of the
+/// event loop costs little, and the next write to the disk should not wait.
+const MAX_HANDED_CLIENTS: usize = 4;
+const MAX_HANDED_BYTES: usize = 4096;
 
 impl Connections {
     /// Takes the slots of the clients to flush or close. Each must be passed to [`Connections::flush`].
@@ -29,7 +35,6 @@ impl Connections {
         config: &Configuration,
         traffic: &mut Traffic,
     ) -> Action {
-        let now = self.now;
         let Some(client) = self.get_mut(slot) else { return Action::Wait };
         client.dirty = false;
         if client.is_subscriber() {
@@ -44,22 +49,8 @@ impl Connections {
         if !client.output.is_empty() || client.counted > 0 {
             self.count_held(slot);
         }
-        let client = self.client_mut(slot);
-        match result {
-            Ok(0) => {}
-            Ok(written) => {
-                client.delivered.wrote(written);
-                client.last_interaction = now;
-                traffic.count_output(written);
-                if client.needs_check {
-                    self.schedule_check(slot, config);
-                }
-            }
-            Err(error) => {
-                tracing::debug!(%error, peer = client.details.peer, "Writing to client");
-                client.note_error(&error);
-                return Action::Close;
-            }
+        if !self.note_write(slot, result, config, traffic) {
+            return Action::Close;
         }
         let client = self.client_mut(slot);
         let done = client.output.is_empty() && !client.stream.has_unsent();
@@ -76,6 +67,79 @@ impl Connections {
             self.check_output_limit(slot, config)
         } else {
             Action::Wait
+        }
+    }
+
+    /// Records the result of writing to a client. Returns false if the connection is broken.
+    #[inline]
+    fn note_write(
+        &mut self,
+        slot: u32,
+        result: io::Result<usize>,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) -> bool {
+        let now = self.now;
+        let client = self.client_mut(slot);
+        match result {
+            Ok(0) => {}
+            Ok(written) => {
+                client.delivered.wrote(written);
+                client.last_interaction = now;
+                traffic.count_output(written);
+                if client.needs_check {
+                    self.schedule_check(slot, config);
+                }
+            }
+            Err(error) => {
+                tracing::debug!(%error, peer = client.details.peer, "Writing to client");
+                client.note_error(&error);
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Copies all output that waits for the AOF, for the writer thread to send. Returns `None` if some of it needs the event
+    /// loop.
+    pub(in crate::net) fn copy_held(&self) -> Option<Vec<HeldReply>> {
+        let copy = |&slot: &u32| {
+            let client = self.get(slot).filter(|client| client.closing == Closing::No)?;
+            let OutputState::Held(hold) = client.output_state else { return None };
+            let bytes = client.output.as_slice().filter(|bytes| bytes.len() <= MAX_HANDED_BYTES)?;
+            let socket = hold.awaits_only_records().then(|| client.stream.duplicate())?.ok()?;
+            Some(HeldReply { slot, socket, bytes: bytes.to_vec(), hold, sent: None })
+        };
+        let slots = &self.awaiting_aof;
+        // A slot that was reused can be listed twice, and its output must be sent only once.
+        let is_repeated = |at: usize| slots[..at].contains(&slots[at]);
+        if slots.len() > MAX_HANDED_CLIENTS || (0..slots.len()).any(is_repeated) {
+            return None;
+        }
+        slots.iter().map(copy).collect()
+    }
+
+    /// Records what the writer thread has sent of a client's output. [`Connections::release_held`] sees to the rest.
+    pub(in crate::net) fn take_back(
+        &mut self,
+        reply: HeldReply,
+        config: &Configuration,
+        traffic: &mut Traffic,
+    ) {
+        let result = match reply.sent {
+            Some(Ok(len)) => {
+                self.client_mut(reply.slot).output.consume(len);
+                Ok(len)
+            }
+            Some(Err(error))
+                if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) =>
+            {
+                Err(error)
+            }
+            Some(Err(_)) | None => return,
+        };
+        if !self.note_write(reply.slot, result, config, traffic) {
+            self.close(reply.slot, Closing::Now);
         }
     }
 

@@ -141,9 +141,14 @@ impl Server {
     pub(in crate::net) fn run(&mut self) -> Result<Ending, RunError> {
         let mut events = Events::with_capacity(EVENTS);
         loop {
+            let has_handed_over = self.await_records();
             let has_work = self.has_work();
             let timeout = if has_work { Some(Duration::ZERO) } else { self.time_to_sleep() };
-            let late = match self.reactor.wait(&mut events, timeout, has_work) {
+            let woken = self.reactor.wait(&mut events, timeout, has_work);
+            if has_handed_over {
+                self.take_replies_back();
+            }
+            let late = match woken {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 result => result.map_err(RunError::Loop)?,
             };
@@ -330,8 +335,8 @@ impl Server {
         }
     }
 
-    /// Writes all pending output, and closes the connections that are marked for closing. No other place sends
-    /// anything. Peers are flushed first, because clients wait for their answers.
+    /// Writes all pending output, and closes the connections that are marked for closing. Only the writer thread
+    /// also sends, while the loop sleeps. Peers are flushed first, because clients wait for their answers.
     pub(in crate::net) fn flush_dirty(&mut self) {
         self.peers.flush(&self.reactor);
         while let Some(dirty) = self.connections.take_dirty() {

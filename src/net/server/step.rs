@@ -224,20 +224,40 @@ impl Server {
         self.storage.nodes_file_failure().is_none()
     }
 
-    /// Sends the replies and messages that waited for AOF records which are now stored. Fails the replies whose records are
-    /// overdue.
+    /// Sends the replies and messages that waited for AOF records which are now stored.
     pub(in crate::net) fn release_held(&mut self) {
-        if !self.holds_any_output() {
-            return;
-        }
-        self.release_stored_output();
-        // Ask for a wake-up only if something still waits. Then check again, since the writer may just have advanced.
         if self.holds_any_output() {
-            self.storage.await_progress();
             self.release_stored_output();
-            if self.storage.has_overdue_records() {
-                self.fail_held_replies();
-            }
+        }
+    }
+
+    /// Arranges for the output that still waits for the AOF to be sent when its records are stored, or fails the replies whose
+    /// records are overdue. Returns true if the writer thread has got the replies, and [`Server::take_replies_back`] must
+    /// follow the sleep.
+    pub(super) fn await_records(&mut self) -> bool {
+        if !self.holds_any_output() {
+            return false;
+        }
+        if self.storage.takes_replies()
+            && self.reactor.ending().is_none()
+            && !self.has_work()
+            && let Some(replies) = self.connections.copy_held()
+        {
+            self.storage.hand_over(replies);
+            return true;
+        }
+        // Ask for a wake-up, and then check again, since the writer may just have advanced.
+        self.storage.await_progress();
+        self.release_stored_output();
+        if self.storage.has_overdue_records() {
+            self.fail_held_replies();
+        }
+        false
+    }
+
+    pub(super) fn take_replies_back(&mut self) {
+        for reply in self.storage.take_replies_back() {
+            self.connections.take_back(reply, &self.config, self.telemetry.traffic());
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mio::event::Source;
 use mio::net::{TcpStream, UnixStream};
 use mio::{Interest, Registry, Token};
-use socket2::{SockRef, TcpKeepalive};
+use socket2::{SockRef, Socket, TcpKeepalive};
 
 use super::diagnostics::{self, SendState};
 use super::tls::TlsStream;
@@ -100,6 +100,15 @@ impl Stream {
 
     pub(crate) fn is_unix(&self) -> bool {
         matches!(self, Stream::Unix(_))
+    }
+
+    /// Returns a second handle to the socket, through which another thread can write. Fails for TLS.
+    pub(crate) fn duplicate(&self) -> io::Result<Socket> {
+        match self {
+            Stream::Tcp(stream) => SockRef::from(stream).try_clone(),
+            Stream::Unix(stream) => SockRef::from(stream).try_clone(),
+            Stream::Tls(_) => Err(io::ErrorKind::Unsupported.into()),
+        }
     }
 
     pub(crate) fn fd(&self) -> RawFd {

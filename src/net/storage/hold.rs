@@ -43,6 +43,11 @@ impl OutputHold {
         self.table
     }
 
+    /// Whether it waits for no change to the node table.
+    pub(in crate::net) fn awaits_only_records(self) -> bool {
+        self.table == 0
+    }
+
     /// Whether it waits for nothing.
     pub fn is_none(self) -> bool {
         self == OutputHold::NONE

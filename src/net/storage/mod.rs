@@ -29,7 +29,7 @@ use aof::{Aof, Load};
 use spill::Spill;
 
 pub use aof::{AofError, WRITE_TIMEOUT};
-pub(in crate::net) use aof::{Purpose, Stall};
+pub(in crate::net) use aof::{HeldReply, Purpose, Stall};
 pub use hold::{OutputHold, Progress, WriteClock};
 pub use nodes_file::NodesFileError;
 pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};

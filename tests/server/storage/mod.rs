@@ -12,6 +12,8 @@ pub mod damaged_files;
 mod defaults;
 pub mod failed_writes;
 pub mod full_disk;
+#[cfg(target_os = "linux")]
+mod held_replies;
 pub mod incomplete_aof;
 pub mod policies;
 pub mod releases;

@@ -11,6 +11,7 @@
 mod control;
 mod gate;
 mod gauge;
+mod handover;
 mod health;
 mod live_mark;
 mod load;
@@ -45,10 +46,12 @@ use crate::engine::Engine;
 use crate::net::process::os_text;
 use crate::types::{NodeId, UnixMillis};
 use gate::HeldMessage;
+use handover::Handover;
 use rewrite::Rewrites;
 use space::Space;
 
 pub(in crate::net) use control::Purpose;
+pub(in crate::net) use handover::HeldReply;
 pub(in crate::net) use health::Stall;
 pub use health::WRITE_TIMEOUT;
 pub(super) use live_mark::prepare_start;
@@ -74,6 +77,7 @@ pub(crate) struct Aof {
 pub(in crate::net) struct OpenFile {
     /// The handle to the threads that write the files.
     disk: Disk<OsFiles>,
+    handover: Arc<Handover>,
     /// Encodes records, and buffers them until they are passed to the writer thread.
     journal: Journal,
     policy: SyncPolicy,
@@ -207,8 +211,12 @@ impl OpenFile {
         journal.share_bodies(FileHeader::shares_bodies(&header));
         let space = Space::start(files.clone(), lock, wake(waker)).map_err(AofError::Io)?;
         let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
+        let handover = Handover::new(wake(waker));
+        let for_writer = Arc::clone(&handover);
+        disk.on_progress(Box::new(move |written, durable| for_writer.send_allowed(written, durable)));
         Ok(OpenFile {
             disk,
+            handover,
             journal,
             policy,
             submitted: Seq(0),
