@@ -32,6 +32,19 @@ fn a_holder_that_has_begun_to_deliver_a_refused_batch_delivers_all_of_it() {
 }
 
 #[test]
+fn the_work_of_resending_a_batch_grows_linearly_with_its_size() {
+    let mut net = cluster(3);
+    net.stall(2);
+    let before = net.nodes[0].engine.effort();
+    let producer = net.send(0, &batch(0, "", 2));
+    net.run(Millis(3000));
+    let effort = net.nodes[0].engine.effort().since(before);
+    net.thaw(2);
+    assert_eq!(values(&net.await_answer(0, producer, Millis(5000)).expect("a reply")).len(), SIZE);
+    assert!((SIZE..=4 * SIZE).contains(&effort), "{effort} units of work for {SIZE} jobs");
+}
+
+#[test]
 fn a_holder_with_room_for_a_part_of_a_batch_keeps_all_of_it_or_none() {
     let mut net = cluster(3);
     net.nodes[1].settings.maxmemory = 1 << 20;

@@ -40,6 +40,8 @@ struct Batch {
     ids: Vec<JobId>,
     /// How many jobs, counted from the first, are known to have their replicas.
     ready: usize,
+    /// Whether each job has a timer of its own. Until the second attempt, only the first job has one.
+    has_all_timers: bool,
     wait: ReplicaWait,
 }
 
@@ -87,7 +89,9 @@ impl Replicator {
             local.store.set_due(*index, Due::Never);
         }
         let ids = jobs.iter().map(|index| local.store.jobs[*index].id).collect();
-        self.batches.by_number.insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, wait });
+        self.batches
+            .by_number
+            .insert(number, Batch { client, jobs: jobs.clone(), ids, ready: 0, has_all_timers: false, wait });
         // Each job of an ordered group has its own sequence number, which REPLJOBS cannot carry.
         if replication == Replication::Sync
             && bytes <= MAX_SINGLE_MESSAGE_BYTES
@@ -109,9 +113,14 @@ impl Replicator {
 
     /// Makes all jobs of a batch repeat their requests, one by one, because one of them needs another attempt.
     pub(in crate::engine::replication) fn retry_batch_now(&mut self, local: &mut Local, number: u64) {
-        let Some(batch) = self.batches.by_number.get(&number) else { return };
+        let Some(batch) = self.batches.by_number.get_mut(&number) else { return };
         batch_parts::mark(local, &batch.jobs);
-        for index in batch.jobs.clone() {
+        // Each of the timers leads here again.
+        if std::mem::replace(&mut batch.has_all_timers, true) {
+            return;
+        }
+        local.store.agenda.effort.add_jobs(batch.jobs.len());
+        for &index in &batch.jobs {
             if local.store.jobs[index].requeue_at().is_never() {
                 local.store.set_due(index, Due::Attempt(local.store.now));
             }
