@@ -105,6 +105,7 @@ def bind(run: Run) -> None:
 @scenario(n=50, cluster=True)
 def topic_replica(run: Run) -> None:
     """Three replicas of jobs for a topic with N bindings, none of which they match."""
+    run.client.call("QCONF", "SET", "news", "unmatched", "drop")
     _bind(run, "WHERE", "kind = other")
     wait_until(lambda: all(len(client.call("QBINDINGS")) == run.n for client in run.clients), "the bindings")
     with run.measure(2_000):
