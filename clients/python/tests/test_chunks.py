@@ -710,6 +710,16 @@ class Threads(ChunkTest):
             self.assertEqual(set(results(handles)), {0})
             stop()
 
+    def test_a_backlog_of_chunks_shares_the_slots_with_one_of_long_jobs(self):
+        may_end, singles = threading.Event(), []
+        self.with_slots(5)
+        self.task(lambda docs: may_end.wait(PATIENCE) and ids(docs)).enqueue_many(docs(100))
+        self.worker.task(queue="long")(lambda: singles.append(1) or may_end.wait(PATIENCE)).enqueue_many([()] * 10)
+        self.start()
+        self.addCleanup(may_end.set)
+        eventually(lambda: len(self.calls) + len(singles) == 5, "all slots are taken")
+        self.assertCountEqual([len(self.calls), len(singles)], [2, 3])
+
     def test_at_a_shutdown_a_gathering_chunk_starts_at_once(self):
         handles = self.task(chunk_wait=NEVER).enqueue_many(docs(3))
         stop = self.start()
