@@ -72,7 +72,11 @@ describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
   test('names the version that a cost needs, and serves chunks without CHUNK', async (t) => {
     const relay = await relayed(t, [...reporting('0.12.0'), ['COST', 'WHAT'], WITHOUT_LIST]);
     const worker = new Worker(relay.address);
-    const embed = worker.task('embed', (items) => items.map(() => items.length), { chunk: 30, chunkCost: 20, chunkWait: 600_000 });
+    const embed = worker.task('embed', (items) => items.map(() => items.length), {
+      chunk: 30,
+      chunkCost: 20,
+      chunkWait: 600_000,
+    });
     const refusal = { name: 'Refused', message: 'ERR a job with a cost needs servers of 0.13.0 or later' };
     await assert.rejects(embed.enqueue(1, { cost: 2 }), refusal);
     await assert.rejects(worker.disque.addMany('q', ['x'], { costs: [2] }), refusal);
