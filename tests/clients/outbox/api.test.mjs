@@ -495,7 +495,8 @@ test('a sender starts no send when its time is up', async (t) => {
 test('a job keeps its cost', async () => {
   const embed = worker.disque.task('embed', { cost: (text) => text.length });
   await transaction((client) => outbox.enqueue(client, embed, 'abc'));
-  await assert.rejects(outbox.enqueue(pool, embed, 'abc', { cost: -1 }), /'cost' must be a whole number/);
+  const negative = transaction((client) => outbox.enqueue(client, embed, 'abc', { cost: -1 }));
+  await assert.rejects(negative, /'cost' must be a whole number/);
   await outbox.flush();
   const [{ id }] = await worker.disque.fetch('embed');
   assert.equal((await worker.disque.show(id)).cost, 3);
