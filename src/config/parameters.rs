@@ -42,7 +42,8 @@ parameters! {
         /// Example: bind 127.0.0.1 -::1 10.0.0.5
         Bind = "bind", bind: BindAddresses = BindAddresses::default(), AtStart;
 
-        /// A Unix socket to listen on as well. A file at this path is removed at startup.
+        /// A Unix socket to listen on as well.
+        /// A start removes a file at this path, unless a running server listens there.
         UnixSocket = "unixsocket", unixsocket: Option<PathBuf> = None, AtStart;
 
         /// The permissions of the Unix socket, in octal, such as 770; 0 keeps the system default.
@@ -88,7 +89,8 @@ parameters! {
         /// It overrides the environment variable DISQUE_REQUIREPASS, which overrides requirepass.
         RequirePassFile = "requirepass-file", requirepass_file: Option<PathBuf> = None, AtStart;
 
-        /// A file of users. It must exist. While it is empty and nothing restricts access, protected-mode ignores bind.
+        /// A file of users. It must exist. While it is empty and nothing else restricts access, protected-mode refuses
+        /// remote clients even if bind is set.
         /// ACL SAVE writes it, ACL LOAD reads it, and startup applies edited lines. If it has users but no line for
         /// default, only requirepass admits that user.
         AclFile = "aclfile", aclfile: Option<PathBuf> = None, AtStart;
@@ -211,7 +213,7 @@ parameters! {
     "Append-only file" {
         /// Log jobs to an append-only file (AOF), so that they survive a restart.
         /// With no, a job survives only while another node holds a replica.
-        /// Unless yes is named, a start sets aside files that the last run did not log to.
+        /// If the last run had the AOF off, a start sets its old files aside. To load them, state yes explicitly.
         AppendOnly = "appendonly", appendonly: bool = true, AtRunTime;
 
         /// The prefix of the AOF's files in dir: NAME.N.base (snapshot) and NAME.N.log (later changes).
@@ -327,7 +329,7 @@ parameters! {
         /// A job that it delivered in its last second may then run twice. With "no", its jobs wait for their RETRY time.
         ClusterFastTakeover = "cluster-fast-takeover", cluster_fast_takeover: bool = true, AtRunTime;
 
-                /// How many milliseconds a node may leave a ping unanswered before other nodes coordinate its queues.
+        /// How many milliseconds a node may leave a ping unanswered before other nodes coordinate its limits.
         /// If a majority finds it silent, they take its jobs over too. Set the same value on all nodes.
         /// `cluster-node-timeout` applies if it is shorter.
         ClusterTakeoverTimeout = "cluster-takeover-timeout", cluster_takeover_timeout: Millis = DEFAULT_TAKEOVER_TIMEOUT, AtRunTime,
