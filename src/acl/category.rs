@@ -26,7 +26,7 @@ pub const CATEGORIES: [&str; 13] = [
 
 /// Categories, and the commands in them. A command's own entry covers all its uses that have no entry.
 /// `dangerous` equals `admin`; `fast`, `slow` and `blocking` follow the flags.
-pub(super) const DECLARED: [(&[&str], &str); 9] = [
+pub(super) const DECLARED: [(&[&str], &str); 10] = [
     (&["produce", "write"], "addjob addjobs cancel"),
     (&["consume", "write"], "getjob ackjob fastack nack working"),
     (&["inspect", "read"], "info show qlen qpeek qstat qscan jscan waitjob qbindings qread"),
@@ -38,6 +38,8 @@ pub(super) const DECLARED: [(&[&str], &str); 9] = [
          client|id client|info client|getname client|setname client|setinfo client|reply client|no-evict \
          client|no-touch client|tracking client|maint_notifications acl|whoami acl|cat acl|genpass acl|help",
     ),
+    // Only `+@all` and the command's name allow it. In a category, it would change the rules of the users that 0.12.0 has stored.
+    (&[], "limit limit|take limit|charge"),
     // Managing queues.
     (&["admin", "read"], "pause|state qconf|get qconf|list"),
     (&["admin", "read", "write"], "cron|get cron|list move|state replay|state"),
@@ -62,6 +64,7 @@ impl Form {
     /// Returns whether this command or subcommand belongs to a category, named in lower case.
     pub(crate) fn is_in(&self, category: &str) -> bool {
         match category {
+            _ if self.categories.is_empty() => false,
             "fast" => self.spec.flags.has(Flags::FAST),
             "slow" => !self.spec.flags.has(Flags::FAST),
             "blocking" => self.spec.flags.has(Flags::BLOCKING),

@@ -101,6 +101,7 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         | QueueRequest::PauseFor { queue, .. }
         | QueueRequest::ReleaseKeys { queue }
         | QueueRequest::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
+        QueueRequest::Limit(request) => see(Need::Queue(request.name, Right::Write)),
         QueueRequest::QConf(request) => needs_of_qconf(request, see),
         QueueRequest::Move { from, what, .. } => {
             see(Need::Queue(from, Right::Both));
@@ -182,6 +183,9 @@ pub(crate) fn needs_of_policy_change<'a>(
         changes.clone().filter_map(|(field, value)| value.filter(|_| field == PolicyField::DeadQueue));
     // `default` is no queue name: it stands for the queue's own name followed by `.dead`.
     dead_queues.filter(|name| *name != b"default").for_each(|name| see(Need::Queue(name, Right::Write)));
+    // The queue's jobs could use up the limit for all others.
+    let limits = changes.clone().filter_map(|(field, value)| value.filter(|_| field == PolicyField::Limit));
+    limits.filter(|name| *name != b"none").for_each(|name| see(Need::Queue(name, Right::Write)));
     // Only an operator may change the quotas of a tenant, which is a prefix of queue names.
     changes.filter(|(field, _)| PolicyField::OF_TENANTS.contains(field)).for_each(|_| see(Need::Operator));
 }

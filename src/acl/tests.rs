@@ -85,7 +85,9 @@ fn each_command_has_one_main_category_and_workers_need_no_admin_permission() {
     }
     for spec in &COMMANDS {
         let purposes = ["produce", "consume", "inspect", "admin", "connection", "transaction"];
-        assert_eq!(purposes.iter().filter(|category| is_in(spec.name, category)).count(), 1, "{}", spec.name);
+        let count = purposes.iter().filter(|category| is_in(spec.name, category)).count();
+        // `DECLARED` says why LIMIT has none.
+        assert_eq!(count, usize::from(spec.name != "limit"), "{}", spec.name);
     }
 }
 

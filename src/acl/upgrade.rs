@@ -68,6 +68,7 @@ impl User {
 fn earlier_members(category: &[u8]) -> impl Iterator<Item = &'static CommandSpec> {
     let current = members(category).unwrap_or(CommandSet::NONE);
     commands_in_rules().filter(move |spec| match (category, spec.name) {
+        (_, "limit") => false,
         (b"read", _) => spec.flags.has(Flags::READONLY),
         (b"write", _) => spec.flags.has(Flags::WRITE),
         (_, "client" | "acl") => matches!(category, b"connection" | b"slow"),

@@ -41,7 +41,7 @@ pub use metrics::{
     metrics_table, process_metrics, queue_metrics,
 };
 pub(crate) use metrics::{
-    MetricsSource, dead_letter_queue_metrics, duration_metrics, node_metrics, schedule_metrics,
+    MetricsSource, dead_letter_queue_metrics, duration_metrics, limit_metrics, node_metrics, schedule_metrics,
 };
 pub use monitor::trace_line;
 pub use redact::{REDACTED, redacted};

@@ -17,8 +17,8 @@
 use super::level::Level;
 use super::message::{Durability, Message, extensions, frames, long_entries, short_entries};
 use super::replica_status::ReplicaStatus;
-use crate::types::extras::{BATCH_PART, ENDED_IN, Tag};
-use crate::types::{Extras, HybridClock, JobId, Millis, NodeId, UnixMillis};
+use crate::types::extras::{BATCH_PART, COST, ENDED_IN, Tag};
+use crate::types::{Extras, HeldBy, HybridClock, JobId, Millis, NodeId, UnixMillis};
 
 /// The request ID of a KEPT message that carries other messages.
 pub(crate) const CARRIER: u64 = 0;
@@ -60,7 +60,11 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::OutcomeStored { job, is_new } => (job, plain(is_new.into())),
         Message::Forward { job, request, ref command } => (job, row(request, command)),
         Message::Forwarded { job, request, ref result } => (job, row(request, result)),
-        Message::PermitsExhausted { ref queue, request } => (NO_JOB, with(request, ENDED_IN, queue)),
+        Message::PermitsExhausted { ref queue, request, limit } => {
+            let mut extras = Extras::NONE.with(ENDED_IN, queue);
+            limit.into_iter().for_each(|limit| extras.set(COST, &limit.number().to_le_bytes()));
+            (NO_JOB, row(request, &extras))
+        }
         Message::PermitUnused { ref queue } => (NO_JOB, with(0, ENDED_IN, queue)),
         Message::Probe { follows_policies } => (NO_JOB, plain(follows_policies.into())),
         Message::ProbeReply { follows_policies, reached } => {
@@ -126,7 +130,11 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::OUTCOMESTORED => Message::OutcomeStored { job, is_new: number != 0 },
         extensions::FORWARD => Message::Forward { job, request: number, command: extras },
         extensions::FORWARDED => Message::Forwarded { job, request: number, result: extras },
-        extensions::PERMITSEXHAUSTED => Message::PermitsExhausted { queue: queue()?, request: number },
+        extensions::PERMITSEXHAUSTED => Message::PermitsExhausted {
+            queue: queue()?,
+            request: number,
+            limit: extras.number(COST).and_then(HeldBy::from_number),
+        },
         extensions::PERMITUNUSED => Message::PermitUnused { queue: queue()? },
         extensions::PROBE => Message::Probe { follows_policies: number != 0 },
         extensions::PROBEREPLY => {
@@ -254,7 +262,11 @@ mod tests {
             Message::OutcomeStored { job, is_new: true },
             Message::Forward { job, request: 7, command: extras },
             Message::Forwarded { job, request: 7, result: Extras::NONE },
-            Message::PermitsExhausted { queue: b"q".into(), request: 3 },
+            Message::PermitsExhausted {
+                queue: b"q".into(),
+                request: 3,
+                limit: HeldBy::from_number(0x50_0201),
+            },
             Message::PermitUnused { queue: b"q".into() },
             Message::PollMany { queue: b"q".into(), jobs: 10 },
             Message::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },

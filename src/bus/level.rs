@@ -9,5 +9,5 @@ impl Level {
     /// The level of 0.12.0. A peer with a lower one is refused.
     pub const OLDEST: Level = Level(2);
     /// The level of this version.
-    pub(crate) const OURS: Level = Level(3);
+    pub const OURS: Level = Level(3);
 }

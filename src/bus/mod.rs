@@ -37,6 +37,7 @@ mod message;
 mod nodes_conf;
 mod ownership;
 mod pages;
+mod permits;
 mod policy_changes;
 mod protection;
 mod replica_status;
@@ -67,6 +68,7 @@ pub use message::{Audience, Counts, Durability, Gossip, MAX_JOBS, Message, Notic
 pub(crate) use message::{extensions, frames, long_entries, short_entries};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
 pub use ownership::{Bid, End, EndRange, JobReport};
+pub use permits::{LimitAnswer, PermitRequest};
 pub use policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
 pub use replica_status::ReplicaStatus;
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};

@@ -11,6 +11,7 @@ pub(super) const SERVER_WAIT: Duration = Duration::from_secs(1);
 pub(super) enum Follow {
     Nothing,
     /// This leaves out the body, and counts the members.
+    #[cfg(feature = "tasks")]
     Redrives,
 }
 
@@ -24,6 +25,7 @@ impl Client {
         let mut command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
         let reply = match follow {
             Follow::Nothing => self.run(&command, Resend::Safe, SERVER_WAIT)?,
+            #[cfg(feature = "tasks")]
             Follow::Redrives => {
                 command.push(b"FOLLOW".to_vec());
                 self.run_with_option(&command, (command.len(), "BRIEF"), SERVER_WAIT)?

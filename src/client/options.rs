@@ -122,6 +122,20 @@ impl AddOptions {
         self.option("PRIORITY", priority.to_string())
     }
 
+    /// Sets what each delivery counts against a `cost-rate`; 1 if not set.
+    #[must_use]
+    pub fn cost(self, cost: u32) -> AddOptions {
+        self.option("COST", cost.to_string())
+    }
+
+    /// Sets a cost for each job of [`Client::add_many`](super::Client::add_many), in the order of their bodies.
+    #[must_use]
+    pub fn costs(mut self, costs: &[u32]) -> AddOptions {
+        let numbers = [costs.len().to_string()].into_iter().chain(costs.iter().map(u32::to_string));
+        self.words.extend([b"COSTS".to_vec()].into_iter().chain(numbers.map(String::into_bytes)));
+        self
+    }
+
     /// Puts the job in an ordered group, whose jobs are processed one at a time in the order in which they were
     /// added.
     #[must_use]
@@ -190,7 +204,7 @@ impl AddOptions {
             let values = match &rest.first()?[..] {
                 b"ASYNC" | b"BARRIER" | b"REPLACE" => 0,
                 b"ATTR" | b"DEFAULT" => 2,
-                b"AFTER" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
+                b"AFTER" | b"COSTS" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
                 _ => 1,
             };
             rest.split_off(..=values)

@@ -57,6 +57,12 @@ impl Policy {
         self.set("in-flight", jobs)
     }
 
+    /// The shared limit that the queue's jobs draw on. Set its rates like those of a queue.
+    #[must_use]
+    pub fn limit(self, name: &str) -> Policy {
+        self.set("limit", name)
+    }
+
     /// How many jobs may wait on each node; 0 is no limit.
     #[must_use]
     pub fn max_length(self, jobs: u64) -> Policy {

@@ -3,7 +3,7 @@
 use super::after::begins_members;
 use super::defaults::begins_default;
 use super::error::CommandError;
-use super::job::{job_option_arity, parse_job_options};
+use super::job::{job_option_arity, parse_job_options, yields_to_attributes};
 use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{CronRequest, Missed, QueueRequest, Request, Schedule};
@@ -102,13 +102,12 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
         // The word belongs to ADDJOB. Among attributes, a word with a value after it may be an attribute's
         // name.
         let is_name = in_attributes && at + 1 < args.len();
-        let follows =
-            job_option_arity(word).filter(|follows| !is_name || *follows != Follows::NothingOutsidePairs);
+        let follows = job_option_arity(word).filter(|_| !(is_name && yields_to_attributes(word)));
         // How many arguments to pass on: a flag, ATTR with its first pair, or a word and its value.
         let is_default = begins_default(args, at);
         let words = match follows {
             _ if is_default => 3,
-            Some(Follows::Nothing | Follows::NothingOutsidePairs) => 1,
+            Some(Follows::Nothing) => 1,
             Some(Follows::Pairs) => 3,
             Some(Follows::Value) | None => 2,
         };

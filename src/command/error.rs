@@ -34,6 +34,8 @@ pub enum CommandError {
     UnknownCronOption(Vec<u8>),
     /// An argument is not an integer of 64 bits.
     NotAnInteger,
+    /// A mistake in LIMIT or in a cost, with its text.
+    Limit(&'static str),
     /// A timeout is not an integer.
     TimeoutNotAnInteger,
     /// A timeout is negative.
@@ -237,57 +239,59 @@ const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more t
 impl CommandError {
     /// Returns the text of the error reply, with its error code and without the leading `-`. It is always a
     /// single line.
+    #[expect(clippy::too_many_lines, reason = "one exhaustive table")]
     pub fn text(&self) -> Cow<'static, [u8]> {
-        match self {
-            CommandError::UnknownCommand(name) => echo(&[b"ERR unknown command '", name, b"'"]),
+        let text = match self {
+            CommandError::UnknownCommand(name) => return echo(&[b"ERR unknown command '", name, b"'"]),
             CommandError::WrongArity(name) => {
-                echo(&[b"ERR wrong number of arguments for '", name.as_bytes(), b"' command"])
+                return echo(&[b"ERR wrong number of arguments for '", name.as_bytes(), b"' command"]);
             }
             CommandError::AofBroken(why) => {
-                echo(&[b"MISCONF Errors writing to the AOF file: ", why.as_bytes()])
+                return echo(&[b"MISCONF Errors writing to the AOF file: ", why.as_bytes()]);
             }
-            CommandError::NoPermission(why) => echo(&[b"NOPERM ", why.as_bytes()]),
-            CommandError::BadPort(port) => echo(&[b"ERR Invalid TCP port specified: ", port]),
+            CommandError::NoPermission(why) => return echo(&[b"NOPERM ", why.as_bytes()]),
+            CommandError::BadPort(port) => return echo(&[b"ERR Invalid TCP port specified: ", port]),
             CommandError::BadAddress { ip, port } => {
-                echo(&[b"ERR Invalid node address specified: ", ip, b":", port])
+                return echo(&[b"ERR Invalid node address specified: ", ip, b":", port]);
             }
             CommandError::RepeatedOption(token) if token.eq_ignore_ascii_case(b"WHERE") => {
-                Cow::Borrowed(b"ERR WHERE is given twice; join the conditions with AND in one filter")
+                return Cow::Borrowed(
+                    b"ERR WHERE is given twice; join the conditions with AND in one filter",
+                );
             }
             CommandError::RepeatedOption(token) => {
-                echo(&[b"ERR ", &token.to_ascii_uppercase(), b" is given twice, with different values"])
+                return echo(&[
+                    b"ERR ",
+                    &token.to_ascii_uppercase(),
+                    b" is given twice, with different values",
+                ]);
             }
-            CommandError::UnknownNode(id) => echo(&[b"ERR Unknown node ", id]),
+            CommandError::UnknownNode(id) => return echo(&[b"ERR Unknown node ", id]),
             CommandError::UnknownPolicyField(name) => {
                 let fields: Vec<&str> = PolicyField::ALL.iter().map(|field| field.name()).collect();
                 let fields = fields.join(", ");
                 let mut text =
                     echo(&[b"ERR queues have no field '", name, b"'; the fields are: "]).into_owned();
                 text.extend_from_slice(fields.as_bytes());
-                Cow::Owned(text)
+                return Cow::Owned(text);
             }
             CommandError::PolicyValue { field, error, value } => {
                 let error = error.to_string();
-                echo(&[b"ERR ", field.as_bytes(), b" ", error.as_bytes(), b", not '", value, b"'"])
+                return echo(&[b"ERR ", field.as_bytes(), b" ", error.as_bytes(), b", not '", value, b"'"]);
             }
-            CommandError::Filter(error) => echo(&[b"ERR ", error.to_string().as_bytes()]),
-            CommandError::UnknownCronOption(word) => echo(&[
-                b"ERR syntax error at '",
-                word,
-                b"'; CRON SET takes TZ, QUEUE, BODY, MISSED and the options of ADDJOB",
-            ]),
-            CommandError::Cron(text) => Cow::Borrowed(text.as_bytes()),
-            CommandError::Timing(error) => Cow::Owned(format!("ERR {error}").into_bytes()),
+            CommandError::Filter(error) => return echo(&[b"ERR ", error.to_string().as_bytes()]),
+            CommandError::UnknownCronOption(word) => {
+                return echo(&[
+                    b"ERR syntax error at '",
+                    word,
+                    b"'; CRON SET takes TZ, QUEUE, BODY, MISSED and the options of ADDJOB",
+                ]);
+            }
+            CommandError::Cron(text) => text,
+            CommandError::Timing(error) => return Cow::Owned(format!("ERR {error}").into_bytes()),
             CommandError::NotInsideMulti(name) => {
-                echo(&[b"ERR '", name.as_bytes(), b"' is not allowed inside MULTI"])
+                return echo(&[b"ERR '", name.as_bytes(), b"' is not allowed inside MULTI"]);
             }
-            fixed => Cow::Borrowed(fixed.fixed_text().as_bytes()),
-        }
-    }
-
-    /// Returns the text of an error that has no variable part. The list continues in `other_fixed_text`.
-    fn fixed_text(&self) -> &'static str {
-        match self {
             CommandError::NoAuth => "NOAUTH Authentication required.",
             CommandError::OutOfMemory => OUT_OF_MEMORY,
             CommandError::Loading => "LOADING Disque is loading the dataset in memory",
@@ -332,7 +336,7 @@ impl CommandError {
             CommandError::ResultTooLong => RESULT_LENGTH,
             CommandError::ReplayNameTooLong => "ERR the NAME of a REPLAY has at most 1024 bytes",
             CommandError::TooManyAttributes => TOO_MANY_ATTRIBUTES,
-            CommandError::After(text) => text,
+            CommandError::After(text) | CommandError::Limit(text) => text,
             CommandError::BarrierAmongAttributes => {
                 "ERR BARRIER after ATTR would be an attribute; put it before ATTR, or write ATTR BARRIER value"
             }
@@ -342,13 +346,6 @@ impl CommandError {
             }
             CommandError::CountNotPositive => "ERR COUNT must be a number greater than zero",
             CommandError::LeaseNotPositive => "ERR LEASE and FOR take a time above zero, such as 30s or 10m",
-            other => other.other_fixed_text(),
-        }
-    }
-
-    /// Returns the fixed texts that do not concern the options of job commands.
-    fn other_fixed_text(&self) -> &'static str {
-        match self {
             CommandError::BadJobId => "BADID Invalid Job ID format.",
             CommandError::PatternForm => {
                 "ERR PATTERN takes the beginning of the queues' names and a star, such as news.*; \
@@ -406,8 +403,8 @@ impl CommandError {
             CommandError::TransactionTooLarge => {
                 "ERR Transaction is too large: send EXEC after fewer or smaller commands"
             }
-            _ => unreachable!("texts with a variable part are made in text(), the others in fixed_text()"),
-        }
+        };
+        Cow::Borrowed(text.as_bytes())
     }
 }
 

@@ -11,6 +11,7 @@ use super::arguments;
 use super::barrier::check_barrier;
 use super::defaults;
 use super::error::CommandError;
+use super::limit;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{AddJob, AddJobs, AddUnique, BatchKeys, Replication, Request, Unique};
@@ -102,6 +103,7 @@ struct AddJobOptions {
     /// For ADDJOBS: the index of the first argument after BODIES or KEYED, or 0 if there is neither.
     first_body: usize,
     is_keyed: bool,
+    costs: Vec<u32>,
 }
 
 impl AddJobOptions {
@@ -118,6 +120,7 @@ impl AddJobOptions {
         unique: None,
         first_body: 0,
         is_keyed: false,
+        costs: Vec::new(),
     };
 
     #[inline(always)]
@@ -135,8 +138,8 @@ impl AddJobOptions {
     }
 }
 
-/// The options of ADDJOB, followed by BODIES and KEYED, which only ADDJOBS takes.
-static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
+/// The options of ADDJOB, followed by COSTS, BODIES and KEYED, which only ADDJOBS takes.
+static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
     OptionRow::value(
         "REPLICATE",
         "replicas",
@@ -250,6 +253,17 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
             Ok(())
         },
     ),
+    OptionRow::<AddJobOptions>::value(
+        "COST",
+        "number",
+        ArgType::Integer,
+        "what each delivery counts against `cost-rate`; default 1",
+        |options, value| {
+            options.extras.set(extras::COST, &u64::from(limit::cost(value)?).to_le_bytes());
+            Ok(())
+        },
+    )
+    .in_upper_case_after_pairs(),
     OptionRow::value(
         "GROUP",
         "name",
@@ -328,6 +342,16 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
             if fits { Ok(()) } else { Err(CommandError::TooManyAttributes) }
         },
     ),
+    OptionRow::<AddJobOptions>::counted(
+        "COSTS",
+        "count cost...",
+        "instead of COST, one for each job",
+        |options, args, at| {
+            options.costs = limit::costs(args, at)?;
+            Ok(at + 1 + options.costs.len())
+        },
+    )
+    .in_upper_case_after_pairs(),
     OptionRow::<AddJobOptions>::rest("BODIES", "body", "one payload per job", |options, first| {
         options.first_body = first;
     })
@@ -344,11 +368,11 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 2] = [
 ];
 
 /// How many options ADDJOB has.
-const ADDJOB_OPTION_COUNT: usize = 22;
+const ADDJOB_OPTION_COUNT: usize = 23;
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
-/// The options of ADDJOBS: those of ADDJOB plus its own two, without the three about one key, which it refuses.
-static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 1] =
+/// The options of ADDJOBS: those of ADDJOB plus its own three, without the three about one key, which it refuses.
+static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] =
     options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
@@ -399,6 +423,10 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Err(CommandError::TooManyBodies);
     }
     check_after(&options.extras, jobs)?;
+    let costs = std::mem::take(&mut options.costs);
+    if !costs.is_empty() && costs.len() != jobs {
+        return Err(limit::COSTS_FORM);
+    }
     let keys = batch_keys(&args, &options)?;
     let replication = options.replication()?;
     let timeout = arguments::timeout(args.at(2))?;
@@ -408,7 +436,7 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let body = BodyArg::Borrowed(b"");
     let model =
         AddJob { queue, body, timeout, replicate, ttl, retry, delay, maxlen, replication, at, extras };
-    Ok(Request::AddJobs(Box::new(AddJobs { model, bodies, keys })))
+    Ok(Request::AddJobs(Box::new(AddJobs { model, bodies, keys, costs })))
 }
 
 /// Returns the keys of an ADDJOBS, if it has KEYED.
@@ -431,6 +459,11 @@ fn batch_keys(args: &Args<'_>, options: &AddJobOptions) -> Result<Option<BatchKe
         return Err(CommandError::KeyLength);
     }
     Ok(Some(BatchKeys { keys, window: window.unwrap_or(BATCH_KEY_WINDOW) }))
+}
+
+/// Whether `word` is an option of ADDJOB that is the name of an attribute if it follows one.
+pub(super) fn yields_to_attributes(word: &[u8]) -> bool {
+    options::yields_to_pairs(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], word)
 }
 
 /// Returns which arguments follow `word`, or `None` if it is not an option of ADDJOB.

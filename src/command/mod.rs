@@ -27,6 +27,7 @@ mod error;
 mod introspection;
 mod job;
 #[cfg(feature = "internals")]
+mod limit;
 mod manual;
 mod options;
 mod pause;

@@ -11,14 +11,21 @@ pub(super) struct OptionRow<T> {
     token: &'static str,
     doc: ArgDoc,
     takes: Takes<T>,
-    /// Whether this token ends a preceding list of name-value pairs, instead of being the next name in it.
-    ends_pairs: bool,
+    ends_pairs: EndsPairs,
+}
+
+/// Whether a token ends a preceding list of name-value pairs, instead of being the next name in it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum EndsPairs {
+    Always,
+    InUpperCase,
+    Never,
 }
 
 /// Stores one name-value pair.
 type SetPair<T> = fn(&mut T, &[u8], &[u8]) -> Result<(), CommandError>;
 
-type SetJobIds<T> = fn(&mut T, &Args<'_>, usize) -> Result<usize, CommandError>;
+type SetCounted<T> = fn(&mut T, &Args<'_>, usize) -> Result<usize, CommandError>;
 
 /// The arguments that follow an option's token, with the function that stores them.
 enum Takes<T> {
@@ -31,7 +38,9 @@ enum Takes<T> {
     /// One name and its value. The second function says which names there are.
     Pair(SetPair<T>, fn(&[u8]) -> bool),
     /// A count and that many job IDs. The function gets the index of the count, and returns that of the next option.
-    JobIds(SetJobIds<T>),
+    JobIds(SetCounted<T>),
+    /// The same for other values.
+    Counted(SetCounted<T>),
     /// All remaining arguments, of which there must be at least one. The function gets the index of the
     /// first.
     Rest(fn(&mut T, usize)),
@@ -105,9 +114,19 @@ impl<T> OptionRow<T> {
     pub(super) const fn job_ids(
         token: &'static str,
         summary: &'static str,
-        set: SetJobIds<T>,
+        set: SetCounted<T>,
     ) -> OptionRow<T> {
         OptionRow::row(token, "count id...", ArgType::Text, summary, Takes::JobIds(set))
+    }
+
+    /// Declares an option that takes a count and that many values.
+    pub(super) const fn counted(
+        token: &'static str,
+        name: &'static str,
+        summary: &'static str,
+        set: SetCounted<T>,
+    ) -> OptionRow<T> {
+        OptionRow::row(token, name, ArgType::Text, summary, Takes::Counted(set))
     }
 
     /// Documents that the option may be repeated, and that its values accumulate.
@@ -123,7 +142,18 @@ impl<T> OptionRow<T> {
 
     /// Makes this flag's token count as a name inside a list of pairs, as it did before the flag existed.
     pub(super) const fn yielding_to_pairs(self) -> OptionRow<T> {
-        OptionRow { ends_pairs: false, ..self }
+        OptionRow { ends_pairs: EndsPairs::Never, ..self }
+    }
+
+    /// The same for an option whose token is a common name, unless it is written in upper case.
+    pub(super) const fn in_upper_case_after_pairs(self) -> OptionRow<T> {
+        OptionRow { ends_pairs: EndsPairs::InUpperCase, ..self }
+    }
+
+    /// Whether `word`, which is this token in any case, is a name inside a list of pairs.
+    fn yields_to_pairs(&self, word: &[u8]) -> bool {
+        self.ends_pairs == EndsPairs::Never
+            || (self.ends_pairs == EndsPairs::InUpperCase && word != self.token.as_bytes())
     }
 
     const fn row(
@@ -135,7 +165,7 @@ impl<T> OptionRow<T> {
     ) -> OptionRow<T> {
         let repeats = Repeats::Never;
         let doc = ArgDoc { name, kind, token: Some(token), optional: true, repeats, summary };
-        OptionRow { token, doc, takes, ends_pairs: true }
+        OptionRow { token, doc, takes, ends_pairs: EndsPairs::Always }
     }
 }
 
@@ -212,7 +242,7 @@ pub(super) fn parse<T>(
                 let ends_list = |row: &OptionRow<T>| match row.takes {
                     Takes::JobIds(_) => begins_members(args, at + 1),
                     Takes::Pair(_, is_token) => args.get(at + 1).is_some_and(is_token),
-                    _ => row.ends_pairs || at + 1 == args.len(),
+                    _ => !row.yields_to_pairs(args.at(at)) || at + 1 == args.len(),
                 };
                 if args.get(at).is_none_or(|word| find(word).is_some_and(ends_list)) {
                     break;
@@ -223,7 +253,7 @@ pub(super) fn parse<T>(
                 set(into, name, value)?;
                 at += 2;
             }
-            (Some(Takes::JobIds(set)), _) => at = set(into, args, at)?,
+            (Some(Takes::JobIds(set) | Takes::Counted(set)), _) => at = set(into, args, at)?,
             (Some(Takes::Rest(set)), Some(_)) => {
                 set(into, at);
                 return Ok(());
@@ -258,8 +288,6 @@ pub(super) fn refuse_repeats(args: &Args<'_>, first: usize) -> Result<(), Comman
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {
     Nothing,
-    /// Nothing, except inside a list of pairs, where the token is a name.
-    NothingOutsidePairs,
     Value,
     Pairs,
 }
@@ -268,12 +296,16 @@ pub(super) enum Follows {
 pub(super) fn follows<T>(rows: &[OptionRow<T>], word: &[u8]) -> Option<Follows> {
     let row = rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word))?;
     Some(match row.takes {
-        Takes::Nothing(_) if row.ends_pairs => Follows::Nothing,
-        Takes::Nothing(_) => Follows::NothingOutsidePairs,
+        Takes::Nothing(_) => Follows::Nothing,
         Takes::Pairs(_) => Follows::Pairs,
-        Takes::JobIds(_) | Takes::Pair(..) => return None,
+        Takes::JobIds(_) | Takes::Counted(_) | Takes::Pair(..) => return None,
         _ => Follows::Value,
     })
+}
+
+/// Whether `word` is an option that counts as a name inside a list of pairs.
+pub(super) fn yields_to_pairs<T>(rows: &[OptionRow<T>], word: &[u8]) -> bool {
+    rows.iter().any(|row| row.token.as_bytes().eq_ignore_ascii_case(word) && row.yields_to_pairs(word))
 }
 
 /// Rejects an argument with a syntax error. Pass it as `other` to [`parse`] if every argument must be an

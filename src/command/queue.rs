@@ -6,10 +6,11 @@ use super::arguments;
 use super::bulk::{self, IN_FORM};
 use super::error::CommandError;
 use super::job::{ID, IDS};
+use super::limit;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{
-    Attempt, Failure, Fenced, FencedAct, GetFromSources, GetJob, Global, NackReply, Order, Query,
+    Attempt, Chunk, Failure, Fenced, FencedAct, GetFromSources, GetJob, Global, NackReply, Order, Query,
     QueueRequest, Request, Source, Wait, With, WorkerRequest,
 };
 use crate::types::extras::MAX_PROGRESS;
@@ -19,7 +20,11 @@ pub(super) const QUEUE: ArgDoc = ArgDoc::required("queue", ArgType::Text, "the q
 
 const GLOBAL: ArgDoc = ArgDoc {
     token: Some("GLOBAL"),
-    ..ArgDoc::optional("global", ArgType::Flag, "sum over all nodes instead of this one")
+    ..ArgDoc::optional(
+        "global",
+        ArgType::Flag,
+        "sum over all nodes instead of this one; a name that ends with * then sums a prefix",
+    )
 };
 
 /// Whether GLOBAL follows the queue name. Any other argument is an arity error, as in Disque 1.0-rc1.
@@ -184,7 +189,7 @@ enum SourceList {
     Pairs(usize),
 }
 
-static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 11] = [
+static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
     OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
     OptionRow::value(
         "TIMEOUT",
@@ -255,13 +260,27 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 11] = [
     )
     .optional()
     .accumulating(),
+    OptionRow::value(
+        "CHUNK",
+        "size",
+        ArgType::Integer,
+        "after an entry of that list: take up to so many jobs of one queue as one call, whatever COUNT is",
+        |_, _| Err(limit::CHUNK_FORM),
+    ),
+    OptionRow::value(
+        "MAXCOST",
+        "number",
+        ArgType::Integer,
+        "after CHUNK: the most that those jobs may cost together, unless the first costs more",
+        |_, _| Err(limit::CHUNK_FORM),
+    ),
 ];
 
 fn begin_pairs(options: &mut GetJobOptions, first: usize) {
     options.sources = Some(SourceList::Pairs(first - 1));
 }
 
-static GETJOB_DOCS: [ArgDoc; 11] = options::docs(&GETJOB_OPTIONS);
+static GETJOB_DOCS: [ArgDoc; 13] = options::docs(&GETJOB_OPTIONS);
 
 fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = GetJobOptions {
@@ -297,24 +316,37 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         }
     };
     let sources = parse_sources(args.list_from(first))?;
+    let with = With { chunk: sources.iter().any(|source| source.chunk().is_some()), ..with };
     Ok(Request::GetFromSources(Box::new(GetFromSources { sources, count, wait, with, lease })))
 }
 
-/// Parses pairs of `QUEUE name` and `PATTERN prefix*`.
+/// Parses `QUEUE name` and `PATTERN prefix*`, each optionally with `CHUNK size` and then `MAXCOST number`.
 fn parse_sources(words: ArgList<'_>) -> Result<Vec<Source<&[u8]>>, CommandError> {
-    let (mut words, mut sources) = (words.iter(), Vec::new());
+    let (mut words, mut sources) = (words.iter(), Vec::<Source<&[u8]>>::new());
     while let Some(token) = words.next() {
-        sources.push(match words.next() {
-            Some(name) if token.eq_ignore_ascii_case(b"QUEUE") => Source::Queue(name),
-            Some(pattern) if token.eq_ignore_ascii_case(b"PATTERN") => {
+        let is = |name: &str| token.eq_ignore_ascii_case(name.as_bytes());
+        let source = match words.next() {
+            Some(name) if is("QUEUE") => Source::Queue(name),
+            Some(pattern) if is("PATTERN") => {
                 if !pattern.ends_with(b"*") {
                     return Err(CommandError::PatternForm);
                 }
                 arguments::name_or_prefix(pattern)?;
                 Source::Pattern(pattern)
             }
+            Some(value) if is("CHUNK") || is("MAXCOST") => {
+                let (last, number) = (sources.pop().ok_or(limit::CHUNK_FORM)?, limit::chunk_bound(value)?);
+                last.with_chunk(match last.chunk() {
+                    None if is("CHUNK") => Chunk { size: number, max_cost: None },
+                    Some(Chunk { size, max_cost: None }) if is("MAXCOST") => {
+                        Chunk { size, max_cost: Some(number) }
+                    }
+                    _ => return Err(limit::CHUNK_FORM),
+                })
+            }
             _ => return Err(CommandError::SourceForm),
-        });
+        };
+        sources.push(source);
     }
     Ok(sources)
 }

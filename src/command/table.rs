@@ -10,7 +10,7 @@ use super::{
 };
 use crate::types::Args;
 
-const COUNT: usize = 62;
+const COUNT: usize = 63;
 
 /// All commands. The first 32 are those of Disque 1.0-rc1 in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; COUNT] = ROWS;
@@ -78,6 +78,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     sentinel::PSUBSCRIBE,
     sentinel::UNSUBSCRIBE,
     sentinel::PUNSUBSCRIBE,
+    super::limit::LIMIT,
 ]);
 
 /// Sets the `index` of each row to its position.

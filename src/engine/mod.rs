@@ -60,11 +60,11 @@ pub use api::reply::{
 pub use api::request::ShowPurpose;
 pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
 pub use api::request::{
-    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, ClusterRequest, Failure, Fenced,
-    FencedAct, GetFromSources, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest, MoveJobs,
-    NackReply, OnceAdded, Order, PauseState, QConf, QScan, Query, QueueRequest, ReadKept, ReplayJobs,
-    Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait, WaitJob, With,
-    WorkerRequest,
+    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Chunk, ClusterRequest, Failure, Fenced,
+    FencedAct, GetFromSources, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest,
+    LimitRequest, MoveJobs, NackReply, OnceAdded, Order, PauseState, QConf, QScan, Query, QueueRequest,
+    ReadKept, ReplayJobs, Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait,
+    WaitJob, With, WorkerRequest,
 };
 pub(crate) use api::request::{BatchKeys, JobKey, ShowGlobal};
 pub use api::schedule::{

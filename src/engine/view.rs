@@ -27,7 +27,7 @@ use crate::engine::store::memory::MemoryUse;
 use crate::engine::store::policy::map::PolicyMap;
 use crate::engine::stored::Stored;
 use crate::types::JsonBody;
-use crate::types::{Ended, Filter, JobId, NodeId, UnixMillis};
+use crate::types::{Ended, Filter, HeldBy, JobId, NodeId, UnixMillis};
 
 impl Engine {
     /// Visits the queues in `slots` slots of the queue table, starting at `from`. Returns the next slot, or
@@ -247,6 +247,7 @@ impl Engine {
 
 fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
     let blocked = store.queues.blocked(id, queue, &store.jobs);
+    let holdups = queue.holdups(blocked, store.now);
     QueueFacts {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
@@ -258,7 +259,8 @@ fn facts_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFacts {
         oldest: store.jobs.oldest_in(queue),
         pause: store.queues.policy(id).pause,
         ended: queue.ended(),
-        holdups: queue.holdups(blocked),
+        holdups,
+        budget: holdups.limit.and_then(|limit| queue.budget_name(limit)),
         comings: queue.arrivals(),
     }
 }
@@ -301,6 +303,22 @@ impl PolicyView<'_> {
         let policies = &self.0.store.queues.policies;
         let policy = policies.policy_of(name);
         (policy.own_pause(), policies.ends_of_pause(name), policy.paused_topic().map(<[u8]>::to_vec))
+    }
+
+    /// Returns the name of the budget that holds back a queue, or the queues of a prefix.
+    pub(crate) fn budget_name(&self, name: &[u8], limit: HeldBy) -> Option<Box<[u8]>> {
+        Some(self.0.store.queues.policies.draws_of(name).list.get(usize::from(limit.draw))?.name.clone())
+    }
+
+    /// Returns the shared limit whose pause holds a queue back.
+    pub(crate) fn paused_limit(&self, name: &[u8]) -> Option<Vec<u8>> {
+        self.0.store.queues.policies.policy_of(name).paused_limit().map(<[u8]>::to_vec)
+    }
+
+    /// Whether a task has partitions that this node knows of, by their jobs or their policies.
+    pub(crate) fn has_partitions(&self, task: &[u8]) -> bool {
+        let queues = &self.0.store.queues;
+        queues.has_partitions(task) || queues.policies.has_rows_for_partitions(task)
     }
 
     /// Whether all new jobs for this name fan out, so that only some policy fields act on it.

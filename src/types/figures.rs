@@ -10,8 +10,62 @@ pub struct Holdups {
     pub groups: u64,
     /// Jobs that wait for an earlier job of their group.
     pub behind_groups: u64,
-    /// Jobs that `rate` or `in-flight` keeps from waiting workers.
+    /// Jobs that a limit keeps from waiting workers.
     pub over_limits: u64,
+    /// That limit.
+    pub limit: Option<HeldBy>,
+}
+
+/// One of the limits of a budget.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Meter {
+    /// `rate`
+    Rate,
+    /// `cost-rate`
+    CostRate,
+    /// `in-flight`
+    InFlight,
+}
+
+impl Meter {
+    /// All limits. Their positions are their numbers on the bus.
+    pub const ALL: [Meter; 3] = [Meter::Rate, Meter::CostRate, Meter::InFlight];
+
+    /// The name of the policy field.
+    pub fn word(self) -> &'static str {
+        ["rate", "cost-rate", "in-flight"][self as usize]
+    }
+}
+
+/// The limit that keeps the jobs of a queue from workers. Of several, the one with the highest debt is the greatest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HeldBy {
+    /// How much more than the limit was granted. It is 0 for `in-flight`, and if the queue only waits for its turn.
+    pub debt: u64,
+    /// The position of the budget among those that the queue draws on, from the innermost.
+    pub draw: u8,
+    /// Which of the budget's limits it is.
+    pub meter: Meter,
+}
+
+impl HeldBy {
+    const MAX_DEBT: u64 = (1 << 48) - 1;
+
+    /// Packs the fields into a number above 0: the debt, and below it a byte for each other field.
+    pub fn number(self) -> u64 {
+        self.debt.min(HeldBy::MAX_DEBT) << 16 | u64::from(self.draw) << 8 | (self.meter as u64 + 1)
+    }
+
+    /// Reverses [`HeldBy::number`].
+    pub fn from_number(number: u64) -> Option<HeldBy> {
+        let [meter, draw, ..] = number.to_le_bytes();
+        Some(HeldBy { debt: number >> 16, draw, meter: *Meter::ALL.get(usize::from(meter).checked_sub(1)?)? })
+    }
+
+    /// What is left of the limit: 0, or the negative debt.
+    pub fn level(self) -> i64 {
+        0i64.saturating_sub_unsigned(self.debt)
+    }
 }
 
 /// The statistics of one queue, on one node or summed over several.
@@ -54,7 +108,7 @@ const FIXED_FIELDS: usize = 15;
 
 impl QueueFigures {
     /// The number of values in the encoding.
-    pub const NUMBERS: usize = FIXED_FIELDS + EndReason::ALL.len();
+    pub const NUMBERS: usize = FIXED_FIELDS + EndReason::ALL.len() + 1;
 
     /// Returns the values in the order in which they are sent. New values must be added at the end.
     pub fn numbers(&self) -> [u64; QueueFigures::NUMBERS] {
@@ -81,13 +135,14 @@ impl QueueFigures {
             .iter_mut()
             .zip(self.ended.iter())
             .for_each(|(number, (_, count))| *number = count);
+        numbers[QueueFigures::NUMBERS - 1] = self.holdups.limit.map_or(0, HeldBy::number);
         numbers
     }
 
     /// Builds the statistics from the values of [`QueueFigures::numbers`]. Missing values are 0.
     pub fn new(name: Box<[u8]>, numbers: [u64; QueueFigures::NUMBERS]) -> QueueFigures {
         let [len, blocked, jobs_in, jobs_out, in_flight, oldest, paused_in, paused_out, rest @ ..] = numbers;
-        let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ ..] = rest;
+        let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ .., limit] = rest;
         let mut figures = QueueFigures {
             name,
             len,
@@ -102,17 +157,19 @@ impl QueueFigures {
             retrying,
             dead,
             letters,
-            holdups: Holdups { groups, behind_groups, over_limits },
+            holdups: Holdups { groups, behind_groups, over_limits, limit: HeldBy::from_number(limit) },
             ended: Ended::default(),
         };
         EndReason::ALL.iter().zip(ended).for_each(|(reason, count)| figures.ended.set(*reason, count));
         figures
     }
 
-    /// Adds other statistics of the same queue. Counts are summed, and the greater age is kept.
+    /// Adds other statistics of the same queue. Counts are summed, and the greater age and debt are kept.
     pub fn add(&mut self, other: &QueueFigures) {
         let mut sums = self.numbers();
         sums.iter_mut().zip(other.numbers()).for_each(|(sum, number)| *sum = sum.saturating_add(number));
+        sums[QueueFigures::NUMBERS - 1] =
+            self.holdups.limit.max(other.holdups.limit).map_or(0, HeldBy::number);
         let (name, oldest) = (std::mem::take(&mut self.name), self.oldest.max(other.oldest));
         *self = QueueFigures { oldest, ..QueueFigures::new(name, sums) };
     }

@@ -36,6 +36,7 @@ pub(crate) mod glob;
 mod job_id;
 mod job_image;
 pub(crate) mod job_view;
+mod limit_act;
 pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;
@@ -77,12 +78,13 @@ pub(crate) use duration::{duration_unit, parse_duration_with_unit};
 pub(crate) use durations::{Activity, Durations, JobDurations};
 pub use ended::{Comings, EndReason, Ended};
 pub use extras::Extras;
-pub use figures::{Holdups, QueueFigures};
+pub use figures::{HeldBy, Holdups, Meter, QueueFigures};
 #[cfg(feature = "server")]
 pub(crate) use filter::{BodyField, FilterKey, JsonBody};
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};
+pub use limit_act::LimitAct;
 #[cfg(feature = "server")]
 pub(crate) use memory_parts::MemoryParts;
 pub use node::{NodeId, NodeIndex, NodeSet};

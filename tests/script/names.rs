@@ -33,7 +33,7 @@ const NO_KEY: Expected = Literal("a dead letter has no key");
 /// effect. Without a second command, the text is in the first reply.
 type Row = (&'static str, &'static str, &'static str, [Expected; 4]);
 
-const ROWS: [Row; 22] = [
+const ROWS: [Row; 23] = [
     ("ADDJOB N new 0", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
     ("ADDJOBS N 0 BODIES new", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
     ("ACKJOB OTHER THEN ADDJOB N new 0", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
@@ -42,6 +42,7 @@ const ROWS: [Row; 22] = [
     ("QBIND feed N; ADDJOB feed new 0", "QLEN Q", ":2", [Acts, RC1, Literal("topics do not chain"), Acts]),
     ("GETJOB NOHANG FROM N", "", "body", [Acts, RC1, OWN_JOBS, Acts]),
     ("QLEN N", "", ":1", [Acts, RC1, OWN_JOBS, Acts]),
+    ("QLEN N GLOBAL", "", "[:1", [Acts, Acts, OWN_JOBS, Acts]),
     ("QPEEK N 1", "", "body", [Acts, RC1, OWN_JOBS, Acts]),
     ("QSTAT N", "", "\"len\" :1", [Acts, RC1, OWN_JOBS, Acts]),
     ("JSCAN QUEUE N STATE queued BUSYLOOP", "", "D-", [Acts, RC1, OWN_JOBS, Acts]),

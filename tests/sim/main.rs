@@ -10,6 +10,7 @@
 #![allow(missing_docs, unreachable_pub, reason = "a test program has no public interface")]
 
 mod processes;
+mod shared_limits;
 mod statuses;
 mod strict;
 mod turns;

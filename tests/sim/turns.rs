@@ -28,6 +28,17 @@ fn drawn_workloads_get_what_one_node_gives_them() {
 }
 
 #[test]
+fn queues_that_share_a_limit_get_what_one_node_gives_them() {
+    // In 16, the node with a fair queue's rare group has no worker. In 129 and 143, only one of two queues has `in-flight`.
+    // In 80, a fetch plans hundreds of times. In 180, a node wakes while another has an earlier job. In 245, permits return unused.
+    for seed in seeds("DISQUE_TURNS_SEEDS", sized(2, 100)).chain([16, 80, 129, 143, 180, 245]) {
+        let mut workload = Workload::draw_small(seed);
+        workload.share_a_limit(&mut testkit::rng::Rng::new(seed));
+        check(workload);
+    }
+}
+
+#[test]
 fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_rate() {
     // Under `rate 634/m`, workers at two nodes request permits, and take jobs of other queues before those arrive.
     check(Workload::draw_small(1079));

@@ -6,6 +6,7 @@
 //! per-command families have no samples until a queue exists or a command has run.
 
 mod durations;
+mod limits;
 mod node;
 mod process;
 mod queue;
@@ -17,6 +18,7 @@ use std::fmt::Write as _;
 use super::info::InfoSource;
 use crate::types::UnixMillis;
 pub(crate) use durations::duration_metrics;
+pub(crate) use limits::limit_metrics;
 pub use process::ProcessFacts;
 pub use queue::{QueueMetrics, is_fit_for_label};
 pub(crate) use schedules::schedule_metrics;
@@ -96,6 +98,8 @@ pub fn metrics() -> impl Iterator<Item = Metric> {
     let queue = queue::FAMILIES.iter().map(|family| family.metric);
     node.chain(process).chain(queue).chain([
         DEAD_LETTER_QUEUE,
+        limits::JOBS_HELD,
+        limits::LEVEL,
         durations::WAITING,
         durations::RUNNING,
         schedules::REFUSED,

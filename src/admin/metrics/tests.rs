@@ -74,6 +74,10 @@ fn answer() -> String {
         + &process_metrics(&process)
         + &queue_metrics(&[queue], Some(&QueueMetrics::default()))
         + &dead_letter_queue_metrics(["failed"].into_iter())
+        + &limit_metrics(
+            crate::types::HeldBy::from_number(0x5_0002).map(|limit| ("llm", limit, 7)).into_iter(),
+            1,
+        )
         + &duration_metrics(&[("mail", &Default::default())], Some(&Default::default()))
         + &schedule_metrics(["nightly"].into_iter(), [("hourly", NOW)].into_iter())
 }

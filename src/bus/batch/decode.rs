@@ -100,6 +100,9 @@ impl<'a> Input<'a> {
             kind::WANTJOBS => self.want_jobs()?,
             kind::HAVEJOBS => self.have_jobs()?,
             kind::TRYPERMITS => self.try_permits()?,
+            kind::ASKBUDGETS => self.ask_budgets()?,
+            kind::ASKLIMIT => return self.ask_limit(),
+            kind::LIMITED => return self.limited(),
             kind::ASKENDS => Message::AskEnds { jobs: self.job_ids() },
             kind::OPENJOBS => Message::OpenJobs { jobs: self.job_ids() },
             kind::GOTJOBS => Message::GotJobs { jobs: self.job_ids() },
@@ -224,13 +227,6 @@ impl<'a> Input<'a> {
             names.push(self.name("queue name")?.into());
         }
         Ok(Message::Names { prefix, names })
-    }
-
-    /// Decodes TRYPERMITS.
-    fn try_permits(&mut self) -> Decoded<Message<'a>> {
-        let (round, received) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
-        let (used, wanted) = (self.number(u32::MAX.into())? as u32, self.number(u32::MAX.into())? as u32);
-        Ok(Message::TryPermits { queue: self.name("queue name")?.into(), round, received, used, wanted })
     }
 
     /// Decodes SHOWN.

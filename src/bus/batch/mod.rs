@@ -115,6 +115,7 @@ mod encode;
 mod entries;
 mod ownership;
 mod payload;
+mod permits;
 mod routing;
 
 pub(crate) use encode::encode;

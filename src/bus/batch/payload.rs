@@ -6,6 +6,8 @@ use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Moti
 use super::encode::{encode_job, put_name, put_number};
 use super::ownership::put_report;
 use super::routing::{put_request, put_supply_report};
+use crate::bus::LimitAnswer;
+use crate::types::LimitAct;
 use crate::types::job_view::JobView;
 use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
 
@@ -54,6 +56,9 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         | Message::WantJobs { .. }
         | Message::HaveJobs { .. } => put_routing(message, to),
         Message::AskShow { .. } | Message::AskShows { .. } | Message::Shown { .. } => put_status(message, to),
+        Message::AskBudgets { .. } | Message::AskLimit { .. } | Message::Limited { .. } => {
+            put_budgets(message, to)
+        }
         Message::AskNames { prefix } => to.name(prefix),
         Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),
@@ -115,6 +120,40 @@ fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
             .numbers(&[*request_id])
             .flag(*follows_loss)
             .each(rows, |to, row| to.with(row, put_supply_report)),
+        _ => unreachable!("the caller has handled the others"),
+    }
+}
+
+/// Appends the payload of a message about budgets.
+fn put_budgets<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
+    match message {
+        Message::AskBudgets { queue, request } => to
+            .numbers(&[request.round, request.received])
+            .numbers(
+                &[request.used, request.wanted, request.held, request.calls, request.jobs_per_call]
+                    .map(u64::from),
+            )
+            .numbers(&request.spent.map(i64::cast_unsigned))
+            .numbers(&[request.cost_per_job.map_or(0, |cost| u64::from(cost) + 1)])
+            .flag(request.is_try)
+            .name(queue),
+        Message::AskLimit { request_id, name, act } => {
+            let (kind, cost, within) = match *act {
+                LimitAct::Take { cost, within } => (0, cost.into(), within.0),
+                LimitAct::Charge { cost } => (1, cost.cast_unsigned(), 0),
+            };
+            to.numbers(&[*request_id, cost, within]).bytes(&[kind]).name(name)
+        }
+        Message::Limited { request_id, answer } => {
+            let (kind, wait) = match *answer {
+                LimitAnswer::Reserved(wait) => (0, wait.0),
+                LimitAnswer::RetryIn(wait) => (1, wait.0),
+                LimitAnswer::Charged => (2, 0),
+                LimitAnswer::OutOfMemory => (3, 0),
+                LimitAnswer::TenantFull => (4, 0),
+            };
+            to.numbers(&[*request_id, wait]).bytes(&[kind])
+        }
         _ => unreachable!("the caller has handled the others"),
     }
 }

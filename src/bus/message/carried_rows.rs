@@ -49,6 +49,8 @@ macro_rules! with_carried_rows {
                 queue: Cow<'a, [u8]>,
                 /// How many permits were finished according to the refused request, plus one.
                 request: u64,
+                /// The limit that is reached. Nodes of 0.12.0 name none.
+                limit: Option<HeldBy>,
             } = PERMITSEXHAUSTED(8), Current, Immediate;
             /// No worker has used the sender's last permit.
             PermitUnused {

@@ -6,13 +6,14 @@ use std::borrow::Cow;
 use super::{Notice, Totals};
 use crate::bus::level::Level;
 use crate::bus::ownership::{End, EndRange};
+use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching};
 use crate::types::job_view::Detail;
 use crate::types::{
-    BodyArg, Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId,
-    Piece, Span32, UnixMillis,
+    BodyArg, Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis,
+    NodeId, Piece, Span32, UnixMillis,
 };
 
 /// A type that has an example value.
@@ -34,7 +35,7 @@ macro_rules! samples {
 }
 
 samples! {
-    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, Piece<'static>, EarlierPull, ReplicaStatus, Supply, UnixMillis;
+    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, PermitRequest, Piece<'static>, EarlierPull, ReplicaStatus, Supply, UnixMillis;
     Detail = Detail::Brief;
     End = End { reason: None, digest: 1, number: None, has_successor: false, is_uncounted: false, age: 0, sent_at: None };
     EndRange = EndRange { first: 0, len: 1 };
@@ -44,6 +45,8 @@ samples! {
     JobId = JobId::new([1; 4], [2; 18], Millis(60_000), true);
     KeyAnswer = KeyAnswer::Free;
     KeyMark = KeyMark([3; 16]);
+    LimitAct = LimitAct::Charge { cost: -1 };
+    LimitAnswer = LimitAnswer::RetryIn(Millis(1));
     Matching = Matching::Poll;
     NodeId = NodeId::from_bytes([4; 20]);
     Notice = Notice::GotJob;

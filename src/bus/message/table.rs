@@ -16,13 +16,14 @@ use super::to_static::ToStatic;
 use super::{Gossip, Notice};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
+use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Report, Request, Supply};
 use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::{
-    Ctime, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, Millis, NodeId, Piece, PolicyRow,
-    QueueFigures, UnixMillis,
+    Ctime, Extras, HeldBy, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis, NodeId, Piece,
+    PolicyRow, QueueFigures, UnixMillis,
 };
 
 with_carried_rows! {
@@ -427,4 +428,27 @@ with_carried_rows! {
         /// The reports.
         rows: Vec<Report>,
     } = HAVEJOBS(101), Current, Immediate;
+    /// Like TRYPERMITS or [`Matching::AskPermits`], for a queue whose limits count calls or costs. Needs protocol level 3.
+    AskBudgets {
+        /// The queue.
+        queue: Cow<'a, [u8]>,
+        /// The request.
+        request: Box<PermitRequest>,
+    } = ASKBUDGETS(102), Current, Immediate;
+    /// Forwards the command LIMIT to the coordinator. Needs protocol level 3.
+    AskLimit {
+        /// The request ID.
+        request_id: u64,
+        /// The name of the limit.
+        name: Cow<'a, [u8]>,
+        /// The subcommand.
+        act: LimitAct,
+    } = ASKLIMIT(103), Current, Immediate;
+    /// Answers ASKLIMIT.
+    Limited {
+        /// The request ID.
+        request_id: u64,
+        /// The result.
+        answer: LimitAnswer,
+    } = LIMITED(104), Current, Immediate;
 }

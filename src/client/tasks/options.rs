@@ -207,7 +207,7 @@ impl AddOptions {
     }
 
     /// Sets an option with `set`, unless it is already set or there is no value.
-    fn or<T>(
+    pub(super) fn or<T>(
         self,
         name: &str,
         value: Option<T>,

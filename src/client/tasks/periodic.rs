@@ -72,11 +72,16 @@ impl Periodic {
         Periodic { name: Some(name.to_owned()), ..self }
     }
 
-    pub(super) fn declare(self, queue: String, declared: &Declared, json: String) -> Declaration {
+    pub(super) fn declare(
+        self,
+        queue: String,
+        declared: &Declared,
+        (json, own): (String, AddOptions),
+    ) -> Declaration {
         let suffix = self.name.as_ref().map(|name| format!(":{name}")).unwrap_or_default();
         let name = format!("{PREFIX}{queue}{suffix}");
         // With a key, the server skips a tick while the previous job is unfinished.
-        let options = declared.merge(&AddOptions::new().key(name.as_str()));
+        let options = declared.merge(&own.key(name.as_str()));
         Declaration {
             name,
             queue,

@@ -23,13 +23,14 @@ use crate::client::{self, AddOptions, JobId, rerun};
 pub struct Task<A = (), R = ()> {
     pub(super) name: &'static str,
     pub(super) declared: Declared,
+    cost: Option<fn(&A) -> u32>,
     types: PhantomData<fn(A) -> R>,
 }
 
 impl<A, R> Task<A, R> {
     /// Declares the task of this queue.
     pub const fn new(queue: &'static str) -> Task<A, R> {
-        Task { name: queue, declared: Declared::NOTHING, types: PhantomData }
+        Task { name: queue, declared: Declared::NOTHING, cost: None, types: PhantomData }
     }
 
     /// Dead-letters a job after this many failed attempts. The default is 14, and zero means no limit.
@@ -91,6 +92,18 @@ impl<A, R> Task<A, R> {
         self
     }
 
+    /// Computes from a job's data what each delivery counts against a `cost-rate`. The default is 1.
+    #[must_use]
+    pub const fn cost(mut self, cost: fn(&A) -> u32) -> Task<A, R> {
+        self.cost = Some(cost);
+        self
+    }
+
+    /// Returns `options` with the cost of this data, unless they have a cost.
+    pub(super) fn with_cost(self, data: &A, options: &AddOptions) -> AddOptions {
+        options.clone().or("COST", self.cost.map(|cost| cost(data)), AddOptions::cost)
+    }
+
     /// Sets the deadline of enqueueing, and of a handle's `status` and `cancel`. It covers connecting, failing over
     /// and the reply. The default is 5 s, and zero leaves only the timeouts of the [`Config`](super::Config).
     ///
@@ -123,7 +136,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     /// that would arrive as another variant; within other data, that is noticed only if the variants hold different
     /// structs or fields. If the future is dropped, the job may or may not be added.
     pub async fn enqueue(self, disque: &Disque, data: &A) -> Result<Handle<R>, Error> {
-        self.add(disque, self.encode(data)?, &AddOptions::new(), Batch::default()).await
+        self.add(disque, data, &AddOptions::new(), Batch::default()).await
     }
 
     /// Adds a job with options of its own, such as a delay, a key or the attribute `traceparent`. They win over those
@@ -134,7 +147,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         options: &AddOptions,
     ) -> Result<Handle<R>, Error> {
-        self.add(disque, self.encode(data)?, options, Batch::default()).await
+        self.add(disque, data, options, Batch::default()).await
     }
 
     /// Adds up to 10,000 jobs in one command, all or none, and returns their handles in order.
@@ -158,14 +171,17 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     async fn add_all<'a>(
         self,
         disque: &Disque,
-        data: impl Iterator<Item = &'a A>,
+        data: impl Iterator<Item = &'a A> + Clone,
         keys: Option<Vec<String>>,
     ) -> Result<Vec<Handle<R>>, Error>
     where
         A: 'a,
     {
-        let jsons = data.map(|each| self.encode(each)).collect::<Result<_, _>>()?;
-        let ids = add_many(disque, self.name, &self.declared, jsons, keys).await?;
+        let jsons = data.clone().map(|each| self.encode(each)).collect::<Result<_, _>>()?;
+        let options = self
+            .cost
+            .map_or_else(AddOptions::new, |cost| AddOptions::new().costs(&Vec::from_iter(data.map(cost))));
+        let ids = add_many(disque, self.name, &self.declared, (jsons, keys), &options).await?;
         Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
@@ -181,7 +197,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
         let batch = Batch { members: members(batch), only_if_succeeded: true };
-        self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
+        self.add(disque, data, &AddOptions::new(), batch).await
     }
 
     /// The same as [`Task::enqueue_after`].
@@ -202,14 +218,14 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
         let batch = Batch { members: members(batch), only_if_succeeded: false };
-        self.add(disque, self.encode(data)?, &AddOptions::new(), batch).await
+        self.add(disque, data, &AddOptions::new(), batch).await
     }
 
     /// Adds a job that waits for [`Handle::commit`] or [`Handle::cancel`], to follow a database transaction. If neither
     /// comes within `check_after`, a status check appears in `QUEUE.check`.
     pub async fn prepare(self, disque: &Disque, data: &A, check_after: Duration) -> Result<Handle<R>, Error> {
         let options = AddOptions::new().option("PREPARED", duration(check_after));
-        self.add(disque, self.encode(data)?, &options, Batch::default()).await
+        self.add(disque, data, &options, Batch::default()).await
     }
 
     /// Returns the data of this task's jobs that [`Disque::capture`] has recorded, oldest first. Cancelled and
@@ -234,11 +250,12 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     async fn add(
         self,
         disque: &Disque,
-        json: String,
+        data: &A,
         options: &AddOptions,
         batch: Batch,
     ) -> Result<Handle<R>, Error> {
-        let id = add(disque, self.name, &self.declared, (json, batch), options).await?;
+        let (json, options) = (self.encode(data)?, self.with_cost(data, options));
+        let id = add(disque, self.name, &self.declared, (json, batch), &options).await?;
         Ok(self.own_handle(disque, id))
     }
 }
@@ -289,8 +306,8 @@ async fn add_many(
     disque: &Disque,
     task: &str,
     declared: &Declared,
-    jsons: Vec<String>,
-    keys: Option<Vec<String>>,
+    (jsons, keys): (Vec<String>, Option<Vec<String>>),
+    options: &AddOptions,
 ) -> Result<Vec<JobId>, client::Error> {
     let queue = disque.queue_of(task);
     if let Some(capture) = &disque.shared.capture {
@@ -302,7 +319,7 @@ async fn add_many(
     }
     let wrap = |json| callbacks::wrap(json::mark_as_typed(json), &Batch::default());
     let bodies: Vec<_> = jsons.into_iter().map(wrap).collect();
-    let (stated, policies) = (declared.merge(&AddOptions::new()), Arc::clone(&disque.shared.policies));
+    let (stated, policies) = (declared.merge(options), Arc::clone(&disque.shared.policies));
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
         let options = policies.defaults(client, &queue)?.apply(stated).timeout(caller.timeout);
         caller.announce_add(client.node().unwrap_or_default())?;

@@ -15,6 +15,7 @@ use super::periodic::{self, Declaration};
 use super::run::{Decoder, Run, Served, Work};
 use super::threads::{self, Threads};
 use super::{Disque, Error, Job, Periodic, Task, fetching, lock, settling, watchdog};
+use crate::client::AddOptions;
 use crate::client::context::MAX_RESULT_BYTES;
 use crate::client::renewal::Renewal;
 use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
@@ -127,7 +128,8 @@ impl Worker {
     ) -> Worker {
         match task.encode(data) {
             Ok(json) => {
-                self.schedules.push(periodic.declare(self.disque.queue_of(task.name), &task.declared, json))
+                let job = (json, task.with_cost(data, &AddOptions::new()));
+                self.schedules.push(periodic.declare(self.disque.queue_of(task.name), &task.declared, job))
             }
             Err(error) => _ = self.mistake.get_or_insert(error),
         }

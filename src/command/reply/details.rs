@@ -230,7 +230,17 @@ pub(super) fn queue(queue: &QueueDetails, paused_topic: Option<&[u8]>) -> Value 
     ];
     let obstacles = [("held-by", bulk(queue.held_by.as_bytes())), ("groups", count(queue.groups))];
     let topic = paused_topic.map(|topic| ("paused-topic", bulk(topic)));
-    let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles).chain(topic);
+    let paused = queue.paused_limit.as_deref().map(|limit| (limit, "pause", 0));
+    let limit =
+        paused.or(queue.limit.as_ref().map(|(limit, name)| (&**name, limit.meter.word(), limit.level())));
+    let limit = limit.into_iter().flat_map(|(name, field, level)| {
+        [
+            ("held-by-limit", bulk(name)),
+            ("held-by-field", bulk(field.as_bytes())),
+            ("limit-level", Value::Int(level)),
+        ]
+    });
+    let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles).chain(topic).chain(limit);
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
 }
 

@@ -7,7 +7,7 @@ use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
-use crate::types::extras::{ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TOKEN, Tag};
+use crate::types::extras::{COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TOKEN, Tag};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
@@ -91,7 +91,7 @@ fn words(rows: &[Vec<Vec<u8>>], bytes: &mut Vec<u8>) {
     }
 }
 
-/// Encodes the jobs of GETJOB or QPEEK: queue, ID and body, then the counters, token, attributes and attempt
+/// Encodes the jobs of GETJOB or QPEEK: queue, ID and body, then the counters, token, attributes, attempt and cost
 /// if requested.
 fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
     let is_plain = with == With::default();
@@ -102,8 +102,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             bytes.extend_from_slice(b"*3\r\n");
         } else {
             let extras = if with.extras { details::extras_for_workers().count() } else { 0 };
-            let numbers =
-                2 * usize::from(with.counters) + usize::from(with.token) + usize::from(with.attempt);
+            let numbers = 2 * usize::from(with.counters)
+                + usize::from(with.token)
+                + usize::from(with.attempt)
+                + usize::from(with.chunk);
             // Queue, ID and body, and then a name and a value for each further field.
             write::array(bytes, 3 + 2 * (numbers + extras));
         }
@@ -146,6 +148,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             let failures = attempts::failed_deliveries(row.nacks.into(), &effects.extras(row));
             write::bulk(out.bytes_mut(), b"attempt");
             write::int(out.bytes_mut(), i64::from(failures) + 1);
+        }
+        if with.chunk {
+            write::bulk(out.bytes_mut(), b"cost");
+            write::int(out.bytes_mut(), effects.extras(row).integer(COST).unwrap_or(1));
         }
     }
 }

@@ -57,6 +57,9 @@ const OWNER_UNANSWERED: &str =
     "STALE The node that has the job did not answer; the command may have taken effect";
 const PERMIT_IN_TRANSACTION: &str =
     "ERR A job of a queue with rate or in-flight needs another node's permit; send GETJOB outside MULTI";
+const NO_SUCH_LIMIT: &str = "ERR LIMIT TAKE needs a name with a rate or a cost-rate, and LIMIT CHARGE one with a cost-rate; set it with QCONF SET";
+const LIMIT_UNANSWERED: &str =
+    "PARTIAL The coordinator of the limit did not answer; the command may have taken effect";
 const TOO_MANY_HANDSHAKES: &str =
     "ERR Too many handshakes are under way, try again when CLUSTER NODES shows fewer";
 const HAND_OFFS_UNWRITTEN: &str = "MISCONF A node cannot write to its AOF that jobs of this queue were fanned out, dead-lettered or moved, \
@@ -186,6 +189,19 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::JobUnanswered => JOB_UNANSWERED,
         Refusal::MayNotCancel => "NOPERM this user may not write to the job's queue",
         Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
+        Refusal::Limited(wait) => return format!("LIMITED retry in {} ms", wait.0).into_bytes().into(),
+        Refusal::NoSuchLimit => NO_SUCH_LIMIT,
+        Refusal::LimitPaused => "PAUSED The limit is paused, try later",
+        Refusal::LimitUnanswered => LIMIT_UNANSWERED,
+        Refusal::LimitOfPartition => {
+            "ERR A partition has the limit of its task; set limit for the name before the first /"
+        }
+        Refusal::LimitOfLimit => {
+            "ERR A shared limit cannot have a limit itself; give each task one shared limit"
+        }
+        Refusal::UnknownLimit => {
+            "ERR No shared limit has this name; first set its rate, cost-rate or in-flight"
+        }
         Refusal::MemberTooOld => MEMBER_TOO_OLD,
         Refusal::BodyBeingRead => "ERR A spilled body is being read for the filter of a binding, try later",
         Refusal::RetainedUnanswered(nodes) => return retained_unanswered(nodes),

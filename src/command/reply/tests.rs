@@ -113,7 +113,10 @@ fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     );
     let counters = |nacks, extra| format!("$5|nacks|:{nacks}|$21|additional-deliveries|:{extra}|");
     check(
-        &Reply::Jobs { rows, with: With { counters: true, token: false, extras: false, attempt: false } },
+        &Reply::Jobs {
+            rows,
+            with: With { chunk: false, counters: true, token: false, extras: false, attempt: false },
+        },
         &effects,
         &format!("*2|*7|$1|q|$40|{ID}|$4|body|{}*7|$0||$40|{ID}|$0||{}", counters(0, 0), counters(3, 65535)),
     );
@@ -129,8 +132,10 @@ fn a_long_body_is_not_copied() {
     let rows = effects.rows_since(0);
     let text = "x".repeat(Body::SHARED_FROM);
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);
-    let reply =
-        Reply::Jobs { rows, with: With { counters: true, token: false, extras: false, attempt: false } };
+    let reply = Reply::Jobs {
+        rows,
+        with: With { chunk: false, counters: true, token: false, extras: false, attempt: false },
+    };
     check(&reply, &effects, &format!("{head}$5|nacks|:1|$21|additional-deliveries|:2|"));
     let shown = Reply::Job(Box::new(JobDetails { body: Some(body.clone()), ..details() }));
     assert!(encoded(&shown, &effects, &context(Protocol::Resp2)).ends_with(&bulk(&text)));
@@ -237,6 +242,8 @@ fn qstat_lists_the_fields_of_rc1_before_the_newer_ones() {
         comings: Comings::default(),
         moved: Moved::default(),
         held_by: "none",
+        limit: None,
+        paused_limit: None,
         groups: 0,
     };
     let observed = "*60|$4|name|$1|q|$3|len|:0|$3|age|:0|$4|idle|:0|$7|blocked|:0|$11|import-from|*0|\

@@ -17,7 +17,8 @@ use crate::engine::replication::adding::create;
 use crate::engine::replication::adding::pending::Requester;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::{Draft, Store, Usage};
-use crate::types::{BodyArg, Ctime};
+use crate::types::extras::COST;
+use crate::types::{BodyArg, Ctime, Extras};
 
 /// Executes ADDJOB.
 pub(crate) fn add_job(
@@ -62,6 +63,11 @@ pub(crate) fn check_batch(
     check_memory_for(store, &model.extras, usage)
 }
 
+/// Gives a job of a batch its entry of COSTS, if there is one.
+pub(crate) fn set_cost(extras: &mut Extras<'_>, cost: Option<&u32>) {
+    cost.into_iter().for_each(|cost| extras.set(COST, &u64::from(*cost).to_le_bytes()));
+}
+
 /// Executes an ADDJOBS without keys.
 pub(crate) fn add_jobs(
     local: &mut Local,
@@ -70,7 +76,7 @@ pub(crate) fn add_jobs(
     request: AddJobs<'_>,
     out: &mut Effects,
 ) {
-    let AddJobs { model, bodies, .. } = request;
+    let AddJobs { model, bodies, costs, .. } = request;
     let bytes: usize = bodies.iter().map(|body| body.len()).sum();
     let usage = Usage { jobs: bodies.len() as u64, bytes: bytes as u64 };
     if let Err(refusal) = check_batch(&local.store, &model, None, usage) {
@@ -106,13 +112,14 @@ pub(crate) fn add_jobs(
         if let Some(extras) = own_extras.next() {
             draft.extras = extras;
         }
+        set_cost(&mut draft.extras, costs.get(number as usize));
         local.make(draft)
     };
     let jobs: Vec<JobIndex> = (0..).zip(bodies).map(make).collect();
     if create::needs_others(local, &draft) && draft.replication != Replication::Async {
         // A batch fits one message only if it is short and its jobs share their extras, which they do not if
-        // they are routed by body.
-        let bytes = if routes_by_body { usize::MAX } else { bytes };
+        // they are routed by body or have their own costs.
+        let bytes = if routes_by_body || !costs.is_empty() { usize::MAX } else { bytes };
         return replicator.wait_for_batch(local, client, jobs, &draft, bytes, out);
     }
     // No other node is waited for. With SYNC, the reply must still wait until this node has synced its AOF.

@@ -12,7 +12,7 @@ use super::costs::{check_memory_for, check_node, check_tenants_for_records, purp
 use super::origin::Origin;
 use super::targets::Content;
 use super::{capacity, defaults, routes, targets};
-use crate::engine::api::policy::values::{GroupOrder, Overflow, Rate};
+use crate::engine::api::policy::values::{GroupOrder, Overflow};
 use crate::engine::api::{AddJob, JobBody, Policy, Refusal, Replication};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -420,8 +420,7 @@ fn check_queue(
 ) -> Result<(), Refusal> {
     let mut used = name.map_or(Usage::default(), |name| replicator.reserved_in(name));
     if let Some((name, queue)) = name.and_then(|name| Some((name, store.queues.queue(name)?))) {
-        let may_be_held =
-            policy.pause.output || policy.in_flight > 0 || policy.rate != Rate::NONE || is_grouped(job);
+        let may_be_held = policy.pause.output || policy.is_limited() || is_grouped(job);
         // Each blocked worker takes one job, unless a pause, a limit or a group holds it back.
         let taken = if queue.is_empty() && !may_be_held {
             store.queues.blocked(name, queue, &store.jobs).into()

@@ -21,7 +21,7 @@ pub(crate) struct OwnedAdd {
 enum Form {
     Plain,
     Unique(Unique),
-    Batch(Vec<BodyArg<'static>>, Option<BatchKeys>),
+    Batch(Vec<BodyArg<'static>>, Option<BatchKeys>, Vec<u32>),
 }
 
 impl OwnedAdd {
@@ -33,9 +33,9 @@ impl OwnedAdd {
         OwnedAdd { form: Form::Unique(unique), ..OwnedAdd::plain(job) }
     }
 
-    pub(crate) fn batch(AddJobs { model, bodies, keys }: AddJobs<'_>) -> OwnedAdd {
+    pub(crate) fn batch(AddJobs { model, bodies, keys, costs }: AddJobs<'_>) -> OwnedAdd {
         let bodies = bodies.into_iter().map(|body| BodyArg::Kept(body.into_body())).collect();
-        OwnedAdd { form: Form::Batch(bodies, keys), ..OwnedAdd::plain(model) }
+        OwnedAdd { form: Form::Batch(bodies, keys, costs), ..OwnedAdd::plain(model) }
     }
 
     pub(crate) fn job_mut(&mut self) -> &mut AddJob<'static> {
@@ -49,7 +49,7 @@ impl OwnedAdd {
 
     /// The bytes that the request counts for in memory accounting.
     pub(crate) fn bytes(&self) -> usize {
-        let bodies = if let Form::Batch(bodies, _) = &self.form { &bodies[..] } else { &[] };
+        let bodies = if let Form::Batch(bodies, ..) = &self.form { &bodies[..] } else { &[] };
         size_of::<OwnedAdd>() + self.job.body.len() + bodies.iter().map(|body| body.len()).sum::<usize>()
     }
 
@@ -59,7 +59,9 @@ impl OwnedAdd {
         run(match self.form {
             Form::Plain => AddRequest::Job(job),
             Form::Unique(unique) => AddRequest::Unique(AddUnique { job, unique }),
-            Form::Batch(bodies, keys) => AddRequest::Batch(AddJobs { model: job, bodies, keys }),
+            Form::Batch(bodies, keys, costs) => {
+                AddRequest::Batch(AddJobs { model: job, bodies, keys, costs })
+            }
         });
     }
 }

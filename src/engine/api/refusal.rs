@@ -1,7 +1,7 @@
 //! The reasons for which the engine refuses a request. `command::reply` has their texts.
 
 use super::policy::PolicyField;
-use crate::types::NodeId;
+use crate::types::{Millis, NodeId};
 
 /// Why the engine refused a request. `command::reply` has the error texts, which must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +139,20 @@ pub enum Refusal {
     MayNotCancel,
     /// GETJOB in a transaction would have to wait for another node's permit.
     PermitInTransaction,
+    /// LIMIT TAKE would have to wait this long, which is more than its WITHIN.
+    Limited(Millis),
+    /// LIMIT names something without a rate that the subcommand counts against.
+    NoSuchLimit,
+    /// LIMIT TAKE names something whose output is paused.
+    LimitPaused,
+    /// The coordinator has not answered a LIMIT.
+    LimitUnanswered,
+    /// QCONF SET has `limit` for a name with a slash.
+    LimitOfPartition,
+    /// QCONF SET would give a shared limit a `limit` of its own.
+    LimitOfLimit,
+    /// QCONF SET names a `limit` that has no limits.
+    UnknownLimit,
     /// A member would ignore an option of the command.
     MemberTooOld,
     /// A binding's filter needs the job's body, which is being read from the disk.

@@ -11,7 +11,8 @@ use crate::bus::NodesConf;
 use crate::types::extras::ENDED;
 use crate::types::job_view::{JobStatus, WorkerFacts};
 use crate::types::{
-    Body, Comings, Ctime, Ended, Extras, Holdups, JobId, Millis, NodeId, Piece, QueueFigures, UnixMillis,
+    Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, Millis, NodeId, Piece, QueueFigures,
+    UnixMillis,
 };
 
 /// The answer to one request.
@@ -341,6 +342,10 @@ pub struct QueueDetails {
     pub held_by: &'static str,
     /// How many groups have jobs in it.
     pub groups: u64,
+    /// The limit that keeps its jobs from workers, and the name of its budget.
+    pub limit: Option<(HeldBy, Box<[u8]>)>,
+    /// The shared limit whose pause does that.
+    pub paused_limit: Option<Box<[u8]>>,
 }
 
 /// How many jobs of a queue were transferred between nodes since the queue was created.
@@ -381,6 +386,8 @@ pub struct QueueFacts {
     pub comings: Comings,
     /// What keeps its jobs from workers.
     pub holdups: Holdups,
+    /// The name of the budget that has the limit in `holdups`.
+    pub budget: Option<Box<[u8]>>,
 }
 
 /// A node as HELLO shows it.

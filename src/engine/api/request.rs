@@ -17,7 +17,9 @@ use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use super::policy::PolicyField;
-use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, JobSearch, Millis, NodeId, Span32, UnixMillis};
+use crate::types::{
+    ArgList, BodyArg, Extras, Filter, JobId, JobSearch, LimitAct, Millis, NodeId, Span32, UnixMillis,
+};
 
 pub use fenced::{Fenced, FencedAct};
 pub use nested::ShowPurpose;
@@ -26,7 +28,7 @@ pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;
 pub use scans::{JScan, JScanReply, QScan, ScanBudget};
-pub use sources::{GetFromSources, Source};
+pub use sources::{Chunk, GetFromSources, Source};
 pub use states::{ActiveJob, JobState, JobStates};
 pub use topics::{Binder, ReadKept, ReplayJobs, TopicRequest};
 
@@ -154,6 +156,17 @@ pub struct AddJobs<'a> {
     pub bodies: Vec<BodyArg<'a>>,
     /// With KEYED: the jobs' keys.
     pub keys: Option<BatchKeys>,
+    /// With COSTS: the cost of each job. Otherwise empty.
+    pub costs: Vec<u32>,
+}
+
+/// LIMIT.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitRequest<'a> {
+    /// The name of a shared limit, a task or a queue.
+    pub name: &'a [u8],
+    /// The subcommand.
+    pub act: LimitAct,
 }
 
 /// The deduplication keys of a batch.
@@ -310,6 +323,8 @@ pub struct With {
     pub extras: bool,
     /// The number of this attempt.
     pub attempt: bool,
+    /// The job's cost, because a source has CHUNK.
+    pub chunk: bool,
 }
 
 /// The arguments of WAITJOB.

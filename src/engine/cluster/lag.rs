@@ -267,7 +267,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the feature bits by which this node announces that others should coordinate its queues.
+    /// Returns the feature bits by which this node announces that others should coordinate its limits.
     pub(in crate::engine) fn reasons_not_to_coordinate(&self) -> Features {
         let crashes = if self.lag.probation == Probation::None { Features::NONE } else { Features::UNSTABLE };
         if self.lag.is_catching_up { crashes.union(Features::CATCHING_UP) } else { crashes }

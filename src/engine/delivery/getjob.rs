@@ -5,6 +5,7 @@
 //!
 //! 1. This file: runs a fetch.
 //! 2. `getjob/taking.rs`: takes the jobs that are deliverable now. That is all that a single node needs.
+//!    `getjob/chunks.rs` does so for `CHUNK`.
 //! 3. `getjob/plan.rs` and `getjob/rules.rs`: choose the queues of the cluster from which the jobs should come.
 //! 4. `getjob/asking.rs`: requests their jobs, permits and votes, and waits for the answers. `getjob/askers.rs` lists the clients.
 //! 5. `getjob/blocking.rs`: blocks clients, and serves, wakes or times them out.
@@ -16,6 +17,7 @@ mod askers;
 pub(super) mod asking;
 mod blocking;
 pub(super) mod charges;
+mod chunks;
 mod plan;
 mod rules;
 mod taking;
@@ -152,7 +154,11 @@ impl Delivery {
         if !(asks_first && self.ask(local, &mut fetch, &sources, &mut queues, out)) {
             // Each delivered job is appended to `out` as a row, and the reply refers to the rows after this mark.
             let mark = out.rows_mark();
-            self.take(local, &fetch, &sources, &queues, out);
+            if fetch.with.chunk {
+                self.take_with_chunks(local, &fetch, sources().zip(queues.iter().copied()).collect(), out);
+            } else {
+                self.take(local, &fetch, &sources, &queues, out);
+            }
             let rows = out.rows_since(mark);
             if !local.nodes.rc1_members().is_empty() {
                 self.ask_rc1_nodes_for_empty_queues(local, sources().filter_map(Source::queue), out);

@@ -65,6 +65,8 @@ impl Delivery {
             self.routing.next_deadline(store.now),
             self.grouping.next_deadline(),
             self.patterns.next_deadline(),
+            self.limit_commands.next_deadline(),
+            store.queues.budgets.next_deadline().map(|at| at.max(store.now)),
         ];
         [batches, reviews].into_iter().chain(timers).flatten().min()
     }
@@ -73,6 +75,9 @@ impl Delivery {
     pub(crate) fn do_delivery_work(&mut self, local: &mut Local, out: &mut Effects) {
         self.continue_limits_scan(local, out);
         self.review_due_queues(local, out);
+        local.store.queues.budgets.remove_idle(local.store.now);
+        self.wake_queues(&mut local.store);
+        self.time_out_limit_commands(local, out);
         self.review_due_votes(local, out);
         self.recheck_refusals(local, out);
         self.patterns.review_due_prefixes(&mut local.store);

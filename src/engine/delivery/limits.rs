@@ -1,42 +1,46 @@
-//! Enforces a queue's `rate` and `in-flight` limits across the cluster (docs/internals/protocol/routing.md, "Limits").
+//! Enforces `rate`, `cost-rate` and `in-flight` across the cluster (docs/internals/protocol/routing.md, "Limits").
 //!
-//! Each delivery from a limited queue needs a permit. The queue's coordinator (`local/coordinators.rs`) grants the
-//! permits, to itself as to any other node. A node requests as many as its workers could use at once, and has them one
-//! round trip later. Transfers of jobs between nodes need no permit. The *pace* is the time until which the permits
-//! granted so far use up the rate.
+//! Each delivery from a limited queue needs one permit, however many *budgets* the queue draws on (`store/queue/limits.rs`). The
+//! queue's coordinator (`local/coordinators.rs`) grants the permits, to itself as to any other node. A node requests as many as
+//! its workers could use at once, and has them one round trip later. Transfers of jobs between nodes need no permit.
 //!
 //! Read the files in this order:
 //!
 //! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses.
 //! 2. `limits/grants.rs`: the coordinator grants them.
-//! 3. `limits/budget.rs`: how much the coordinator may grant, during and after a network partition.
-//! 4. `limits/pace.rs`: keeps a slow rate across restarts and changes of coordinator.
+//! 3. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
+//! 4. `limits/pace.rs`: keeps the rates across restarts and changes of coordinator.
+//! 5. `limits/commands.rs`: LIMIT TAKE and LIMIT CHARGE.
 //!
-//! The counting is in `store/queue/limiter.rs` for the requesting node, and in `store/queue/allocator.rs` for the
-//! coordinator. A queue that gets no permit is *parked* until a timer or a permit wakes it (`store/queue/parking.rs`).
+//! The counting is in `store/queue/limiter.rs` for the requesting node, and in `store/queue/allocator.rs` and `store/budgets/`
+//! for the coordinator. A queue that gets no permit is *parked* until a timer or a permit wakes it (`store/queue/parking.rs`).
 //!
 //! Invariants:
 //!
 //! * A node grants permits for a queue only while no other node is the queue's coordinator in its view.
 //! * Requests and grants carry cumulative totals, so repeating one is harmless and repairs the loss of an earlier one.
 
-mod budget;
+mod allowance;
+mod commands;
 mod grants;
 mod pace;
 mod requests;
 
+use std::sync::Arc;
+
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::Peers;
-use crate::bus::Matching;
+use crate::bus::{Matching, Message, PermitRequest};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::allocator::{Ask, Given};
 use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::store::queue::limits::Amount;
+use crate::engine::store::queue::spending::Spending;
 use crate::engine::store::{Queue, Store};
 use crate::types::NodeIndex;
-pub(crate) use grants::permit_unused;
 
 /// How many slots of the queue table the limits scan visits in one round of background work.
 const SLOTS_PER_ROUND: usize = 256;
@@ -100,13 +104,20 @@ impl Delivery {
         limiter.finished()
     }
 
-    /// Requests a permit for a worker that is about to take a job, if this node is the coordinator and so answers at once.
-    pub(super) fn try_own_permit(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
+    /// Requests the permits for a worker's call of up to this many jobs, if this node is the coordinator and so answers at once.
+    pub(super) fn try_own_permits(
+        &mut self,
+        local: &mut Local,
+        queue_id: QueueId,
+        jobs: u32,
+        out: &mut Effects,
+    ) {
         let may_ask =
             |queue: &Queue| queue.lacks_permit() && !queue.limiter().is_some_and(Limiter::awaits_notice);
         if local.store.queues.queue(queue_id).is_some_and(may_ask)
             && local.coordinator(queue_id).is_none_or(|node| node == local.nodes.me())
         {
+            expect_calls_of(&mut local.store, queue_id, jobs);
             self.ask_for_permits(local, queue_id, 1, out);
             // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
             // be granted for a client that has left.
@@ -114,8 +125,39 @@ impl Delivery {
         }
     }
 
+    /// Handles a message about permits or budgets.
+    pub(crate) fn limit_message(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        message: Message<'_>,
+        out: &mut Effects,
+    ) {
+        match message {
+            Message::Match { queue, word } => self.permit_message(local, sender, &queue, word, out),
+            Message::TryPermits { queue, round, received, used, wanted } => {
+                let request = Ask { round, received, used, wanted, is_try: true, spending: None };
+                self.try_permits(local, sender, &queue, request, out)
+            }
+            Message::AskBudgets { queue, request } => {
+                self.try_permits(local, sender, &queue, (*request).into(), out)
+            }
+            Message::PermitsExhausted { queue, request, limit } => {
+                self.permits_exhausted(local, sender, &queue, request.checked_sub(1), limit)
+            }
+            Message::PermitUnused { queue } => {
+                grants::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
+            }
+            Message::AskLimit { request_id, name, act } => {
+                self.ask_limit(local, (sender, request_id), (&name, act), out)
+            }
+            Message::Limited { request_id, answer } => self.limited(local, request_id, answer, out),
+            _ => unreachable!("{} is not about limits", message.name()),
+        }
+    }
+
     /// Handles ASKPERMITS and PERMITS. Creates the queue if necessary, since its record holds the accounts.
-    pub(crate) fn permit_message(
+    fn permit_message(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -131,7 +173,7 @@ impl Delivery {
                     local,
                     from,
                     queue_id,
-                    Ask { round, received, used, wanted, is_try: false },
+                    Ask { round, received, used, wanted, is_try: false, spending: None },
                     out,
                 );
             }
@@ -143,8 +185,8 @@ impl Delivery {
         }
     }
 
-    /// Handles TRYPERMITS.
-    pub(crate) fn try_permits(
+    /// Handles TRYPERMITS and ASKBUDGETS.
+    fn try_permits(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
@@ -185,17 +227,24 @@ impl Delivery {
                 limiter.reset_coordinator();
             }
             limiter.reset_backoff();
-            let has_granted = limiter.allocator.has_given();
+            let (has_granted, draws) = (limiter.allocator.has_given(), Arc::clone(&limiter.draws));
             for grant in limiter.allocator.unconfirmed() {
                 self.send_permits(local, queue_id, grant, out);
             }
             if has_granted || local.coordinator(queue_id) == Some(local.nodes.me()) {
-                pace::resend(local, queue_id, local.nodes.members(), out);
+                pace::resend(local, &draws, pace::Records::All, local.nodes.members(), out);
             }
             local.store.agenda.mark_ready(queue_id);
         }
         self.limits_scan =
             (end < local.store.queues.slots()).then_some(LimitsScan { next_slot: end, ..scan });
+    }
+}
+
+/// Records how many jobs the worker that is about to request permits takes in one call.
+pub(super) fn expect_calls_of(store: &mut Store, queue_id: QueueId, jobs: u32) {
+    if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
+        limiter.jobs_per_call = jobs;
     }
 }
 
@@ -220,4 +269,44 @@ pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
 fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
     let queues = &local.store.queues;
     queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queues.name(queue_id)).next().is_none()
+}
+
+impl From<Ask> for PermitRequest {
+    fn from(ask: Ask) -> PermitRequest {
+        let Ask { round, received, used, wanted, is_try, spending } = ask;
+        let Spending { spent, held, calls, jobs_per_call, cost_per_job } = spending.unwrap_or_default();
+        let spent = [spent.jobs, spent.calls, spent.cost];
+        PermitRequest {
+            round,
+            received,
+            used,
+            wanted,
+            is_try,
+            spent,
+            held,
+            calls,
+            jobs_per_call,
+            cost_per_job,
+        }
+    }
+}
+
+impl From<PermitRequest> for Ask {
+    fn from(request: PermitRequest) -> Ask {
+        let PermitRequest {
+            round,
+            received,
+            used,
+            wanted,
+            is_try,
+            held,
+            calls,
+            jobs_per_call,
+            cost_per_job,
+            ..
+        } = request;
+        let spent = Amount { jobs: request.spent[0], calls: request.spent[1], cost: request.spent[2] };
+        let spending = Some(Spending { spent, held, calls, jobs_per_call, cost_per_job });
+        Ask { round, received, used, wanted, is_try, spending }
+    }
 }

@@ -7,7 +7,7 @@
 //!
 //! 1. `getjob.rs`: runs a fetch, and decides whether it takes, asks or blocks.
 //! 2. `routing/`: knows which other nodes have jobs, and moves them here.
-//! 3. `limits.rs`: `rate` and `in-flight` limits, under which each delivery needs a permit.
+//! 3. `limits.rs`: `rate`, `cost-rate` and `in-flight`, under which each delivery needs a permit.
 //! 4. `groups/`: ordered groups, in which each delivery needs a vote of the nodes.
 //! 5. `patterns.rs`: the prefixes that patterns use.
 //! 6. `lifecycle.rs`: reactions to changes of the cluster, background work and the audit.
@@ -33,7 +33,9 @@ pub(crate) mod routing;
 
 use std::collections::BTreeSet;
 
+use crate::engine::api::ClientId;
 use crate::engine::runtime::QueueId;
+use crate::engine::runtime::gather::Gather;
 use crate::types::UnixMillis;
 use getjob::asking::Asking;
 use getjob::waiters::Waiters;
@@ -53,6 +55,10 @@ pub(crate) struct Delivery {
     queue_reviews: BTreeSet<(UnixMillis, QueueId)>,
     grouping: Grouping,
     limits_scan: Option<LimitsScan>,
+    /// The clients of LIMIT that wait for a coordinator.
+    limit_commands: Gather<ClientId>,
+    /// When budgets have last woken queues, and how many in that millisecond.
+    woken: (UnixMillis, u32),
     /// The queues whose blocked workers are served when the start barrier opens. The barrier is closed while a node that has
     /// just joined, restarted or stalled learns what it has missed.
     held_by_start_barrier: BTreeSet<QueueId>,

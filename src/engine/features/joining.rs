@@ -34,7 +34,7 @@ const PEER_TIMEOUT: Millis = Millis(1000);
 /// `cluster-takeover-timeout` caps it, because a node that may have lost its jobs must pass the start barrier
 /// before it delivers any.
 const LONG_STALL: Millis = Millis(2000);
-/// A node that restarts with this many jobs may take seconds to catch up, so others coordinate its queues meanwhile.
+/// A node that restarts with this many jobs may take seconds to catch up, so others coordinate its limits meanwhile.
 const MANY_JOBS: usize = 10_000;
 /// The maximum number of deferred messages. Further ones are dropped, and their senders repeat them.
 const MAX_DEFERRED: usize = 10_000;

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::admission::add::check_batch;
+use crate::engine::admission::add::{check_batch, set_cost};
 use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::request::{AddJobs, BatchKeys};
 use crate::engine::api::{
@@ -34,6 +34,7 @@ struct Batch {
     deadline: UnixMillis,
     /// The keys and bodies of the jobs that are not begun.
     rest: std::vec::IntoIter<(Box<[u8]>, BodyArg<'static>)>,
+    costs: Vec<u32>,
     /// An entry for each job that was begun.
     ids: Vec<Option<JobId>>,
     unsettled: usize,
@@ -71,7 +72,7 @@ impl KeyedBatches {
         request: AddJobs<'_>,
         out: &mut Effects,
     ) {
-        let AddJobs { model, bodies, keys: Some(BatchKeys { keys, window }) } = request else {
+        let AddJobs { model, bodies, keys: Some(BatchKeys { keys, window }), costs } = request else {
             unreachable!("the caller has checked that it has keys")
         };
         let bytes = keys.iter().zip(&bodies).map(|(key, body)| key.len() + body.len()).sum::<usize>();
@@ -93,6 +94,7 @@ impl KeyedBatches {
             window,
             ids: Vec::with_capacity(keys.len()),
             rest: Vec::from_iter(keys.into_iter().zip(bodies)).into_iter(),
+            costs,
             unsettled: 0,
             refusal: None,
             reservation,
@@ -128,13 +130,9 @@ impl KeyedBatches {
                     once_added,
                     ..Unique::default()
                 };
-                let job = AddJob {
-                    queue: &batch.queue,
-                    body,
-                    timeout,
-                    extras: batch.model.extras.clone(),
-                    ..batch.model
-                };
+                let mut extras = batch.model.extras.clone();
+                set_cost(&mut extras, batch.costs.get(batch.ids.len()));
+                let job = AddJob { queue: &batch.queue, body, timeout, extras, ..batch.model };
                 batch.ids.push(None);
                 batch.unsettled += 1;
                 searches.add_unique(local, replicator, None, AddUnique { job, unique }, out);

@@ -1,5 +1,4 @@
-//! Detects requests with options that an RC1 node would ignore. They are refused while such a node is
-//! a member.
+//! Detects requests with options that a node of RC1 or of 0.12.0 would ignore. They are refused while such a node is a member.
 
 use crate::engine::api::PolicyField;
 use crate::engine::api::policy::values::Overflow;
@@ -11,6 +10,9 @@ use crate::types::value::Value as _;
 
 /// Whether a request about a whole queue uses an option that some member does not support.
 pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
+    if uses_shared_limits(request) {
+        return local.nodes.has_rc1_member() || !local.nodes.earlier_members().is_empty();
+    }
     let is_new = match request {
         QueueRequest::Order { search, .. } => search.criteria.is_extended(),
         QueueRequest::PauseFor { .. } => true,
@@ -20,6 +22,17 @@ pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
         _ => filter_of(request).is_some_and(Filter::is_extended),
     };
     is_new && local.nodes.has_rc1_member()
+}
+
+fn uses_shared_limits(request: &QueueRequest<'_>) -> bool {
+    match request {
+        QueueRequest::Limit(_) => true,
+        QueueRequest::QConf(QConf::Set { values, .. }) => values.iter().any(|(field, value)| {
+            matches!(field, PolicyField::CostRate | PolicyField::Burst | PolicyField::Limit)
+                && **value != *field.default_value()
+        }),
+        _ => false,
+    }
 }
 
 /// Returns the request's filter, which other nodes will have to parse.

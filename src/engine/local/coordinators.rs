@@ -1,5 +1,5 @@
 //! Selects each queue's coordinator: the first reachable node in the rendezvous hashing order of the queue's
-//! name.
+//! name, or of the name of its outermost budget.
 //!
 //! The coordinator grants the permits of the queue's limits (`delivery/limits.rs`). There is no election, so each side of a network partition has its own
 //! coordinator. This file therefore also tracks this node's *side*: the nodes whose shares of each limit it may grant.
@@ -9,6 +9,7 @@ use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
 use crate::engine::store::JobFlags;
+use crate::engine::store::Queue;
 use crate::engine::timeouts::STOP_TRANSFERS_AFTER;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
@@ -120,8 +121,26 @@ impl Coordinators {
 impl Local {
     /// Returns the coordinator of a queue, or `None` if this node is leaving and reaches no other.
     pub(crate) fn coordinator(&self, queue_id: QueueId) -> Option<NodeId> {
-        let key = RendezvousKey::of_queue(self.store.queues.name(queue_id));
-        self.nodes.coordinator_of(key, self.coordinators.candidates()).map(|node| self.nodes.id(node))
+        match self.store.queues.queue(queue_id).and_then(Queue::limiter) {
+            // Its `limit` or its task's limits are not in force, so there is nothing to ask for.
+            Some(limiter) if limiter.draws.root().is_none() => Some(self.nodes.me()),
+            _ => self.coordinator_of_name(self.coordinated_name(queue_id)).map(|node| self.nodes.id(node)),
+        }
+    }
+
+    /// Returns the node that routes a queue's jobs for the nodes of 0.12.0.
+    pub(crate) fn routing_coordinator(&self, queue_id: QueueId) -> Option<NodeId> {
+        self.coordinator_of_name(self.store.queues.name(queue_id)).map(|node| self.nodes.id(node))
+    }
+
+    /// Returns the name that decides a queue's coordinator: that of its outermost budget, or else its own.
+    pub(crate) fn coordinated_name(&self, queue_id: QueueId) -> &[u8] {
+        let limiter = self.store.queues.queue(queue_id).and_then(Queue::limiter);
+        limiter.and_then(|limiter| limiter.draws.root()).unwrap_or(self.store.queues.name(queue_id))
+    }
+
+    pub(crate) fn coordinator_of_name(&self, name: &[u8]) -> Option<NodeIndex> {
+        self.nodes.coordinator_of(RendezvousKey::of_queue(name), self.coordinators.candidates())
     }
 
     /// Recomputes which nodes can coordinate, and emits `CoordinatorsChanged` if the active or the unstable nodes
@@ -132,6 +151,7 @@ impl Local {
         let earlier = peers.intersection(self.nodes.earlier_members());
         let active = ActiveNodes { peers, includes_me: !self.nodes.is_leaving(), earlier };
         let unstable = self.nodes.unstable_coordinators();
+        self.store.suspend_shared_limits(!self.nodes.earlier_members().is_empty());
         if active != self.coordinators.active || unstable != self.coordinators.unstable {
             let (former_active, former_side) = (self.coordinators.active, self.coordinators.others_on_side());
             let was_unstable = self.coordinators.unstable.contains(NodeIndex::MYSELF);

@@ -12,7 +12,6 @@ use crate::engine::api::input::Via;
 use crate::engine::api::request::Order;
 use crate::engine::api::request::topics::ReadKept;
 use crate::engine::cluster::Heartbeat;
-use crate::engine::delivery::limits;
 use crate::engine::features::history::read;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::gossip;
@@ -25,7 +24,6 @@ use crate::engine::replication::drain::outcome_transfer;
 use crate::engine::replication::ends::{collect, outcome};
 use crate::engine::replication::rc1;
 use crate::engine::replication::repair::unreadable;
-use crate::engine::store::queue::allocator::Ask;
 use crate::types::pages::PageRequest;
 use crate::types::search::Search;
 use crate::types::{EndReason, Filter, FilterError, JobId, NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -138,6 +136,9 @@ impl Engine {
             | Message::TryPermits { .. }
             | Message::WantJobs { .. }
             | Message::HaveJobs { .. }
+            | Message::AskBudgets { .. }
+            | Message::AskLimit { .. }
+            | Message::Limited { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -375,6 +376,8 @@ impl Engine {
             | Message::PollMany { .. }
             | Message::Pull { .. }
             | Message::TryPermits { .. }
+            | Message::AskBudgets { .. }
+            | Message::AskLimit { .. }
             | Message::Reports { .. }
             | Message::WantJobs { .. }
                 if features.joining.holds_jobs() =>
@@ -388,27 +391,17 @@ impl Engine {
                 delivery.have_jobs(local, sender, (request_id, follows_loss), rows)
             }
             Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
-            Message::TryPermits { queue, round, received, used, wanted } => delivery.try_permits(
-                local,
-                sender,
-                &queue,
-                Ask { round, received, used, wanted, is_try: true },
-                out,
-            ),
-            Message::PermitsExhausted { queue, request } => {
-                delivery.permits_exhausted(local, sender, &queue, request.checked_sub(1))
-            }
-            Message::PermitUnused { queue } => {
-                limits::permit_unused(local, local.nodes.id(sender), &queue, out)
-            }
             Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
-            Message::Match {
-                queue,
-                word: word @ (Matching::AskPermits { .. } | Matching::Permits { .. }),
-            } => delivery.permit_message(local, sender, &queue, word, out),
+            Message::Match { word: Matching::AskPermits { .. } | Matching::Permits { .. }, .. }
+            | Message::TryPermits { .. }
+            | Message::AskBudgets { .. }
+            | Message::PermitsExhausted { .. }
+            | Message::PermitUnused { .. }
+            | Message::AskLimit { .. }
+            | Message::Limited { .. } => delivery.limit_message(local, sender, message, out),
             _ => delivery.earlier_message(local, sender, message, out),
         }
     }

@@ -426,6 +426,7 @@ impl Engine {
             {
                 return features.purge(local, client, (queue, Purge::SetPolicy(values)), guard, out);
             }
+            QueueRequest::Limit(request) => return self.delivery.limit_command(local, client, request, out),
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {
                 return features.global_queries.ask_all_nodes(local, client, request, out);

@@ -9,6 +9,7 @@
 
 pub(crate) mod agenda;
 pub(crate) mod audit;
+pub(crate) mod budgets;
 mod calendar;
 mod creation_clock;
 mod delayed;

@@ -19,10 +19,12 @@ pub(crate) mod discipline;
 pub(crate) mod groups;
 pub(crate) mod lanes;
 pub(crate) mod limiter;
+pub(crate) mod limits;
 pub(crate) mod line;
 mod parking;
 mod purging;
 pub(crate) mod rules;
+pub(crate) mod spending;
 pub(crate) mod suppliers;
 mod supply;
 pub(crate) mod traffic;
@@ -42,7 +44,7 @@ use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::reply::Moved;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{PLACE, PRIORITY};
-use crate::types::{Comings, Ctime, EndReason, Ended, Holdups, Millis, UnixMillis};
+use crate::types::{Comings, Ctime, EndReason, Ended, HeldBy, Holdups, Millis, UnixMillis};
 use discipline::{Discipline, Taker};
 use groups::{Head, Stage};
 use lanes::Lanes;
@@ -314,22 +316,29 @@ impl Queue {
             // The next job is purged and about to be removed. That stops deliveries, but is no group or limit.
             _ if self.purged_next().is_some() => "none",
             _ if self.transferable_count() == 0 => "groups",
-            _ if self.holdups(blocked).over_limits > 0 => "limits",
+            _ if self.is_over_limits(blocked) => "limits",
             _ => "none",
         }
     }
 
+    /// Returns the name of the budget that [`Queue::holdups`] has found.
+    pub(crate) fn budget_name(&self, limit: HeldBy) -> Option<Box<[u8]>> {
+        Some(self.limiter()?.draws.list.get(usize::from(limit.draw))?.name.clone())
+    }
+
     /// Counts the waiting jobs that groups and limits hold back. `blocked` clients wait for the queue.
-    pub(crate) fn holdups(&self, blocked: u32) -> Holdups {
+    pub(crate) fn holdups(&self, blocked: u32, now: UnixMillis) -> Holdups {
+        let is_over_limits = self.is_over_limits(blocked);
         self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
             groups: discipline.groups.count() as u64,
             behind_groups: discipline.behind_groups() as u64,
-            over_limits: if self.lacks_permit() && (blocked > 0 || self.is_parked()) {
-                self.transferable_count() as u64
-            } else {
-                0
-            },
+            over_limits: if is_over_limits { self.transferable_count() as u64 } else { 0 },
+            limit: self.limiter().filter(|_| is_over_limits).and_then(|limiter| limiter.held_by(now)),
         })
+    }
+
+    fn is_over_limits(&self, blocked: u32) -> bool {
+        self.lacks_permit() && (blocked > 0 || self.is_parked())
     }
 
     /// Whether jobs of groups wait.
@@ -398,7 +407,7 @@ impl Queue {
         self.limiter().is_some_and(Limiter::is_parked)
     }
 
-    /// The queue's rate and in-flight limiter, if it has such limits.
+    /// The queue's limiter, if it draws on any budget.
     pub(crate) fn limiter(&self) -> Option<&Limiter> {
         self.discipline.as_ref()?.limiter.as_deref()
     }
@@ -515,7 +524,7 @@ impl Queue {
 
     /// Returns when the queue may be removed if it stays unused, given the idle timeout `idle`.
     pub(super) fn removable_at(&self, idle: Millis) -> UnixMillis {
-        (self.last_access + idle).max(self.limiter().map_or(UnixMillis(0), Limiter::busy_until))
+        self.last_access + idle
     }
 
     /// Whether nothing but the idle timeout keeps the queue from being removed.

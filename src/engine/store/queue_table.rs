@@ -10,21 +10,23 @@
 //! empty, not paused and without waiting clients has an entry in `idle`.
 
 pub(crate) mod ledger;
+mod limits;
 pub(crate) mod prefixes;
 pub(crate) mod scan_order;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hasher as _};
 
 use foldhash::fast::FixedState;
 
+use super::budgets::Budgets;
 use super::job::Job;
 use super::job_table::JobTable;
 use super::policy::map::{PolicyMap, QueuePolicy};
 use super::policy::sweep::Sweep;
 use super::queue::Queue;
 use super::sharded::{Hashed, ShardedTable};
-use crate::engine::runtime::QueueId;
+use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::{Ctime, Millis, UnixMillis};
 use ledger::Ledger;
 use prefixes::Prefixes;
@@ -109,6 +111,9 @@ pub(crate) struct QueueTable {
     prefixes: Prefixes,
     /// The index for QSCAN GLOBAL.
     scan_order: ScanOrder,
+    /// How many names are partitions of each task, by the hash of the task's name.
+    partition_counts: BTreeMap<u32, u32>,
+    pub(crate) budgets: Budgets,
     /// The memory that each tenant's names take.
     pub(super) ledger: Ledger,
     #[cfg(test)]
@@ -142,6 +147,8 @@ impl QueueTable {
             idle: BTreeSet::new(),
             prefixes: Prefixes::default(),
             scan_order: ScanOrder::default(),
+            partition_counts: BTreeMap::new(),
+            budgets: Budgets::new(FixedState::with_seed(seed)),
             ledger: Ledger::default(),
             #[cfg(test)]
             slots_visited: Default::default(),
@@ -165,7 +172,7 @@ impl QueueTable {
     /// Like [`QueueTable::bytes`], but without the heap bytes of the queue that changed last.
     #[inline]
     pub(super) fn bytes_without_changing(&self) -> usize {
-        self.bytes.wrapping_add(self.prefixes.bytes()).wrapping_add(self.scan_order.bytes())
+        self.bytes.wrapping_add(self.prefixes.bytes() + self.scan_order.bytes() + self.budgets.bytes())
     }
 
     #[inline]
@@ -260,6 +267,7 @@ impl QueueTable {
         };
         self.bytes += NAME_BYTES + entry.name.bytes().len();
         self.ledger.account_for_name(id, name, u64::strict_add);
+        self.count_partition(name, u32::strict_add);
         self.entries[id.0 as usize] = Some(entry);
         self.index.insert(Indexed { hash: self.hash(name), id });
         id
@@ -293,10 +301,15 @@ impl QueueTable {
     /// Uncounts an in-flight job that was acknowledged, removed or requeued. Returns true if the queue has a limiter,
     /// which may now allow another delivery.
     #[inline]
-    pub(super) fn end_in_flight(&mut self, id: QueueId) -> bool {
+    pub(super) fn end_in_flight(&mut self, id: QueueId, job: JobIndex) -> bool {
         let entry = self.entry_mut(id);
         entry.in_flight -= 1;
-        entry.queue.as_ref().is_some_and(|queue| queue.limiter().is_some())
+        entry
+            .queue
+            .as_mut()
+            .and_then(|queue| queue.limiter_mut())
+            .map(|limiter| limiter.end_lease(job))
+            .is_some()
     }
 
     /// How many jobs of this name workers have; see `Job::is_in_flight`.
@@ -322,6 +335,7 @@ impl QueueTable {
         self.entry_mut(id).queue = Some(Box::new(Queue::new(policy, now)));
         self.queues += 1;
         self.bytes += QUEUE_BYTES;
+        self.follow_limits(id, now);
         self.add_to_prefixes(id);
         self.watch_idle(id, now);
     }
@@ -337,8 +351,15 @@ impl QueueTable {
 
     /// Updates the queue's policy from the policy map. Returns the previous policy, or `None` if the queue does not
     /// exist.
-    pub(super) fn follow_policy(&mut self, id: QueueId, jobs: &JobTable) -> Option<QueuePolicy> {
+    pub(super) fn follow_policy(
+        &mut self,
+        id: QueueId,
+        jobs: &JobTable,
+        now: UnixMillis,
+    ) -> Option<QueuePolicy> {
         let policy = self.policies.policy_of(entry(&self.entries, id).name.bytes());
+        // This comes first, so that a limiter leaves its budgets before it is dropped.
+        self.follow_limits(id, now);
         let queue = self.queue_mut(id)?;
         let before = queue.policy.clone();
         queue.set_policy(policy, jobs);
@@ -346,6 +367,9 @@ impl QueueTable {
             // Patterns serve the queue by the age of its jobs again.
             queue.note_turn(Ctime(0));
             self.update_prefixes(id, jobs);
+        }
+        if !before.is_limited() {
+            self.follow_limits(id, now);
         }
         Some(before)
     }
@@ -418,6 +442,7 @@ impl QueueTable {
         let name = self.entries[id.0 as usize].take().expect("a name is removed once").name;
         self.bytes -= NAME_BYTES + name.bytes().len();
         self.ledger.account_for_name(id, name.bytes(), u64::strict_sub);
+        self.count_partition(name.bytes(), u32::strict_sub);
         self.free.push(id.0);
         let hash = self.hash(name.bytes());
         self.index.remove(hash, |found| found.id == id).expect("every name is in the index");
@@ -429,6 +454,8 @@ impl QueueTable {
         self.free.clear();
         self.index = ShardedTable::default();
         self.idle.clear();
+        self.partition_counts.clear();
+        self.budgets.clear();
         self.ledger.forget_names();
         (self.prefixes, self.scan_order, self.sweep, self.indexing_deadlines) = Default::default();
         self.queues = 0;

@@ -94,6 +94,14 @@ impl App {
         let dead = policy::dead_letter_queues(self).await?;
         let dead = dead.iter().filter_map(|name| admin::is_fit_for_label(name)).take(limit);
         text.push_str(&admin::dead_letter_queue_metrics(dead));
+        let held = queues.iter().filter_map(|queue| {
+            Some((
+                admin::is_fit_for_label(queue.budget.as_deref()?)?,
+                queue.holdups.limit?,
+                queue.holdups.over_limits,
+            ))
+        });
+        text.push_str(&admin::limit_metrics(held, limit));
         let mut single = self.durations(&queues).await?;
         let summed = sums.durations.extract(&mut single, prefixes);
         text.push_str(&durations::text(&single, &summed, limit));
@@ -224,6 +232,7 @@ mod tests {
             len: 1,
             in_flight: 3,
             holdups: crate::types::Holdups::default(),
+            budget: None,
             blocked: 2,
             jobs_in,
             jobs_out: 0,

@@ -317,6 +317,15 @@ impl Security {
         // Some requests need further permissions that depend on the node's current state.
         match request {
             _ if releases_foreign_queue(user, request, engine) => Err(Denied::AllQueues),
+            // The policy of a task covers its partitions.
+            Request::Queue(request)
+                if let Some(task) = request.changed_policy().filter(|name| !name.ends_with(b"*"))
+                    && let partitions = [task, b"/*"].concat()
+                    && !user.has_right(&partitions, Right::Both)
+                    && (engine.policies().has_partitions(task) || self.has_user_of_partitions(task)) =>
+            {
+                Err(Denied::Queue(partitions))
+            }
             // An existing schedule also needs the permission for the queue to which it adds jobs.
             Request::Queue(QueueRequest::Cron(cron)) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))
@@ -330,6 +339,13 @@ impl Security {
             }
             _ => Ok(()),
         }
+    }
+
+    /// Whether a user's patterns name partitions of `task`, which that user may create at any time.
+    fn has_user_of_partitions(&self, task: &[u8]) -> bool {
+        let names_partitions =
+            |pattern: &[u8]| pattern.strip_prefix(task).is_some_and(|rest| rest.starts_with(b"/"));
+        self.users.iter().any(|user| user.patterns().any(names_partitions))
     }
 
     fn check_need(

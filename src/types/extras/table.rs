@@ -94,6 +94,8 @@ extras! {
     15: pub(crate) SUCCESSOR, Dropped, Individual, shown(24, "successor", Text, 40, Observers);
     /// In an outcome: the ID of the job for which REPLACE has cancelled this one, as text.
     16: pub(crate) REPLACED_BY, Dropped, Individual, shown(25, "replaced-by", Text, 40, Observers);
+    /// What a delivery of the job counts against `cost-rate`, in eight bytes.
+    17: pub(crate) COST, Inherited, Individual, shown(26, "cost", Integer, 8, Observers);
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
     20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
     /// In a prepared job that is not committed yet: the time until its transaction status check.

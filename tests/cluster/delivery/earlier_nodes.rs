@@ -7,7 +7,7 @@ use disque::types::Millis;
 
 use crate::crew::Crew;
 use crate::net::{Net, NodeNumber};
-use crate::support::{cluster, each, pairs};
+use crate::support::{assert_error, cluster, each, pairs};
 
 fn inject(net: &mut Net, (from, to): (NodeNumber, NodeNumber), message: Message<'static>) {
     let (header, ip) = (net.nodes[from].engine.header(), net.nodes[from].ip);
@@ -63,4 +63,29 @@ fn the_idle_workers_of_such_a_node_get_jobs_through_the_coordinator() {
         moved.dedup();
         assert_eq!(moved, [":0", ":2"]);
     });
+}
+
+#[test]
+fn shared_limits_wait_until_all_nodes_are_upgraded() {
+    let mut net = earlier_cluster();
+    for line in ["QCONF SET q limit api", "QCONF SET q cost-rate 5/s", "QCONF SET q burst 1s", "LIMIT TAKE q"]
+    {
+        assert_error(&net.call(0, line), "ERR A node of the cluster is too old");
+    }
+    net.call_ok(0, "QCONF SET sync in-flight 1");
+    let mut crew = Crew::at(&[0], "GETJOB FROM PATTERN sync/*");
+    crew.keeps_jobs = true;
+    let mut add_and_count = |net: &mut Net| {
+        (0..6).for_each(|customer| _ = net.call_ok(0, &format!("ADDJOB sync/{customer} x 0")));
+        crew.run(net, Millis(2000));
+        crew.deliveries.len()
+    };
+    assert_eq!(add_and_count(&mut net), 6);
+    for link in pairs(&[0, 1, 2], &[0, 1, 2]).into_iter().filter(|(from, to)| from != to) {
+        let about = Message::About { zone: Vec::new(), wall_time: net.now, level: Level::OURS };
+        inject(&mut net, link, about);
+    }
+    net.lose = None;
+    net.run(Millis(1000));
+    assert_eq!(add_and_count(&mut net), 6, "the task's total is used up");
 }

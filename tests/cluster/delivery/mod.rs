@@ -23,3 +23,4 @@ mod rate_shares;
 mod rates_per_key;
 mod retries;
 mod scaling;
+mod shared_limits;

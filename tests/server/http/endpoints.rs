@@ -179,6 +179,31 @@ fn the_queues_of_a_prefix_share_one_series() {
 }
 
 #[test]
+fn a_limit_shows_its_debt_and_the_jobs_that_it_holds_back_in_all_its_queues() {
+    let http = Http::start(&[]);
+    let mut connection = http.server.connect();
+    for command in [
+        "QCONF SET llm cost-rate 10/h",
+        "QCONF SET embed limit llm",
+        "QCONF SET summarize limit llm",
+        "ADDJOB embed x 0 COST 500",
+        "GETJOB NOHANG FROM embed",
+        "ADDJOB embed x 0",
+        "ADDJOB summarize x 0",
+        "GETJOB NOHANG FROM embed summarize",
+    ] {
+        connection.run(command);
+    }
+    let metrics = http.get("/metrics").body;
+    let value = |name: &str| -> Option<f64> {
+        let series = format!("{name}{{limit=\"llm\",field=\"cost-rate\"}} ");
+        metrics.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok())
+    };
+    assert_eq!(value("disque_limit_jobs_held"), Some(2.0), "{metrics}");
+    assert!(value("disque_limit_level").is_some_and(|level| (-500.0..-490.0).contains(&level)), "{metrics}");
+}
+
+#[test]
 fn a_lone_node_is_ready_unless_it_is_leaving() {
     let http = Http::start(&[]);
     assert_eq!((http.get("/health/live").code, http.get("/health/live").body.as_str()), (200, "alive\n"));

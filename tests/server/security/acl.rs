@@ -99,6 +99,8 @@ pub const WAYS: &[&str] = &[
     "CANCEL $job",
     "CANCEL IN $queue STATE delayed",
     "QPURGE $queue",
+    "LIMIT TAKE $queue",
+    "LIMIT CHARGE $queue 1",
     "WAITJOB TIMEOUT 1 $job",
 ];
 

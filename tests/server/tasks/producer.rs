@@ -118,6 +118,18 @@ fn many_jobs_get_the_options_of_their_task_and_are_added_all_or_none() -> Result
     Ok(())
 }
 
+#[test]
+fn each_job_gets_the_cost_of_its_data_unless_the_call_sets_one() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let task = Task::<Mail>::new("q").cost(|mail| mail.to.len() as u32);
+    let mut handles = block_on(task.enqueue_many(&disque, &[mail("al"), mail("alice")]))?;
+    handles.push(block_on(task.enqueue(&disque, &mail("bob")))?);
+    handles.push(block_on(task.enqueue_with(&disque, &mail("bob"), &AddOptions::new().cost(40)))?);
+    let costs = Vec::from_iter(handles.iter().map(|handle| show(&mut client, handle.id()).number("cost")));
+    assert_eq!(costs, [Some(2), Some(5), Some(3), Some(40)]);
+    Ok(())
+}
+
 fn is_sent<T: Serialize + serde::de::DeserializeOwned>(data: T) -> bool {
     match block_on(Task::<T>::new("q").enqueue(&Disque::capture(), &data)) {
         Err(Error::Json(_)) => false,

@@ -14,7 +14,9 @@ use crate::types::ttl::Ttl;
 use crate::types::value::{ByteSize, Value, ValueError, one};
 use crate::types::{Extras, Millis, Span32, UnixMillis};
 use purge::Purge;
-use values::{Backoff, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate, Unmatched};
+use values::{
+    Backoff, DEFAULT_BURST, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate, SharedLimit, Unmatched,
+};
 
 /// Takes rows of this form:
 ///
@@ -44,6 +46,8 @@ macro_rules! fields {
             /// Whether new jobs need extra work at admission, because their outcomes are retained, they fan
             /// out, or a tenant is charged.
             pub(crate) has_admission_work: bool,
+            /// Whether the queue is a partition of a task that has a `rate`, a `cost-rate` or an `in-flight` limit.
+            pub(crate) has_task_limit: bool,
         }
 
         /// The name of a field.
@@ -89,6 +93,7 @@ macro_rules! fields {
                 tenants: Vec::new(),
                 has_tenant_rate: false,
                 has_admission_work: false,
+                has_task_limit: false,
             };
 
             /// Formats the value of `field` for QCONF GET.
@@ -159,6 +164,15 @@ fields! {
     /// Cluster-wide limit on leased jobs; 0 is unlimited.
     InFlight = "in-flight", in_flight: u32 = 0;
 
+    /// Cluster-wide rate for the `COST` of the delivered jobs, such as `600000/m`; 0 is unlimited.
+    CostRate = "cost-rate", cost_rate: Rate = Rate::NONE;
+
+    /// For how long an unused `rate` or `cost-rate` saves up, at least `100ms`.
+    Burst = "burst", burst: Span32 = Span32::new(DEFAULT_BURST), check check_burst;
+
+    /// The name of a [shared limit](../guides/rate-limits.md) that the queue and its partitions draw on. Set its limits first. Not for a name with a `/`.
+    Limit = "limit", limit: SharedLimit = SharedLimit(None);
+
     /// Cluster-wide limit on leased jobs per group, up to 1000; 0 is unlimited. Only 1 preserves order.
     GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check check_group_limit;
 
@@ -223,6 +237,23 @@ impl PolicyField {
             TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => true,
             Retry | Backoff | MaxDeliveries | WorkingLimit | Order | Aging | Rate | InFlight => false,
             GroupInFlight | GroupOrder | Fair | MaxLength | MaxBytes | Overflow | IdleDelete => false,
+            CostRate | Burst | Limit => false,
+        }
+    }
+
+    /// Returns what the field of a task's queue means for its partitions.
+    pub(crate) const fn for_partitions(self) -> ForPartitions {
+        use PolicyField::*;
+        match self {
+            Rate | CostRate | InFlight => ForPartitions::Total,
+            Pause | Retry | Ttl | Replicate | Backoff | MaxDeliveries | DeadTtl | DeadExpired => {
+                ForPartitions::Default
+            }
+            WorkingLimit | Keep | KeepBody | Order | Aging | Burst | Limit | Fair => ForPartitions::Default,
+            GroupInFlight | GroupOrder | MaxLength | MaxBytes | Overflow => ForPartitions::Default,
+            // These would move the partitions' jobs to other readers, or delete them.
+            DeadQueue | IdleDelete | Unmatched | PurgedUntil => ForPartitions::Nothing,
+            TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => ForPartitions::Nothing,
         }
     }
 
@@ -234,6 +265,24 @@ impl PolicyField {
     /// Finds the field called `name`, in any case.
     pub fn named(name: &[u8]) -> Option<PolicyField> {
         PolicyField::ALL.iter().find(|field| field.name().as_bytes().eq_ignore_ascii_case(name)).copied()
+    }
+}
+
+/// What a field of a task's queue means for its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ForPartitions {
+    /// It applies to each, unless a more specific name sets the field.
+    Default,
+    /// It limits them and the task's own queue together.
+    Total,
+    Nothing,
+}
+
+fn check_burst(burst: &Span32) -> Result<(), ValueError> {
+    if burst.millis() < DEFAULT_BURST {
+        Err(ValueError::Expected("a duration of at least 100ms"))
+    } else {
+        Ok(())
     }
 }
 
@@ -290,9 +339,19 @@ pub fn policy_manual() -> String {
         let doc: Vec<&str> = field.doc().iter().map(|line| line.trim()).collect();
         text += &format!("| `{}` | `{default}` | {} |\n", field.name(), doc.join(" "));
     }
-    let of_topics = PolicyField::ALL.iter().filter(|field| field.acts_on_topic());
-    let of_topics = Vec::from_iter(of_topics.map(|field| format!("`{}`", field.name())));
-    text + &format!("\nOnly these act on a [topic](../guides/topics.md): {}.\n", of_topics.join(", "))
+    let list = |test: &dyn Fn(PolicyField) -> bool| {
+        let fields = PolicyField::ALL.iter().filter(|field| test(**field));
+        Vec::from_iter(fields.map(|field| format!("`{}`", field.name()))).join(", ")
+    };
+    let [totals, own] =
+        [ForPartitions::Total, ForPartitions::Nothing].map(|kind| list(&|it| it.for_partitions() == kind));
+    text += &format!(
+        "\nOf a task's fields, these are totals over its partitions: {totals}. These do not reach them: {own}.\n"
+    );
+    text + &format!(
+        "\nOnly these act on a [topic](../guides/topics.md): {}.\n",
+        list(&PolicyField::acts_on_topic)
+    )
 }
 
 impl Policy {
@@ -301,6 +360,16 @@ impl Policy {
         if !self.keep.is_zero() && extras.get(KEEP).is_none() {
             extras.set(KEEP, &self.keep.millis().0.to_le_bytes());
         }
+    }
+
+    /// Whether the queue may draw on a budget, so that its deliveries need permits.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.may_limit_in_flight() || self.rate != Rate::NONE || self.cost_rate != Rate::NONE
+    }
+
+    /// Whether an `in-flight` limit of the queue, of its task or of its shared limit may count its leases.
+    pub(crate) fn may_limit_in_flight(&self) -> bool {
+        self.in_flight > 0 || self.has_task_limit || self.limit.0.is_some()
     }
 
     /// Whether the queue has `max-length` or `max-bytes`.

@@ -99,9 +99,33 @@ impl Rate {
     }
 }
 
+/// The default and the least `burst`. It must exceed the delays of timers and messages, or a rate is never reached.
+pub(crate) const DEFAULT_BURST: Millis = Millis(100);
+
+/// The name of the shared limit that a queue draws on, if any.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SharedLimit(pub(crate) Option<Box<[u8]>>);
+
+impl Value for SharedLimit {
+    fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
+        const EXPECTED: &str = "a name of 1 to 255 bytes without / and *, or none";
+        match one(words, EXPECTED)? {
+            name if name.eq_ignore_ascii_case(b"none") => Ok(SharedLimit(None)),
+            name if (1..=255).contains(&name.len()) && !name.iter().any(|byte| b"/*".contains(byte)) => {
+                Ok(SharedLimit(Some(name.into())))
+            }
+            _ => Err(ValueError::Expected(EXPECTED)),
+        }
+    }
+
+    fn show(&self) -> Vec<u8> {
+        self.0.as_deref().unwrap_or(b"none").to_vec()
+    }
+}
+
 impl Value for Rate {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        const EXPECTED: &str = "a number of jobs per s, m, h or d, as in 100/s, or 0 for no limit";
+        const EXPECTED: &str = "a number up to 4294967295 per s, m, h or d, as in 100/s, or 0 for no limit";
         let word = one(words, EXPECTED)?;
         let slash = word.iter().position(|byte| *byte == b'/');
         let (number, unit_name) = slash.map_or((word, &b"s"[..]), |at| (&word[..at], &word[at + 1..]));

@@ -2,8 +2,9 @@
 //! wildcard, so the compiler asks for an arm for each new request.
 
 use super::{
-    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, MoveJobs,
-    NackReply, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
+    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, LimitRequest,
+    MoveJobs, NackReply, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest,
+    pages,
 };
 use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
@@ -108,6 +109,8 @@ pub enum QueueRequest<'a> {
         /// The user's ACL restriction, or `None` if the user may use all queues.
         restriction: Option<Box<Restriction>>,
     },
+    /// LIMIT: draws on a limit without a job.
+    Limit(LimitRequest<'a>),
     /// QBIND, QUNBIND and QBINDINGS.
     Topic(TopicRequest<'a>, Binder),
     /// CRON.
@@ -243,4 +246,16 @@ pub enum Query<'a> {
     QScan(QScan),
     /// JSCAN: returns a page of jobs.
     JScan(JScan<'a>),
+}
+
+impl QueueRequest<'_> {
+    /// Returns the name whose policy or pause the request changes.
+    pub(crate) fn changed_policy(&self) -> Option<&[u8]> {
+        match self {
+            QueueRequest::QConf(QConf::Set { queue, .. } | QConf::Del { queue, .. })
+            | QueueRequest::Pause { queue, change: Some(_), .. }
+            | QueueRequest::PauseFor { queue, .. } => Some(queue),
+            _ => None,
+        }
+    }
 }

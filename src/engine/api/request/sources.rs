@@ -1,5 +1,7 @@
 //! The arguments of a GETJOB that lists queues and patterns.
 
+use std::num::NonZeroU32;
+
 use super::{Wait, With};
 use crate::types::Millis;
 
@@ -25,32 +27,66 @@ pub enum Source<Text> {
     Queue(Text),
     /// All queues with a prefix. The text is the prefix, followed by `*`.
     Pattern(Text),
+    /// Either of those, with CHUNK.
+    Chunks {
+        /// The name or the pattern.
+        text: Text,
+        /// Which of the two it is.
+        is_pattern: bool,
+        /// The bounds of a chunk.
+        chunk: Chunk,
+    },
+}
+
+/// The bounds of the jobs that a worker takes from one queue for one call.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Chunk {
+    /// The most jobs.
+    pub size: NonZeroU32,
+    /// The most that they may cost together, unless the first costs more.
+    pub max_cost: Option<NonZeroU32>,
 }
 
 impl<'a> Source<&'a [u8]> {
     /// Returns the name or the pattern.
     #[inline]
     pub fn text(self) -> &'a [u8] {
-        let (Source::Queue(text) | Source::Pattern(text)) = self;
+        let (Source::Queue(text) | Source::Pattern(text) | Source::Chunks { text, .. }) = self;
         text
     }
 
     /// Returns the name of the queue, unless this is a pattern.
     #[inline]
-    pub(crate) fn queue(self) -> Option<&'a [u8]> {
-        if let Source::Queue(name) = self { Some(name) } else { None }
+    pub fn queue(self) -> Option<&'a [u8]> {
+        match self {
+            Source::Queue(text) | Source::Chunks { text, is_pattern: false, .. } => Some(text),
+            _ => None,
+        }
     }
 
     /// Returns the prefix, if this is a pattern.
     #[inline]
     pub(crate) fn prefix(self) -> Option<&'a [u8]> {
-        if let Source::Pattern(pattern) = self { pattern.strip_suffix(b"*") } else { None }
+        if self.queue().is_none() { self.text().strip_suffix(b"*") } else { None }
+    }
+
+    /// Returns the bounds of a chunk, if the source has CHUNK.
+    #[inline]
+    pub fn chunk(self) -> Option<Chunk> {
+        if let Source::Chunks { chunk, .. } = self { Some(chunk) } else { None }
+    }
+
+    pub(crate) fn with_chunk(self, chunk: Chunk) -> Source<&'a [u8]> {
+        Source::Chunks { text: self.text(), is_pattern: self.queue().is_none(), chunk }
     }
 
     pub(crate) fn to_owned(self) -> Source<Box<[u8]>> {
         match self {
             Source::Queue(name) => Source::Queue(name.into()),
             Source::Pattern(pattern) => Source::Pattern(pattern.into()),
+            Source::Chunks { text, is_pattern, chunk } => {
+                Source::Chunks { text: text.into(), is_pattern, chunk }
+            }
         }
     }
 }
@@ -60,6 +96,9 @@ impl Source<Box<[u8]>> {
         match self {
             Source::Queue(name) => Source::Queue(name),
             Source::Pattern(pattern) => Source::Pattern(pattern),
+            Source::Chunks { text, is_pattern, chunk } => {
+                Source::Chunks { text, is_pattern: *is_pattern, chunk: *chunk }
+            }
         }
     }
 }

@@ -17,7 +17,7 @@ use super::{Fetch, Sources};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::limits::note_worker_left;
+use crate::engine::delivery::limits::{expect_calls_of, note_worker_left};
 use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
@@ -56,6 +56,11 @@ impl Asking {
     pub(super) fn may_resume(&mut self) -> bool {
         self.resumed += 1;
         self.resumed <= RESUMED_PER_ROUND
+    }
+
+    /// Whether [`Asking::may_resume`] would return true.
+    pub(super) fn could_resume(&self) -> bool {
+        self.resumed < RESUMED_PER_ROUND
     }
 
     /// Sums the claims on a queue. The audit compares this with its count.
@@ -194,6 +199,7 @@ impl Delivery {
         let request = |&claim: &Claim| {
             let queue_id = claim.queue_id;
             local.store.queues.open(queue_id, now).traffic_mut(now).claimed += claim.jobs;
+            expect_calls_of(&mut local.store, queue_id, claim.chunk_size.unwrap_or(1));
             let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
             let lacks_permit = queue.limiter().is_some_and(|limiter| limiter.permits() == 0);

@@ -11,12 +11,13 @@ use super::charges::{charge_for, reserve_lines};
 use super::taking::Terms;
 use super::waiters::{OwnedSources, Waiter};
 use super::{Fetch, MAX_ROUNDS, Sources, rules};
-use crate::engine::api::request::{Source, Wait};
+use crate::engine::api::request::{Chunk, Source, Wait};
 use crate::engine::api::{Effects, Refusal, Reply};
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::{QueueId, WaitsFor};
+use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Millis, UnixMillis};
@@ -101,7 +102,8 @@ impl Delivery {
                 store.queues.add_prefix_waiter(prefix, fetch.ticket, key);
                 has_patterns = true;
             }
-            let sources = if has_patterns { owned(sources) } else { OwnedSources::default() };
+            let sources =
+                if has_patterns || fetch.with.chunk { owned(sources) } else { OwnedSources::default() };
             Waiter { fetch, lines: lines.into(), sources, is_blocked: true, reservation }
         });
         set_timer(local, &fetch, key, fetch.deadline);
@@ -192,9 +194,14 @@ impl Delivery {
         if queue.has_unclaimed_job() {
             let is_paused =
                 queue.traffic.as_ref().is_some_and(|traffic| local.store.now < traffic.wakes_none_until);
+            // Nothing was pulled while the queue was parked, so the permit may belong to a job of another node.
+            let plans_again = !is_paused
+                && queue.limiter().is_some_and(Limiter::is_woken)
+                && self.asking.could_resume()
+                && self.routing.peers(local).have_earlier_job(&local.store, queue);
             return in_line
                 .filter(|key| is_paused || is_first(key))
-                .map(Service::Deliver)
+                .map(if plans_again { Service::Wake } else { Service::Deliver })
                 .or(by_pattern.map(Service::Wake));
         }
         // The votes and permits of local jobs are requested for the clients in the line, where they keep their order.
@@ -209,6 +216,23 @@ impl Delivery {
             || queue.next_to_vote_on(1, 0).is_some() && Some(key) != in_line
             || peers.may_pull_from_late(queue);
         has_chance.then_some(Service::Wake(key))
+    }
+
+    /// Returns how many jobs the client that has waited longest in a queue's line takes in one call.
+    pub(in crate::engine::delivery) fn jobs_per_call_in_line(
+        &self,
+        store: &mut Store,
+        queue_id: QueueId,
+    ) -> Option<u32> {
+        let key = store.queues.queue_mut(queue_id)?.line.first(|key| self.waiters.is_live(key))?;
+        Some(self.chunk_of(store, key, queue_id).map_or(1, |chunk| chunk.size.get()))
+    }
+
+    /// Returns the CHUNK with which a client in a queue's line has named it.
+    fn chunk_of(&self, store: &Store, key: WaiterKey, queue_id: QueueId) -> Option<Chunk> {
+        let waiter = self.waiters.in_slot(key.slot).filter(|waiter| waiter.fetch.with.chunk)?;
+        let mut sources = waiter.sources.iter().map(Source::as_ref);
+        sources.find(|source| source.queue() == Some(store.queues.name(queue_id)))?.chunk()
     }
 
     /// Removes purged jobs from the front of a queue, and calls the votes on grouped jobs that the clients in its line need.
@@ -236,11 +260,16 @@ impl Delivery {
         out: &mut Effects,
     ) -> bool {
         let fetch = self.waiters.in_slot(key.slot).expect("the client waits").fetch;
-        let (mark, terms) = (out.rows_mark(), Terms { lease: fetch.lease, prefix: None });
-        let mut wanted =
-            if fetch.count == 1 { 1 } else { share_of_blocked(&local.store, queue_id).min(fetch.count) };
-        while wanted > 0 && self.deliver_one(local, queue_id, wanted, terms, out) && !out.is_reply_full() {
-            wanted -= 1;
+        let (mark, terms) = (out.rows_mark(), Terms { lease: fetch.lease, prefix: None, permits: 1 });
+        if let Some(chunk) = self.chunk_of(&local.store, key, queue_id) {
+            self.deliver_chunk(local, queue_id, (chunk, fetch.lease), None, out);
+        } else {
+            let mut wanted =
+                if fetch.count == 1 { 1 } else { share_of_blocked(&local.store, queue_id).min(fetch.count) };
+            while wanted > 0 && self.deliver_one(local, queue_id, wanted, terms, out) && !out.is_reply_full()
+            {
+                wanted -= 1;
+            }
         }
         let rows = out.rows_since(mark);
         if !rows.is_empty() {

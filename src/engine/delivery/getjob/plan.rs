@@ -3,10 +3,11 @@
 //! The result is a *claim* on each. For `GETJOB COUNT 4 FROM a b`, with one job in `a` and nine in `b` on any nodes, the claims
 //! are 1 and 3. While the permit of a queue is doubtful, the plan goes on to the next queue with a *fallback* claim. So one round
 //! trip covers all queues, however many refuse.
+//!
+//! The queue of a chunk is chosen as for one job. It is claimed only if no earlier source has a job, and then no later one is.
 
 use super::rules::{self, Facts, Outlook, Permits};
 use super::{Fetch, MAX_ROUNDS, Sources};
-use crate::engine::api::request::Source;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::routing::Peers;
 use crate::engine::local::Local;
@@ -28,6 +29,7 @@ pub(super) struct Claim {
     pub(super) jobs: u32,
     pub(super) is_doubtful: bool,
     pub(super) is_fallback: bool,
+    pub(super) chunk_size: Option<u32>,
     /// The position of its source in the request.
     source: usize,
 }
@@ -63,21 +65,36 @@ impl Delivery {
         peers: &mut Peers,
         plan: &mut Plan,
     ) {
-        let count = fetch.wanted.min(MAX_CLAIMED_JOBS) as u32;
-        plan.doubts_left = rules::doubts(fetch.has_claimed, fetch.rounds + 1 >= MAX_ROUNDS);
+        let mut count = fetch.wanted.min(MAX_CLAIMED_JOBS) as u32;
+        plan.doubts_left = rules::doubts(fetch.has_claimed, fetch.rounds >= MAX_ROUNDS - 1);
         let mut tally = Tally::default();
         plan.claims.clear();
         for (at, (source, queue_id)) in sources().zip(queues).enumerate() {
             let first = plan.claims.len();
             plan.sources = at + 1;
-            if let Some(prefix) = source.prefix() {
-                self.plan_pattern(local, (prefix, at), count, peers, plan);
-            } else if let (Source::Queue(_), Some(queue_id)) = (source, queue_id) {
+            let chunk_size = source.chunk().map(|chunk| chunk.size.get().min(MAX_CLAIMED_JOBS as u32));
+            if chunk_size.is_some() && tally.sure > 0 {
+                continue;
+            } else if let Some(prefix) = source.prefix() {
+                self.plan_pattern(
+                    local,
+                    (prefix, at),
+                    if chunk_size.is_some() { 1 } else { count },
+                    peers,
+                    plan,
+                );
+            } else if let Some(queue_id) = queue_id {
                 let claim = self.claim_on(local, (*queue_id, at), &mut plan.doubts_left, peers);
                 plan.claims.extend(claim);
             }
             let claims = &mut plan.claims[first..];
-            claims.iter_mut().for_each(|claim| claim.is_fallback |= tally.claimed >= count);
+            for claim in &mut *claims {
+                claim.is_fallback |= tally.claimed >= count || (chunk_size.is_some() && tally.claimed > 0);
+                (claim.chunk_size, claim.jobs) = (chunk_size, claim.jobs.min(chunk_size.unwrap_or(u32::MAX)));
+            }
+            if chunk_size.is_some() && tally.claimed == 0 && !claims.is_empty() {
+                count = 1;
+            }
             tally.claimed += u32::from(!claims.is_empty());
             tally.sure += u32::from(claims.iter().any(|claim| !claim.is_doubtful));
             if tally.sure >= count || plan.claims.len() >= count as usize + MAX_FALLBACKS {
@@ -133,7 +150,7 @@ impl Delivery {
                 Outlook::Doubtful(jobs) => (jobs, true),
             };
         *doubts_left = doubts_left.saturating_sub(is_doubtful.into());
-        Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, source })
+        Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, chunk_size: None, source })
     }
 
     pub(super) fn facts_of(
@@ -171,7 +188,7 @@ impl Delivery {
 
 impl Plan {
     /// Reduces the claims to `count` jobs in all: first among the sources, and then among the queues of each. A fallback claim
-    /// is for one job.
+    /// is for one job, and a claim on a chunk stays whole.
     fn divide(&mut self, count: u32) {
         let Plan { claims, jobs, .. } = self;
         let same_source = |a: &Claim, b: &Claim| (a.source, a.is_fallback) == (b.source, b.is_fallback);
@@ -188,10 +205,15 @@ impl Plan {
             jobs.truncate(sources);
             jobs.extend(claims.iter().map(|claim| claim.jobs));
             rules::divide(&mut jobs[sources..], of_source);
-            for (claim, jobs) in claims.iter_mut().zip(&jobs[sources..]) {
+            for (claim, jobs) in
+                claims.iter_mut().zip(&jobs[sources..]).filter(|(claim, _)| claim.chunk_size.is_none())
+            {
                 claim.jobs = (*jobs).max(claim.is_fallback.into());
             }
         }
         claims.retain(|claim| claim.jobs > 0);
+        if let Some(Claim { chunk_size: Some(size), jobs, .. }) = claims.first() {
+            self.unfilled = size - jobs;
+        }
     }
 }

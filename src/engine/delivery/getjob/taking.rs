@@ -21,6 +21,8 @@ pub(super) struct Terms<'a> {
     pub(super) lease: Option<Millis>,
     /// The prefix of its pattern, from which dead letters and status checks may be hidden.
     pub(super) prefix: Option<&'a [u8]>,
+    /// How many permits to request if the queue has none, and this node grants them.
+    pub(super) permits: u32,
 }
 
 /// How far a fetch has come in one of its patterns.
@@ -48,7 +50,7 @@ impl Delivery {
         loop {
             let (wanted_before, mut patterns) = (wanted, 0);
             for (source, queue_id) in sources().zip(queues) {
-                let terms = Terms { lease: fetch.lease, prefix: source.prefix() };
+                let terms = Terms { lease: fetch.lease, prefix: source.prefix(), permits: 1 };
                 let is_delivered = if terms.prefix.is_some() {
                     patterns += 1;
                     cursors.resize_with(cursors.len().max(patterns), Cursor::default);
@@ -118,7 +120,7 @@ impl Delivery {
         local: &mut Local,
         queue_id: QueueId,
         wanted: u64,
-        Terms { lease, prefix }: Terms<'_>,
+        Terms { lease, prefix, permits }: Terms<'_>,
         out: &mut Effects,
     ) -> bool {
         debug_assert!(wanted > 0, "the client wants a job");
@@ -127,7 +129,8 @@ impl Delivery {
             Some(prefix) => store.deliver_by_pattern(queue_id, prefix, lease, out),
         };
         let is_delivered = deliver(&mut local.store, out)
-            || (self.try_to_make_deliverable(local, queue_id, wanted, out) && deliver(&mut local.store, out));
+            || (self.try_to_make_deliverable(local, queue_id, (wanted, permits), out)
+                && deliver(&mut local.store, out));
         if is_delivered && !local.nodes.is_alone() {
             prefix.into_iter().for_each(|prefix| self.patterns.get(prefix).taken.note(local.store.now));
             self.on_job_delivered(local, queue_id, out);
@@ -142,7 +145,7 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
-        wanted: u64,
+        (wanted, permits): (u64, u32),
         out: &mut Effects,
     ) -> bool {
         if local.store.queues.queue(queue_id).is_some_and(Queue::is_purging) {
@@ -152,7 +155,9 @@ impl Delivery {
         if local.store.queues.queue(queue_id).is_some_and(Queue::has_groups) {
             self.call_votes(local, queue_id, wanted, out);
         }
-        self.try_own_permit(local, queue_id, out);
+        if permits > 0 {
+            self.try_own_permits(local, queue_id, permits, out);
+        }
         local.store.queues.queue(queue_id).is_some_and(Queue::has_next)
     }
 

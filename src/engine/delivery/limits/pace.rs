@@ -1,8 +1,9 @@
-//! Keeps the *pace record* of a queue with a slow `rate`: the time until which the granted permits use up the rate.
+//! Carries the *pace* of a budget's rates over to its next coordinator: the time until which the grants use up the rate.
 //!
 //! Say that a queue allows one job per hour, and that its coordinator grants a permit at 9:00. The pace is then 10:00.
 //! If the coordinator restarted or was replaced at 9:05 and forgot that, the next job would run 55 minutes early. So
-//! the record is stored like a job's outcome, on disk and on all nodes.
+//! a *pace record* is stored like a job's outcome, on disk and on all nodes. That is done for each permit of a slow `rate`, and
+//! for any long debt. In all other cases, a new coordinator starts with an empty bucket.
 //!
 //! A permit that no worker has used is *refunded*, which sets the pace back. Nodes merge records by taking the later of
 //! each time, so a refund cannot lower the stored pace. The record therefore has two times, in extras that mean
@@ -17,34 +18,80 @@
 
 use crate::bus::Message;
 use crate::engine::api::Effects;
+use crate::engine::api::policy::values::{DEFAULT_BURST, Rate};
 use crate::engine::local::Local;
-use crate::engine::runtime::QueueId;
-use crate::engine::store::Store;
 use crate::engine::store::outcomes::Outcome;
+use crate::engine::store::queue::limits::{Draw, Draws};
 use crate::types::extras::{PLACE, TOKEN};
 use crate::types::value::Value as _;
-use crate::types::{Extras, JobId, NodeSet, UnixMillis};
+use crate::types::{Extras, JobId, Meter, Millis, NodeSet, UnixMillis};
 
-/// A rate is slow if its permits are at least this far apart. Forgetting its pace would then let noticeably more jobs
-/// through.
-const SLOW_RATE_NANOS: u64 = 1_000_000_000;
+/// A debt of this length is recorded, and a `rate` is slow if each permit takes as long. Forgetting it would let noticeably more
+/// jobs through.
+const LONG_DEBT: Millis = Millis(1000);
 /// Outcomes are stored under job IDs, so a record's ID is derived like that of a job with a deduplication key. This
 /// takes the place of the number that distinguishes successive jobs with the same key.
 const RECORD_NUMBER: u64 = u64::MAX - 2;
 
-/// Returns the ID of a queue's pace record, or `None` if the queue has no slow rate. Each rate has its own ID.
-pub(super) fn record_id(store: &Store, queue_id: QueueId) -> Option<JobId> {
-    let rate = store
-        .queues
-        .queue(queue_id)?
-        .limiter()?
-        .rate()
-        .filter(|rate| rate.nanos_for(1) >= SLOW_RATE_NANOS)?;
-    Some(JobId::with_key(store.queues.name(queue_id), &rate.show(), RECORD_NUMBER, true))
+fn is_slow(draw: &Draw, meter: Meter) -> bool {
+    meter == Meter::Rate && draw.limits.interval() >= LONG_DEBT
+}
+
+pub(super) fn has_slow_rate(draws: &Draws) -> bool {
+    draws.rates().any(|(draw, meter, _)| is_slow(draw, meter))
+}
+
+/// Returns the ID of a pace record. Each value of a rate has its own.
+fn record_id(draw: &Draw, meter: Meter, rate: Rate) -> JobId {
+    let key =
+        if meter == Meter::Rate { rate.show() } else { [meter.word().as_bytes(), &rate.show()].concat() };
+    JobId::with_key(&draw.name, &key, RECORD_NUMBER, true)
+}
+
+/// Has the buckets count what other coordinators have granted. Returns their paces, for [`record_changes`].
+pub(super) fn resume(local: &mut Local, draws: &Draws) -> Vec<UnixMillis> {
+    let (now, is_alone) = (local.store.now, local.nodes.is_alone());
+    let changed_at = local.coordinators.former_sides().last().map(|side| side.until);
+    let resume = |(draw, meter, rate): (&Draw, Meter, Rate)| {
+        let budget = local.store.queues.budgets.open(draw, now);
+        let (is_new, bucket) = (!budget.has_granted, budget.bucket(meter));
+        let burst = draw.limits.burst;
+        if let Some(at) = changed_at.filter(|_| is_new && !is_slow(draw, meter)) {
+            // Assume that the former coordinator used up all it could at its last moment, without a record.
+            let last_grant = if meter == Meter::Rate { draw.limits.interval() } else { LONG_DEBT };
+            let pace =
+                if is_alone { at + Millis(burst.0 - DEFAULT_BURST.0) } else { at + burst + last_grant };
+            bucket.resume(pace, now);
+        }
+        if (is_new || is_slow(draw, meter))
+            && let Some(record) = local.store.outcomes.get(&record_id(draw, meter, rate))
+            && is_later_than(record, bucket.pace())
+        {
+            bucket.resume(record.until, now);
+        }
+        bucket.pace()
+    };
+    draws.rates().map(resume).collect()
+}
+
+/// Records the paces that have changed since [`resume`] returned them, as far as they need a record.
+pub(super) fn record_changes(local: &mut Local, draws: &Draws, paces: Vec<UnixMillis>, out: &mut Effects) {
+    let now = local.store.now;
+    for ((draw, meter, rate), before) in draws.rates().zip(paces) {
+        let pace = local.store.queues.budgets.open(draw, now).bucket(meter).pace();
+        let free_until = now
+            + if is_slow(draw, meter) { DEFAULT_BURST } else { Millis(draw.limits.burst.0 + LONG_DEBT.0) };
+        if pace < before && before > free_until {
+            record_refund(local, record_id(draw, meter, rate), before, out);
+        }
+        if pace != before && pace > free_until {
+            record(local, record_id(draw, meter, rate), pace, out);
+        }
+    }
 }
 
 /// Stores that the rate is used up until `until`, and sends that record to all members.
-pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
+fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
     let extras = local.store.outcomes.get(&id).map_or(Extras::NONE, |known| known.extras.clone());
     // A permit that is granted again right after its refund has the same pace, and must not count as refunded.
     let pace = until.0.max(extras.number(TOKEN).map_or(0, |refunded| refunded.saturating_add(1)));
@@ -52,7 +99,7 @@ pub(super) fn record(local: &mut Local, id: JobId, until: UnixMillis, out: &mut 
 }
 
 /// Stores that the permit which used up the rate until `until` was refunded, and sends that record to all members.
-pub(super) fn record_refund(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
+fn record_refund(local: &mut Local, id: JobId, until: UnixMillis, out: &mut Effects) {
     if let Some(known) = local.store.outcomes.get(&id) {
         publish(local, id, known.until, known.extras.clone().with(TOKEN, &until.0.to_le_bytes()), out);
     }
@@ -71,20 +118,31 @@ fn publish(local: &mut Local, id: JobId, until: UnixMillis, extras: Extras<'stat
 ///
 /// This compares the times in the record, and not its expiry. The expiry counts from the record's arrival, which a
 /// network partition can delay by many seconds.
-pub(super) fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
+fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
     let refunded = record.extras.number(TOKEN).unwrap_or(0);
     record.extras.number(PLACE).is_none_or(|until| until > pace.0.max(refunded))
 }
 
-/// Sends a queue's pace record, if there is one, to `nodes`. A node lacks it after it has joined, or has restarted
-/// without an AOF.
-pub(super) fn resend(local: &mut Local, queue_id: QueueId, nodes: NodeSet, out: &mut Effects) {
-    let store = &local.store;
-    if let Some(id) = record_id(store, queue_id)
-        && let Some(record) = store.outcomes.get(&id)
+/// Which pace records to send again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Records {
+    OfSlowRates,
+    All,
+}
+
+/// Sends the pace records of these budgets to `nodes`. A node lacks them after it has joined, or has restarted without an AOF.
+pub(super) fn resend(local: &mut Local, draws: &Draws, records: Records, nodes: NodeSet, out: &mut Effects) {
+    for (draw, meter, rate) in
+        draws.rates().filter(|(draw, meter, _)| records == Records::All || is_slow(draw, *meter))
     {
-        let message =
-            Message::Outcome { job: id, left: record.until.since(store.now), extras: record.extras.clone() };
-        local.nodes.send_if_supported(nodes, &message, out);
+        let id = record_id(draw, meter, rate);
+        if let Some(record) = local.store.outcomes.get(&id) {
+            let left = record.until.since(local.store.now);
+            local.nodes.send_if_supported(
+                nodes,
+                &Message::Outcome { job: id, left, extras: record.extras.clone() },
+                out,
+            );
+        }
     }
 }

@@ -2,21 +2,28 @@
 //!
 //! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
 
+use std::sync::Arc;
+
+use super::pace::Records;
 use super::{grants, may_withdraw, pace};
-use crate::bus::{Matching, Message};
+use crate::bus::{Matching, Message, PermitRequest};
 use crate::engine::api::Effects;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::job_table::JobTable;
 use crate::engine::store::queue::allocator::{Ask, Given};
 use crate::engine::store::queue::limiter::{ASK_AGAIN, Load, Review};
+use crate::engine::store::queue::rules::cost_of;
 use crate::engine::store::{Phase, Queue, Store};
 use crate::types::ownership::Stage;
-use crate::types::{Millis, NodeId, NodeIndex, NodeSet, extras};
+use crate::types::{HeldBy, Meter, Millis, NodeId, NodeIndex, NodeSet, extras};
 
 /// How often a node checks whether the leases that it has transferred to other nodes are still running.
 const LEASE_CHECK_INTERVAL: Millis = Millis(10);
+/// From how many jobs the cost of the next ones is estimated.
+const MAX_SAMPLE: u32 = 64;
 
 impl Delivery {
     /// Requests permits for the queue's blocked clients and for `extra_clients` more, and drops any permits beyond that.
@@ -36,8 +43,15 @@ impl Delivery {
         let may_try = coordinator != me
             && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
             && may_withdraw(local, queue_id);
+        let in_line = self.jobs_per_call_in_line(&mut local.store, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let (jobs, clients) = (queue.obtainable_count(), queue.line.len() + queue.claimed() + extra_clients);
+        let Some(limiter) = queue.limiter_mut() else { return };
+        let jobs_per_call = in_line.unwrap_or(limiter.jobs_per_call.max(1));
+        limiter.jobs_per_call = jobs_per_call;
+        let clients =
+            (queue.line.len() + extra_clients).saturating_mul(jobs_per_call).saturating_add(queue.claimed());
+        let (jobs, cost_per_job) =
+            (queue.obtainable_count(), estimate_cost(queue, clients, &local.store.jobs));
         let Some(limiter) = queue.limiter_mut() else { return };
         let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.
@@ -46,7 +60,7 @@ impl Delivery {
             job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
                 && !local.store.tombstones.removed.contains(id, now)
         });
-        let load = Load { jobs, clients, in_flight: in_flight + transferred, may_try };
+        let load = Load { jobs, clients, in_flight: in_flight + transferred, may_try, cost_per_job };
         let Review { request, has_unused, wants_permits, rests_until } =
             limiter.review(coordinator, load, now);
         // A request to this node itself cannot be lost, so it is not repeated.
@@ -68,14 +82,14 @@ impl Delivery {
             return;
         };
         if coordinator == me && limiter.refuse_unmet_request(me) {
-            limiter.note_refusal(None, now);
+            limiter.note_refusal(None, limiter.held_by(now), now);
         }
         if limiter.is_parked() != was_parked {
             local.store.agenda.mark_ready(queue_id);
         }
     }
 
-    /// Sends ASKPERMITS or TRYPERMITS, or handles the request at once if this node is the coordinator.
+    /// Sends ASKPERMITS, TRYPERMITS or ASKBUDGETS, or handles the request at once if this node is the coordinator.
     fn send_permit_request(
         &mut self,
         local: &mut Local,
@@ -88,16 +102,18 @@ impl Delivery {
             return self.on_permit_request(local, coordinator, queue_id, request, out);
         }
         let recipient = local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only);
-        pace::resend(local, queue_id, recipient, out);
-        let Ask { round, received, used, wanted, is_try } = request;
-        if is_try {
+        if let Some(limiter) = local.store.queues.queue(queue_id).and_then(Queue::limiter) {
+            pace::resend(local, &Arc::clone(&limiter.draws), Records::OfSlowRates, recipient, out);
+        }
+        let Ask { round, received, used, wanted, is_try, spending } = request;
+        if is_try || spending.is_some() {
             self.routing.totals.messages += 1;
             let queue = local.store.queues.name(queue_id).to_vec().into();
-            return local.nodes.send_if_supported(
-                recipient,
-                &Message::TryPermits { queue, round, received, used, wanted },
-                out,
-            );
+            let message = match spending {
+                Some(_) => Message::AskBudgets { queue, request: Box::new(PermitRequest::from(request)) },
+                None => Message::TryPermits { queue, round, received, used, wanted },
+            };
+            return local.nodes.send_if_supported(recipient, &message, out);
         }
         self.routing.send_match(
             local,
@@ -110,25 +126,41 @@ impl Delivery {
 
     /// Handles the coordinator's message that it can grant no more permits at the moment. `finished` identifies the refused
     /// request.
-    pub(crate) fn permits_exhausted(
+    pub(super) fn permits_exhausted(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         queue: &[u8],
         finished: Option<u64>,
+        limit: Option<HeldBy>,
     ) {
         let Some(queue_id) = local.store.queues.find(queue) else { return };
         // A node that stands in for a member of higher rank drops the request if it hears that member again.
         let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
-        let ranks_first = local.nodes.coordinator_of(RendezvousKey::of_queue(queue), all) == Some(sender);
+        let ranks_first =
+            local.nodes.coordinator_of(RendezvousKey::of_queue(local.coordinated_name(queue_id)), all)
+                == Some(sender);
         if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
             if ranks_first {
                 limiter.confirm_request(local.nodes.id(sender));
             }
-            limiter.note_refusal(finished, local.store.now);
+            limiter.note_refusal(finished, limit, local.store.now);
             local.store.agenda.mark_ready(queue_id);
         }
     }
+}
+
+/// Returns the mean cost of the jobs that the next permits are for, if their cost is limited and any is here. A standing request
+/// has no clients, and is for one call.
+fn estimate_cost(queue: &Queue, clients: u32, jobs: &JobTable) -> Option<u32> {
+    let limiter = queue.limiter().filter(|limiter| limiter.draws.have(Meter::CostRate))?;
+    if queue.has_groups() {
+        return queue.likely_next(jobs).map(|job| cost_of(jobs, job));
+    }
+    let sample = queue.iter(jobs).take(clients.max(limiter.jobs_per_call).min(MAX_SAMPLE) as usize);
+    let (count, sum) =
+        sample.fold((0, 0), |(count, sum), job| (count + 1, sum + u64::from(cost_of(jobs, job))));
+    (count > 0).then(|| sum.div_ceil(count) as u32)
 }
 
 /// Takes the permits of a grant, and has the queue's blocked clients served at the end of the step.
@@ -150,6 +182,6 @@ fn report_unused_permit(local: &mut Local, coordinator: NodeId, queue_id: QueueI
         ),
         // The name is too long for the message.
         Some(_) => {}
-        None => grants::permit_unused(local, me, &queue, out),
+        None => grants::permit_unused(&mut local.store, me, &queue),
     }
 }

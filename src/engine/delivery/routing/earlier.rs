@@ -175,7 +175,7 @@ impl Delivery {
     /// Offers a queue's jobs to its coordinator, unless the last offer still stands.
     pub(super) fn offer_to_coordinator(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         let (jobs, now) = (supply_of(local, queue_id).ready_jobs(), local.store.now);
-        let Some(coordinator) = local.coordinator(queue_id).filter(|_| jobs > 0) else { return };
+        let Some(coordinator) = local.routing_coordinator(queue_id).filter(|_| jobs > 0) else { return };
         let due = &mut watchers_mut(&mut local.store, queue_id).coordinator_offer_due;
         let is_due = *due <= now;
         *due = if is_due { now + WATCH_LIFETIME } else { *due };
@@ -195,7 +195,9 @@ impl Delivery {
         by: NodeIndex,
         out: &mut Effects,
     ) {
-        if local.store.queues.has_jobs(queue_id) && local.coordinator(queue_id) == Some(local.nodes.me()) {
+        if local.store.queues.has_jobs(queue_id)
+            && local.routing_coordinator(queue_id) == Some(local.nodes.me())
+        {
             let name = local.store.queues.name(queue_id).to_vec();
             self.match_message(local, local.nodes.id(by), &name, Matching::Offer { jobs: 1 }, out);
         }

@@ -46,6 +46,11 @@ impl Peers {
         suppliers.iter().any(|supplier| !self.is_prompt(supplier.node))
     }
 
+    /// Whether another node has a job of the queue that comes before the local ones.
+    pub(in crate::engine::delivery) fn have_earlier_job(self, store: &Store, queue: &Queue) -> bool {
+        self.suppliers(queue).any(|supplier| precedence_of(store, queue, supplier, 1) != Precedence::Later)
+    }
+
     /// Whether a fetch would pull from a late node because a queue has no job here.
     pub(in crate::engine::delivery) fn may_pull_from_late(self, queue: &Queue) -> bool {
         queue.candidate_count() == 0

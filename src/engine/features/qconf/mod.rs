@@ -82,7 +82,27 @@ fn check_values(store: &Store, name: &[u8], values: &[(PolicyField, Box<[u8]>)])
     if changes_order && policy.order == QueueOrder::Lifo && !policy.aging.is_zero() {
         return Err(Refusal::AgingWithLifo);
     }
+    if values.iter().any(|(field, _)| *field == PolicyField::Limit) {
+        check_shared_limit(&store.queues.policies, name, policy.limit.0.as_deref())?;
+    }
     if has_capacity_for_values(store, name, values) { Ok(()) } else { Err(Refusal::PoliciesFull) }
+}
+
+/// Checks a new value of `limit`. All queues that share any budget must have one outermost budget, which decides their coordinator.
+fn check_shared_limit(policies: &PolicyMap, name: &[u8], limit: Option<&[u8]>) -> Result<(), Refusal> {
+    let has_other_limit =
+        |limit| policies.policy_of(limit).limit.0.as_deref().is_some_and(|next| next != limit);
+    match limit.filter(|limit| *limit != name) {
+        _ if name.contains(&b'/') => Err(Refusal::LimitOfPartition),
+        Some(limit)
+            if has_other_limit(limit) || policies.names_with_limit(name).any(|user| **user != *name) =>
+        {
+            Err(Refusal::LimitOfLimit)
+        }
+        // With a misspelt name, the queue would have no limit.
+        Some(limit) if !policies.is_shared_limit(limit) => Err(Refusal::UnknownLimit),
+        _ => Ok(()),
+    }
 }
 
 /// Handles QCONF GET. The size of the reply is checked first, because a field may be named many times and its source

@@ -19,6 +19,7 @@ use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::features::bulk::purge_names::{queue_meant_by, refusal_of};
 use crate::engine::local::Local;
 use crate::engine::runtime::{Event, Gather, Gathered, QueueId, WaitsFor};
+use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue_table::scan_order::scan_position;
 use crate::engine::store::{Queue, Store};
 use crate::types::{Filter, Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
@@ -152,6 +153,7 @@ impl GlobalQueries {
                 Some(queue) => statistics_of(&local.store, id, queue),
                 None => statistics_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
+            let found = found.or_else(|| sum_of_prefix(&local.store, name).filter(|_| count != FOR_PURGE));
             return self.send_statistics(local, sender, request_id, (found.into_iter().collect(), true), out);
         }
         self.deferred.push_back(PageRequest { node: local.nodes.id(sender), request_id, after, count });
@@ -245,6 +247,19 @@ fn page_of_statistics(store: &Store, after: u64, count: usize) -> (Vec<QueueFigu
     (queues, next.next().is_none())
 }
 
+/// Sums the statistics of the queues that a wildcard covers, without their dead letters and status checks.
+fn sum_of_prefix(store: &Store, name: &[u8]) -> Option<QueueFigures> {
+    let prefix = name.strip_suffix(b"*")?;
+    let mut queues = store.queues.matching(name);
+    queues.retain(|id| !is_derived_queue_hidden_from(prefix, store.queues.name(*id)));
+    let all = queues.into_iter().filter_map(|id| Some(statistics_of(store, id, store.queues.queue(id)?)));
+    let sum = all.reduce(|mut sum, queue| {
+        sum.add(&queue);
+        sum
+    })?;
+    Some(QueueFigures { name: name.into(), ..sum })
+}
+
 /// Returns this node's statistics for one queue.
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
     let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, queue, &store.jobs));
@@ -262,7 +277,7 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
         delayed,
         retrying,
         ended: queue.ended(),
-        holdups: queue.holdups(blocked),
+        holdups: queue.holdups(blocked, store.now),
         ..QueueFigures::default()
     }
 }

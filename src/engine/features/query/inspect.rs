@@ -70,6 +70,7 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
     let import_from = local.node_ids(import_from.intersection(local.nodes.members()));
     let blocked = local.store.queues.blocked(id, queue, &local.store.jobs);
     let policy = local.store.queues.policy(id);
+    let holdups = queue.holdups(blocked, local.store.now);
     let details = Box::new(QueueDetails {
         name: name.into(),
         len: queue.len() as u64,
@@ -87,7 +88,9 @@ pub(crate) fn queue_stat(local: &Local, name: &[u8]) -> Reply {
         comings: queue.arrivals(),
         moved: queue.moved(),
         held_by: queue.held_by(blocked),
-        groups: queue.holdups(blocked).groups,
+        groups: holdups.groups,
+        limit: holdups.limit.and_then(|limit| Some((limit, queue.budget_name(limit)?))),
+        paused_limit: policy.paused_limit().map(Box::from),
     });
     match policy.paused_topic() {
         Some(topic) => Reply::QueueOfPausedTopic(details, topic.into()),

@@ -232,7 +232,7 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let (is_leased, is_at_most_once) = (job.phase == Phase::Leased, job.is_at_most_once());
         let may_hold_key_or_permit =
-            || job.has_extras() || local.store.queues.policy(job.queue).in_flight != 0;
+            || job.has_extras() || local.store.queues.policy(job.queue).may_limit_in_flight();
         HeldJob {
             phase: job.phase,
             is_at_most_once,

@@ -252,7 +252,7 @@ impl Store {
     #[inline]
     fn end_flight(&mut self, index: JobIndex, name: QueueId) {
         self.statistics.timing.time_end_of_lease(&mut self.queues, index, name, self.now);
-        if self.queues.end_in_flight(name) {
+        if self.queues.end_in_flight(name, index) {
             self.agenda.mark_ready(name);
         }
     }

@@ -428,7 +428,7 @@ impl Store {
     /// an in-flight limit.
     pub(in crate::engine::store) fn report_lease(&mut self, index: JobIndex) {
         let name = self.jobs[index].queue;
-        if self.queues.policy(name).in_flight > 0 {
+        if self.queues.policy(name).may_limit_in_flight() {
             self.queues.open(name, self.now);
             self.agenda.mark_ready(name);
         }

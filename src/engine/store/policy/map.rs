@@ -13,9 +13,11 @@ pub(crate) mod bindings;
 mod dead_queues;
 mod entry;
 mod exemptions;
+pub(crate) mod parents;
 mod pauses;
 mod purges;
 mod resolve;
+mod shared_limits;
 mod space;
 pub(crate) mod timed_pauses;
 mod tombstones;
@@ -37,6 +39,7 @@ pub(crate) use pauses::OwnPause;
 use purges::PurgeIndex;
 pub(crate) use purges::StoredPurge;
 pub(crate) use resolve::{QueuePolicy, Source};
+use shared_limits::SharedLimits;
 use space::Space;
 pub(crate) use space::VALUE_BYTES;
 use timed_pauses::{PauseEnds, is_of_timed_pause};
@@ -73,6 +76,7 @@ pub(crate) struct PolicyMap {
     bound: BTreeSet<(Name, Name)>,
     pause_ends: PauseEnds,
     topic_pauses: TopicPauses,
+    shared_limits: SharedLimits,
     /// The values of `dead-queue`, each with the number of names that have it.
     dead_queues: BTreeMap<Name, usize>,
     /// The queues that have entered or left `dead_queues`, and whose cached policies must follow.
@@ -97,6 +101,7 @@ impl PolicyMap {
             map.insert(row);
         }
         map.take_relinked_queues();
+        map.date_moves(UnixMillis(0));
         map.unsaved = Some(Vec::new());
         map
     }
@@ -138,6 +143,7 @@ impl PolicyMap {
         if **field == *PolicyField::DeadQueue.name().as_bytes() {
             self.index_dead_queue(row);
         }
+        self.index_limits(row);
         let ends_local_pause = **field == *PAUSE && stamp.node != exemptions::AUTOMATIC;
         let (entries, key) = self.entries_for(name, field);
         let entry = entries.entry(key.into()).or_default();
@@ -411,7 +417,9 @@ impl PolicyMap {
         // If any rows are removed, the whole map must be stored again.
         let unsaved = self.unsaved.take().filter(|_| self.is_empty());
         let last_serial = self.purges.last_serial;
+        let are_suspended = self.shared_limits.are_suspended;
         *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
+        self.suspend_shared_limits(are_suspended);
         self.purges.last_serial = last_serial;
     }
 

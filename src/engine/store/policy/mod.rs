@@ -17,6 +17,7 @@ use crate::engine::api::PauseState;
 use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
 use crate::types::{Filter, JobImage, PolicyRow, UnixMillis};
+use map::parents::partitions_of;
 use map::{PolicyMap, QueuePolicy};
 
 impl QueueTable {
@@ -93,13 +94,31 @@ impl Store {
         if !name.ends_with(b"*") && self.queues.policies.policy_of(name).own_pause() != PauseState::NONE {
             self.show_paused(name);
         }
+        self.queues.policies.date_moves(self.now);
+        for name in self.queues.policies.users_of_limit(name).iter().map(|user| &**user).chain([name]) {
+            self.follow_policies(name);
+            if self.queues.has_partitions(name) {
+                self.follow_policies(&partitions_of(name));
+            }
+        }
+        self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
+    }
+
+    /// Sets whether a member runs 0.12.0. Until all are upgraded, a queue draws only on the budget of its own name.
+    pub(crate) fn suspend_shared_limits(&mut self, are_suspended: bool) {
+        if self.queues.policies.suspend_shared_limits(are_suspended) {
+            self.follow_policies(b"*");
+        }
+    }
+
+    /// Updates the queue of a name, or the queues of a wildcard.
+    fn follow_policies(&mut self, name: &[u8]) {
         match name.strip_suffix(b"*") {
             Some(prefix) if self.queues.needs_sweep(name) => {
                 self.queues.begin_sweep(&mut self.agenda, prefix, self.now)
             }
             _ => self.queues.matching(name).into_iter().for_each(|id| self.follow_policy(id)),
         }
-        self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
     }
 
     /// Emits an event for each purge among `rows`, which were just set on this or another node.

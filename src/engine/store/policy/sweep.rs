@@ -84,11 +84,13 @@ impl Store {
 
     /// Updates a queue's policy from the map, and starts any purge that was deferred to the sweep.
     pub(super) fn take_policy(&mut self, id: QueueId) {
-        let before = self.queues.follow_policy(id, &self.jobs).filter(|_| self.queues.sweep.is_some());
+        let before =
+            self.queues.follow_policy(id, &self.jobs, self.now).filter(|_| self.queues.sweep.is_some());
         if self.queues.queue(id).is_some_and(|queue| queue.is_indexing_deadlines()) {
             self.queues.indexing_deadlines.insert(id);
             self.agenda.work_by(self.now);
         }
+        self.queues.budgets.next_deadline().into_iter().for_each(|at| self.agenda.work_by(at.max(self.now)));
         if before.is_some_and(|before| !before.has_purges_of(&self.queues.policy(id)))
             && self.queues.has_jobs(id)
         {

@@ -1,23 +1,19 @@
 //! The permit allocator that the coordinator of a limited queue runs. It decides which node may deliver how many jobs.
 //!
 //! A permit is the right to deliver one job to a worker. The coordinator grants permits to the nodes, including itself,
-//! as their workers ask for jobs, and never more than the limits allow:
-//!
-//! * `rate`: permits are evenly spaced, with a burst tolerance of [`AHEAD`] (the generic cell rate algorithm);
-//! * `in-flight`: permits that are in transit or unused count like jobs that workers have.
+//! as their workers ask for jobs, and never more than the queue's budgets allow (`store/budgets/`). Permits that are in
+//! transit or unused count against `in-flight` like jobs that workers have.
 //!
 //! Messages can be lost when a link fails, so both sides send cumulative totals. A node reports how many permits it has
 //! received since its first request, and the coordinator how many it has granted.
 
 use std::collections::BTreeMap;
 
+use super::limits::Amount;
+use super::spending::Spending;
+use crate::engine::store::budgets::{Budgets, Call, Hold, Seat, Terms, Waiting};
 use crate::types::{Millis, NodeId, UnixMillis};
 
-/// How much earlier than its evenly spaced time a permit may be granted. It must exceed the delays of timers and
-/// messages, or the rate is never reached.
-pub(crate) const AHEAD_MILLIS: u64 = 100;
-const AHEAD: u64 = AHEAD_MILLIS * NANOS_PER_MS;
-const NANOS_PER_MS: u64 = 1_000_000;
 /// How long a permit must be free before refused nodes are notified. The worker that has freed it often asks for it at once.
 pub(super) const NOTICE_DELAY: Millis = Millis(2);
 /// The maximum number of permits that one request can ask for. A node asks again when it has received them.
@@ -39,12 +35,19 @@ pub(crate) struct Ask {
     pub(crate) wanted: u32,
     /// Whether the request is only a *try*, for workers that have other jobs to take. What cannot be granted at once is dropped.
     pub(crate) is_try: bool,
+    /// `None` if the queue's limits count only permits.
+    pub(crate) spending: Option<Spending>,
 }
 
 impl Ask {
     /// How many of the received permits no longer count against `in-flight`.
     pub(crate) fn finished(self) -> u64 {
         self.received.saturating_sub(self.used.into())
+    }
+
+    /// How many of the received permits were used or dropped, and what was spent.
+    fn settled(self) -> Option<(u64, Amount)> {
+        self.spending.map(|spending| (self.received.saturating_sub(spending.held.into()), spending.spent))
     }
 }
 
@@ -57,6 +60,8 @@ struct Account {
     given: u64,
     /// Whether the node's last request for permits was not met. If it withdraws that, it is notified of the next free permit.
     is_refused: bool,
+    /// What was charged for the permits that the node has yet to use or drop. Only counted if it reports its spending.
+    estimated: Amount,
 }
 
 impl Account {
@@ -69,19 +74,36 @@ impl Account {
     fn is_open(&self) -> bool {
         self.request.wanted > self.unconfirmed()
     }
-}
 
-/// The limits that this coordinator enforces. During a network partition, each side gets only its share of the queue's
-/// limits.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Budget {
-    /// The interval between two permits. Zero means no rate limit.
-    pub(crate) nanos_apart: u64,
-    /// How much longer that interval is than at the whole rate. This part must pass before a permit, and the rest after
-    /// it, so that a permit from a small share does not stop the queue once the share has grown.
-    pub(crate) extra_nanos: u64,
-    /// The maximum number of jobs in flight.
-    pub(crate) in_flight: u32,
+    /// Returns what counts against `in-flight`.
+    fn in_flight(&self) -> Amount {
+        let jobs = i64::from(self.request.used) + i64::from(self.unconfirmed());
+        let calls = self.request.spending.map_or(jobs, |it| i64::from(it.calls) + self.estimated.calls);
+        Amount { jobs, calls, cost: 0 }
+    }
+
+    /// Returns the call that the node wants to make next.
+    fn next_call(&self, terms: Terms<'_>) -> Call {
+        let Some(spending) = self.request.spending else { return Call { jobs: 1, cost_per_job: 1 } };
+        let jobs = spending.jobs_per_call.min(self.request.wanted.saturating_sub(self.unconfirmed())).max(1);
+        Call { jobs, cost_per_job: spending.cost_per_job.unwrap_or_else(|| terms.cautious_cost(jobs)) }
+    }
+
+    /// Replaces the estimates for the permits that were settled since the last request by what was spent. Returns the
+    /// difference, and whether all those permits were dropped.
+    fn settle(&mut self, request: Ask) -> (Amount, bool) {
+        let Some(((before, spent_before), (settled, spent))) = self.request.settled().zip(request.settled())
+        else {
+            self.estimated = Amount::default();
+            return (Amount::default(), false);
+        };
+        let open = self.estimated;
+        let jobs = open.jobs.min(settled.saturating_sub(before).cast_signed());
+        let part = |total: i64| (i128::from(total) * i128::from(jobs) / i128::from(open.jobs.max(1))) as i64;
+        let charged = Amount { jobs, calls: part(open.calls), cost: part(open.cost) };
+        self.estimated = open - charged;
+        (spent - spent_before - charged, jobs > 0 && spent == spent_before)
+    }
 }
 
 /// The total number of permits granted to a node in a round.
@@ -96,17 +118,17 @@ pub(crate) struct Given {
 #[derive(Debug, Default)]
 pub(crate) struct Allocator {
     accounts: BTreeMap<NodeId, Account>,
-    /// When the next permit would be due at the whole rate if all were evenly spaced, in nanoseconds since 1970.
-    next_due: u64,
     /// The node that got the last permit. Permits are granted round-robin.
     last: Option<NodeId>,
-    /// What the last permit has added to `next_due`, unless it was refunded.
-    last_cost: u64,
-    /// The [`Budget::extra_nanos`] of the last permit.
-    last_extra: u64,
-    /// The value of `next_due` before the last refund. [`Allocator::resume_pace`] ignores times up to this one as
-    /// outdated.
-    refunded: u64,
+    /// Whether that permit can still be refunded.
+    may_refund: bool,
+    /// What the nodes have spent beyond the grants, as far as the budgets have not counted it yet.
+    correction: Amount,
+    /// Whether a grant has returned unused since then.
+    has_unused_grant: bool,
+    seat: Seat,
+    /// Why the last call was not granted.
+    hold: Option<Hold>,
     /// When the refused nodes are notified, unless a permit is granted before.
     notice_at: Option<UnixMillis>,
 }
@@ -125,6 +147,13 @@ impl Allocator {
         }
         let request = Ask { wanted: request.wanted.min(MAX_WANTED), ..request };
         let account = self.accounts.entry(node).or_default();
+        if account.request.round == request.round {
+            let (correction, is_unused) = account.settle(request);
+            self.correction = self.correction + correction;
+            self.has_unused_grant |= is_unused;
+        } else {
+            account.estimated = Amount::default();
+        }
         // In a new round, or if this coordinator has not seen the earlier grants, count on from the node's
         // total.
         if account.request.round != request.round || account.given < request.received {
@@ -149,13 +178,13 @@ impl Allocator {
         self.accounts.values().any(|account| account.is_open() || account.is_refused)
     }
 
-    /// Refunds a node's last permit, which it has not used, so that it does not count against the rate. Does nothing if
-    /// another permit was granted since.
+    /// Refunds a node's last permit, which it has not used, so that it does not count against the rates. Does nothing if
+    /// the queue has got another permit since.
     pub(crate) fn refund(&mut self, node: NodeId) {
-        if self.last == Some(node) && self.unconfirmed_for(node).is_none() && self.last_cost > 0 {
-            self.refunded = self.next_due;
-            self.next_due = self.next_due.saturating_sub(std::mem::take(&mut self.last_cost));
+        if self.last == Some(node) && self.unconfirmed_for(node).is_none() && self.may_refund {
+            (self.correction, self.may_refund) = (self.correction - Amount::call(1, 1), false);
         }
+        self.has_unused_grant = true;
     }
 
     /// Whether this node has given a permit since it became the coordinator.
@@ -168,9 +197,20 @@ impl Allocator {
     ///
     /// If this node has granted nothing, it keeps the requests received since `recently`: other nodes may learn before
     /// this one that it is the next coordinator.
-    pub(crate) fn resign(&mut self, recently: UnixMillis) {
+    pub(crate) fn resign(&mut self, budgets: &mut Budgets, terms: Terms<'_>, recently: UnixMillis) {
         let has_given = self.last.take().is_some();
         self.accounts.retain(|_, account| !has_given && account.request_at > recently);
+        (self.correction, self.hold) = (Amount::default(), None);
+        budgets.vacate(terms, &mut self.seat);
+        budgets.resign(terms.draws);
+    }
+
+    /// Moves the queue from the budgets of `old` to those of `new`.
+    pub(super) fn change_budgets(&mut self, budgets: &mut Budgets, old: Terms<'_>, new: Terms<'_>) {
+        budgets.vacate(old, &mut self.seat);
+        let in_flight = self.in_flight();
+        budgets.count_in_flight(new, &mut self.seat, in_flight);
+        self.hold = None;
     }
 
     pub(crate) fn has_accounts(&self) -> bool {
@@ -189,34 +229,82 @@ impl Allocator {
         self.accounts.retain(|node, account| is_here(node, account.request_at));
     }
 
-    /// Permits that count as jobs in flight.
-    pub(crate) fn used(&self) -> u32 {
-        let used = |account: &Account| account.request.used.saturating_add(account.unconfirmed());
-        self.accounts.values().map(used).fold(0, u32::saturating_add)
+    fn in_flight(&self) -> Amount {
+        self.accounts.values().map(Account::in_flight).fold(Amount::default(), |sum, amount| sum + amount)
+    }
+
+    /// Whether the queue has nothing in its budgets.
+    pub(super) fn is_idle(&self) -> bool {
+        let in_flight = self.in_flight();
+        in_flight == Amount::default() && self.seat.is_vacant()
+    }
+
+    /// Why the last call was not granted.
+    pub(crate) fn hold(&self) -> Option<Hold> {
+        self.hold
+    }
+
+    /// Has the budgets count what the nodes have reported.
+    pub(crate) fn settle(&mut self, budgets: &mut Budgets, terms: Terms<'_>) {
+        if std::mem::take(&mut self.has_unused_grant) {
+            budgets.note_unused_grant(terms, &mut self.seat);
+        }
+        if self.correction != Amount::default() {
+            budgets.correct(terms, std::mem::take(&mut self.correction));
+        }
+        let in_flight = self.in_flight();
+        budgets.count_in_flight(terms, &mut self.seat, in_flight);
+    }
+
+    /// Lets other queues have their turns, while the coordinator may grant this one nothing.
+    pub(crate) fn stand_back(&mut self, budgets: &mut Budgets, terms: Terms<'_>) {
+        self.hold = None;
+        budgets.leave_lines(terms, &mut self.seat);
     }
 
     /// Grants as many permits as are wanted and allowed, round-robin among the nodes. If more are allowed, notifies the nodes that
     /// were refused.
-    pub(crate) fn give(&mut self, budget: Budget, time: UnixMillis) -> Vec<Given> {
-        let (mut used, now) = (self.used(), time.0 * NANOS_PER_MS);
-        let mut given: BTreeMap<NodeId, Given> = BTreeMap::new();
-        while used < budget.in_flight && (budget.nanos_apart == 0 || self.due(budget) <= now + AHEAD) {
-            let Some(node) = self.next_round_robin() else {
-                given.extend(self.take_notices(time).into_iter().map(|notice| (notice.node, notice)));
-                return given.into_values().collect();
-            };
-            if budget.nanos_apart > 0 {
-                self.next_due = self.due(budget).max(now) + (budget.nanos_apart - budget.extra_nanos);
-            }
+    pub(crate) fn give(&mut self, budgets: &mut Budgets, terms: Terms<'_>) -> Vec<Given> {
+        let (mut given, mut waiting) = (BTreeMap::<NodeId, Given>::new(), Waiting::ForPermit);
+        let mut in_flight = self.in_flight();
+        self.hold = None;
+        while let Some(node) = self.next_round_robin() {
             let account = self.accounts.get_mut(&node).expect("it is its turn");
-            (account.given, account.is_refused) = (account.given + 1, false);
-            used += 1;
+            let call = account.next_call(terms);
+            let jobs = match budgets.check(terms, &mut self.seat, call, waiting) {
+                Ok(jobs) => jobs,
+                Err(hold) => {
+                    (self.hold, self.notice_at) = (Some(hold), None);
+                    return given.into_values().collect();
+                }
+            };
+            let call = Amount::call(jobs, call.cost_per_job);
+            (account.given, account.is_refused) = (account.given + u64::from(jobs), false);
+            if account.request.spending.is_some() {
+                account.estimated = account.estimated + call;
+            }
             given.insert(node, Given { node, round: account.request.round, total: account.given });
-            (self.last, self.last_cost, self.last_extra) =
-                (Some(node), budget.nanos_apart, budget.extra_nanos);
+            in_flight = in_flight + Amount { cost: 0, ..call };
+            budgets.grant(terms, call);
+            budgets.count_in_flight(terms, &mut self.seat, in_flight);
+            budgets.take_turn(terms, &mut self.seat, call);
+            (self.last, self.may_refund, waiting) = (Some(node), true, Waiting::InTurn);
         }
-        self.notice_at = None;
+        given.extend(self.notify(budgets, terms).into_iter().map(|notice| (notice.node, notice)));
         given.into_values().collect()
+    }
+
+    /// Returns the notices for the refused nodes, if a permit has been free for a while.
+    fn notify(&mut self, budgets: &mut Budgets, terms: Terms<'_>) -> Vec<Given> {
+        let call = Call { jobs: 1, cost_per_job: 1 };
+        if self.has_demand()
+            && let Err(hold) = budgets.check(terms, &mut self.seat, call, Waiting::Passively)
+        {
+            (self.hold, self.notice_at) = (Some(hold), None);
+            return Vec::new();
+        }
+        budgets.leave_lines(terms, &mut self.seat);
+        self.take_notices(terms.now)
     }
 
     /// Returns the notices that are due while a permit is free. A notice is a grant without permits.
@@ -235,31 +323,12 @@ impl Allocator {
         self.accounts.iter_mut().filter_map(notice).collect()
     }
 
-    /// Returns when the next permit or notice is due, if a node wants one and the in-flight limit allows it.
-    pub(crate) fn next_at(&self, budget: Budget) -> Option<UnixMillis> {
-        let is_wanted = self.has_demand() && self.used() < budget.in_flight;
-        let permit_at = UnixMillis(self.due(budget).saturating_sub(AHEAD).div_ceil(NANOS_PER_MS));
-        is_wanted.then(|| self.notice_at.unwrap_or(permit_at))
-    }
-
-    /// When the next permit is due within this budget, in nanoseconds since 1970.
-    fn due(&self, budget: Budget) -> u64 {
-        self.next_due.saturating_add(budget.extra_nanos)
-    }
-
-    /// Until when the permits that were given count against the whole rate.
-    pub(crate) fn pace(&self) -> UnixMillis {
-        UnixMillis(self.next_due / NANOS_PER_MS)
-    }
-
-    /// Until when they count against the share from which the last one was given.
-    pub(crate) fn busy_until(&self) -> UnixMillis {
-        UnixMillis(self.next_due.saturating_add(self.last_extra) / NANOS_PER_MS)
-    }
-
-    /// Stops counting earlier permits against the rate.
-    pub(super) fn forget_pace(&mut self) {
-        (self.next_due, self.refunded, self.last_extra) = (0, 0, 0);
+    /// Returns when the next permit or notice is due, unless an event will tell.
+    pub(crate) fn next_at(&self) -> Option<UnixMillis> {
+        match self.hold {
+            Some(hold) => hold.until.filter(|_| !hold.is_behind),
+            None => self.notice_at.filter(|_| self.has_demand()),
+        }
     }
 
     /// Returns the next node after `last` that wants a permit, wrapping around.
@@ -282,14 +351,6 @@ impl Allocator {
             account.request.wanted = account.unconfirmed();
         }
     }
-
-    /// Counts permits that were granted earlier, or by another coordinator, against the rate until `until`.
-    pub(crate) fn resume_pace(&mut self, until: UnixMillis) {
-        let until = until.0.saturating_mul(NANOS_PER_MS);
-        if until > self.refunded.max(self.next_due) {
-            (self.next_due, self.last_cost) = (until, 0);
-        }
-    }
 }
 
 #[cfg(test)]
@@ -299,6 +360,25 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::engine::api::policy::values::Rate;
+    use crate::engine::runtime::QueueId;
+    use crate::engine::store::queue::limits::{Draw, Draws, Limits, Share, Unit};
+
+    fn draws(per_sec: u64, in_flight: Option<u32>) -> Draws {
+        let own =
+            Limits { rate: Some(Rate { jobs: per_sec as u32, per: 1 }), in_flight, ..Limits::default() };
+        Draws {
+            list: [Draw { name: b"q"[..].into(), limits: own, unit: Unit::Jobs }].into(),
+            customer: 0,
+            own,
+        }
+    }
+
+    fn give(allocator: &mut Allocator, budgets: &mut Budgets, draws: &Draws, now: u64) -> Vec<Given> {
+        let terms = Terms { queue_id: QueueId(0), draws, share: Share::WHOLE, now: UnixMillis(now) };
+        allocator.settle(budgets, terms);
+        allocator.give(budgets, terms)
+    }
 
     /// A node whose workers take jobs as soon as they may, and its link to the coordinator, which delays all messages.
     #[derive(Default)]
@@ -342,7 +422,7 @@ mod tests {
             in_flight in 1..30u32,
             latency in 0..5u64,
         ) {
-            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, extra_nanos: 0, in_flight };
+            let (draws, mut budgets) = (draws(per_sec, Some(in_flight)), Budgets::new(Default::default()));
             let (mut allocator, mut nodes) = (Allocator::default(), [(); 3].map(|()| Node::default()));
             let mut deliveries: Vec<u64> = Vec::new();
             let mut events = events.into_iter();
@@ -377,7 +457,7 @@ mod tests {
                         node.answers.extend(again.map(|given| (now + latency, given.total)));
                     }
                 }
-                for given in allocator.give(budget, UnixMillis(now)) {
+                for given in give(&mut allocator, &mut budgets, &draws, now) {
                     let at = (0..3).find(|at| id(*at) == given.node).expect("a node");
                     nodes[at].answers.push_back((now + latency, given.total));
                 }
@@ -409,16 +489,15 @@ mod tests {
     #[test]
     fn the_rate_is_reached_despite_late_timers_and_messages() {
         for per_sec in [2, 10, 100, 3000] {
-            let budget = Budget { nanos_apart: 1_000_000_000 / per_sec, extra_nanos: 0, in_flight: u32::MAX };
+            let (draws, mut budgets) = (draws(per_sec, None), Budgets::new(Default::default()));
             let (mut allocator, mut ask, mut now) = (Allocator::default(), Ask::default(), 1_000_000);
             while now < 1_020_000 {
                 // The coordinator runs slightly late, and learns slightly later that workers are waiting again.
-                let due = allocator.next_at(budget).map_or(0, |at| at.0);
+                let due = allocator.next_at().map_or(0, |at| at.0);
                 now = (now + 2).max(due + 1);
                 ask.wanted = 100;
                 allocator.record_request(id(0), ask, UnixMillis(0));
-                ask.received += allocator
-                    .give(budget, UnixMillis(now))
+                ask.received += give(&mut allocator, &mut budgets, &draws, now)
                     .first()
                     .map_or(0, |given| given.total - ask.received);
             }

@@ -18,9 +18,9 @@ use std::iter::{self, Peekable};
 use super::deadlines::Deadlines;
 use super::groups::{Groups, Head, Stage};
 use super::lanes::Lanes;
-use super::limiter::{Limiter, Limits};
+use super::limiter::Limiter;
 use super::purging::Purging;
-use super::rules::{Rank, Rules, priority_of};
+use super::rules::{Rank, Rules, cost_of, priority_of};
 use crate::engine::api::policy::values::{Overflow, QueueOrder};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::heap::{block_bytes, tree_bytes};
@@ -39,8 +39,8 @@ pub(crate) enum Taker {
 
 /// The cost of a lane, including its first allocation of entries.
 const LANE_BYTES: usize = block_bytes(size_of::<Lane>()) + 32;
-/// The cost of a limiter, including the first node of its tree of accounts.
-const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 640;
+/// The cost of a limiter, including its draws and the first node of its tree of accounts.
+const LIMITER_BYTES: usize = block_bytes(size_of::<Limiter>()) + 1920;
 /// How many older jobs are examined to find out whether dropping them would make space for a new one.
 const MAX_EXAMINED: usize = 4096;
 
@@ -184,10 +184,7 @@ impl Discipline {
     }
 
     fn follow_limits(&mut self) {
-        match self.rules.limits == Limits::default() {
-            true => self.limiter = None,
-            false => self.limiter.get_or_insert_default().follow(self.rules.limits),
-        }
+        self.limiter = self.rules.is_limited.then(|| self.limiter.take().unwrap_or_default());
     }
 
     pub(super) fn len(&self) -> usize {
@@ -439,7 +436,7 @@ impl Discipline {
         if taker == Taker::Worker
             && let Some(limiter) = &mut self.limiter
         {
-            limiter.use_permit(now);
+            limiter.use_permit(cost_of(jobs, job), now);
         }
         Some(job)
     }

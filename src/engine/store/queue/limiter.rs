@@ -1,62 +1,22 @@
-//! The permits that one node holds for a queue with `rate` or `in-flight`, and its requests for more to the queue's
-//! rate-limit coordinator (`allocator.rs`).
+//! The permits that one node holds for a limited queue, and its requests for more to the queue's coordinator (`allocator.rs`).
 //!
 //! Messages can be lost, so requests and grants carry running totals. The totals count from the start of a *round*,
 //! which begins whenever the coordinator changes or may have lost its state.
 
-use super::allocator::{AHEAD_MILLIS, Allocator, Ask, Budget, Given, NOTICE_DELAY};
+use std::sync::Arc;
+
+use super::allocator::{Allocator, Ask, Given, NOTICE_DELAY};
+use super::limits::{Amount, Draws, Share, Unit};
 use super::parking::{Action, Event, Parking};
-use crate::engine::api::Policy;
-use crate::engine::api::policy::values::Rate;
+use super::spending::{RunningChunks, Spending};
+use crate::engine::api::policy::values::DEFAULT_BURST;
+use crate::engine::runtime::{JobIndex, QueueId};
+use crate::engine::store::budgets::{Budgets, Terms};
 use crate::engine::timeouts::{ROUND_TRIP, longer};
-use crate::types::{ExpBackoff, JobId, Millis, NodeId, UnixMillis};
+use crate::types::{ExpBackoff, HeldBy, JobId, Meter, Millis, NodeId, UnixMillis};
 
-/// Under a rate with permits this close together, an unused one is not worth a message: the burst tolerance covers ten of them.
-const MAX_INTERVAL_WITHOUT_REFUNDS: Millis = Millis(AHEAD_MILLIS / 10);
-
-/// The rate and in-flight limits from a queue's policy.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Limits {
-    rate: Option<Rate>,
-    in_flight: Option<u32>,
-}
-
-impl Limits {
-    pub(crate) fn of(policy: &Policy) -> Limits {
-        Limits {
-            rate: Some(policy.rate).filter(|rate| rate.jobs > 0),
-            in_flight: Some(policy.in_flight).filter(|jobs| *jobs > 0),
-        }
-    }
-
-    pub(crate) fn limits_in_flight(self) -> bool {
-        self.in_flight.is_some()
-    }
-
-    /// Whether a permit becomes free so often that a busy worker's request must not stand (`parking.rs`).
-    fn withdraws_requests(self) -> bool {
-        self.limits_in_flight() || self.rate.is_some_and(|rate| rate.jobs >= rate.per)
-    }
-
-    /// Returns the share of the limits for `here` of `all` nodes. The sides of a network partition together never
-    /// exceed the limits.
-    pub(crate) fn share(self, here: u32, all: u32) -> Budget {
-        let (here, all) = (u64::from(here), u64::from(all.max(here)));
-        let interval_for = |nodes: u64| {
-            self.rate.map_or(0, |rate| {
-                (u64::from(rate.per) * 1_000_000_000).saturating_mul(all) / (u64::from(rate.jobs) * nodes)
-            })
-        };
-        let nanos_apart = interval_for(here);
-        let in_flight = self.in_flight.map_or(u32::MAX, |jobs| {
-            let jobs = u64::from(jobs);
-            // The remainder of the division goes to the majority.
-            let share = if 2 * here > all { jobs - jobs * (all - here) / all } else { jobs * here / all };
-            share as u32
-        });
-        Budget { nanos_apart, extra_nanos: nanos_apart - interval_for(all), in_flight }
-    }
-}
+/// Under a rate with permits this close together, an unused one is not worth a message: the burst covers ten of them.
+const MAX_INTERVAL_WITHOUT_REFUNDS: Millis = Millis(DEFAULT_BURST.0 / 10);
 
 /// One node's state of a limited queue: its permits, and the allocator if the node is the coordinator.
 #[derive(Debug, Default)]
@@ -89,9 +49,17 @@ pub(crate) struct Limiter {
     finished_at_refusal: u64,
     /// The leases that have gone to other nodes. Each counts here until its new owner has had time to report it.
     transferred: Vec<(JobId, UnixMillis)>,
+    /// Why the coordinator has last refused a permit, if it has said so, and when.
+    refused_for: Option<(HeldBy, UnixMillis)>,
+    /// The deliveries of the current round.
+    spent: Amount,
+    /// How many jobs the last worker that asked takes in one call, and the last known mean cost of the next jobs.
+    pub(crate) jobs_per_call: u32,
+    cost_per_job: Option<u32>,
+    /// Only kept if a shared limit has `in-flight`.
+    chunks: Option<Box<RunningChunks>>,
     pub(crate) allocator: Allocator,
-    /// The limits that the allocator's state is based on.
-    limits: Limits,
+    pub(crate) draws: Arc<Draws>,
 }
 
 /// How likely the coordinator is to grant a permit at once.
@@ -117,13 +85,15 @@ pub(crate) struct Review {
 /// What a limited queue has on one node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// The jobs that lack only a permit, and the clients that wait for them.
+    /// The jobs that lack only a permit, and how many the waiting clients would take.
     pub(crate) jobs: u32,
     pub(crate) clients: u32,
     /// The jobs that count against `in-flight`.
     pub(crate) in_flight: u32,
     /// Whether all those clients have other jobs to take, and the coordinator is another node that handles tries.
     pub(crate) may_try: bool,
+    /// The mean cost of the next jobs, if that is limited and any is here.
+    pub(crate) cost_per_job: Option<u32>,
 }
 
 impl Limiter {
@@ -134,19 +104,45 @@ impl Limiter {
         action
     }
 
-    /// Applies new limits. A new rate takes effect without waiting for the next permit of the old rate.
-    pub(crate) fn follow(&mut self, limits: Limits) {
-        self.is_confirmed = false;
-        let before = std::mem::replace(&mut self.limits, limits);
-        if before != limits {
-            self.handle(Event::LimitsChanged);
-            // An unmet request is repeated at once, so that the workers that now wait for a permit get an answer.
-            self.last_request_at = UnixMillis(0);
+    /// Applies new limits.
+    pub(in crate::engine::store) fn follow(
+        &mut self,
+        draws: Draws,
+        budgets: &mut Budgets,
+        queue_id: QueueId,
+        now: UnixMillis,
+    ) {
+        if *self.draws == draws {
+            return;
         }
-        if before.rate != limits.rate {
-            self.allocator.forget_pace();
+        let terms = |draws| Terms { queue_id, draws, share: Share::WHOLE, now };
+        self.allocator.change_budgets(budgets, terms(&*self.draws), terms(&draws));
+        self.handle(Event::LimitsChanged);
+        // An unmet request is repeated at once, so that the workers that now wait for a permit get an answer.
+        (self.last_request_at, self.is_confirmed, self.refused_for) = (UnixMillis(0), false, None);
+        if self.draws.rest() != draws.rest() {
             self.rests_until = UnixMillis(0);
         }
+        if self.draws.root() != draws.root() {
+            self.reset_coordinator();
+        }
+        self.draws = Arc::new(draws);
+    }
+
+    fn limits_in_flight(&self) -> bool {
+        self.draws.have(Meter::InFlight)
+    }
+
+    /// Whether the queue's own limits free a permit so often that a busy worker's request must not stand (`parking.rs`).
+    fn withdraws_requests(&self) -> bool {
+        let own = self.draws.own;
+        own.in_flight.is_some() || own.rate.is_some_and(|rate| rate.jobs >= rate.per)
+    }
+
+    /// Whether a refusal for this limit ends such a request. It stands in the line of a budget that other queues draw on, since
+    /// their requests would take each permit before a notice could arrive.
+    fn is_withdrawn_after(&self, limit: Option<HeldBy>) -> bool {
+        self.withdraws_requests() && limit.is_none_or(|limit| limit.draw == 0)
     }
 
     /// How many permits are granted and not used yet.
@@ -160,17 +156,55 @@ impl Limiter {
     }
 
     /// Consumes a permit for a delivery.
-    pub(super) fn use_permit(&mut self, now: UnixMillis) {
+    pub(super) fn use_permit(&mut self, cost: u32, now: UnixMillis) {
         self.permits -= 1;
-        self.rests_until = now + Millis(self.interval().0.saturating_sub(AHEAD_MILLIS));
+        self.spent = self.spent + Amount::call(1, cost);
+        self.rests_until = now + self.draws.rest().map_or(Millis(0), |(rest, _)| rest);
         if let Some(requested) = self.unmet_request(now) {
             self.handle(Event::Spent { requested });
         }
     }
 
-    /// The time between two permits; zero without a rate.
-    pub(crate) fn interval(&self) -> Millis {
-        Millis(self.limits.rate.map_or(0, |rate| u64::from(rate.per) * 1000 / u64::from(rate.jobs)))
+    /// Records that these jobs were just delivered as one call, which had permits for up to `size` jobs.
+    pub(crate) fn note_chunk(&mut self, jobs: &[JobIndex], size: u32) {
+        self.spent.calls -= jobs.len() as i64 - 1;
+        if self.draws.count_calls() {
+            // Another chunk must not use the rest, since it is another call.
+            self.permits = self.permits.saturating_sub(size.saturating_sub(jobs.len() as u32));
+        }
+        if self.draws.list.iter().any(|draw| draw.unit == Unit::Calls && draw.limits.in_flight.is_some()) {
+            self.chunks.get_or_insert_default().insert(jobs);
+        }
+    }
+
+    pub(in crate::engine::store) fn end_lease(&mut self, job: JobIndex) {
+        self.chunks.iter_mut().for_each(|chunks| chunks.end_lease(job));
+    }
+
+    /// Returns the limit for which a permit was last refused, with what remains of its debt.
+    pub(crate) fn held_by(&self, now: UnixMillis) -> Option<HeldBy> {
+        let yield_of = |draw: usize, meter, time: Millis| {
+            let rate = self.draws.list.get(draw).and_then(|draw| draw.limits.rate_of(meter));
+            rate.map_or(0, |rate| {
+                time.0.saturating_mul(rate.jobs.into()).div_ceil(u64::from(rate.per) * 1000)
+            })
+        };
+        let until = |draw, meter, at: UnixMillis| HeldBy {
+            debt: yield_of(draw, meter, at.since(now)),
+            draw: draw as u8,
+            meter,
+        };
+        if let Some(hold) = self.allocator.hold() {
+            Some(until(hold.draw, hold.meter, hold.until.unwrap_or(now)))
+        } else if let Some(at) = self.rests_until(now) {
+            Some(until(self.draws.rest()?.1, Meter::Rate, at))
+        } else {
+            let (limit, at) = self.refused_for?;
+            Some(HeldBy {
+                debt: limit.debt.saturating_sub(yield_of(limit.draw.into(), limit.meter, now.since(at))),
+                ..limit
+            })
+        }
     }
 
     /// Returns the time before which requesting a permit is pointless, if that is after `now`.
@@ -182,7 +216,7 @@ impl Limiter {
     pub(crate) fn likely_permits(&self, now: UnixMillis) -> u32 {
         if self.is_parked() || self.rests_until(now).is_some() || self.parking == Parking::Short {
             self.permits
-        } else if self.interval().0 > AHEAD_MILLIS {
+        } else if self.draws.own.interval() > self.draws.own.burst {
             1
         } else {
             u32::MAX
@@ -194,9 +228,18 @@ impl Limiter {
         self.parking.is_parked()
     }
 
+    /// Whether a permit has just come for a standing request.
+    pub(crate) fn is_woken(&self) -> bool {
+        self.parking == Parking::Woken
+    }
+
     /// Returns how many more jobs `in-flight` allows at most, beside the `leases` of this node.
     pub(crate) fn room(&self, leases: u32) -> u32 {
-        self.limits.in_flight.map_or(u32::MAX, |limit| limit.saturating_sub(leases))
+        let of_jobs = self.draws.list.iter().filter(|draw| draw.unit == Unit::Jobs);
+        of_jobs
+            .filter_map(|draw| draw.limits.in_flight)
+            .min()
+            .map_or(u32::MAX, |limit| limit.saturating_sub(leases))
     }
 
     /// Whether a worker may be asking for the permit that it has just freed.
@@ -228,14 +271,18 @@ impl Limiter {
     }
 
     /// Records that the coordinator has no permit, and parks the queue. `finished` is that of the refused request, if known.
-    pub(crate) fn note_refusal(&mut self, finished: Option<u64>, now: UnixMillis) {
+    pub(crate) fn note_refusal(&mut self, finished: Option<u64>, limit: Option<HeldBy>, now: UnixMillis) {
+        self.refused_for = limit.map(|limit| (limit, now));
         (self.finished_at_refusal, self.is_contested) = (finished.unwrap_or(self.finished()), true);
         if let Some(requested) = self.unmet_request(now) {
             self.handle(Event::Refused { requested });
         } else if self.permits > 0 {
             self.handle(Event::PartlyRefused);
         }
-        if self.last_request.is_try && self.finished_at_refusal == self.finished() {
+        if self.last_request.is_try
+            && self.is_withdrawn_after(limit)
+            && self.finished_at_refusal == self.finished()
+        {
             // The coordinator has dropped the rest of the request.
             self.last_request.wanted = self.received.saturating_sub(self.last_request.received) as u32;
         }
@@ -256,7 +303,9 @@ impl Limiter {
     /// that request, and then relies on a notice.
     pub(crate) fn refuse_unmet_request(&mut self, node: NodeId) -> bool {
         let is_unmet = self.allocator.has_demand_from(node);
-        if is_unmet && self.limits.withdraws_requests() {
+        let limit =
+            self.allocator.hold().map(|hold| HeldBy { debt: 0, draw: hold.draw as u8, meter: hold.meter });
+        if is_unmet && self.is_withdrawn_after(limit) {
             self.allocator.note_refused(node);
         }
         is_unmet
@@ -269,7 +318,7 @@ impl Limiter {
 
     /// Withdraws the standing request, because the refused worker has taken jobs of another queue.
     pub(crate) fn note_worker_left(&mut self) {
-        if self.limits.withdraws_requests() {
+        if self.is_withdrawn_after(self.refused_for.map(|(limit, _)| limit)) {
             self.handle(Event::WorkerLeft);
         }
     }
@@ -305,11 +354,14 @@ impl Limiter {
             Action::Request(permits) => permits,
             Action::Nothing | Action::Refund => 0,
         };
-        // Drop the permits that no worker can use. The coordinator refunds one unless the rate is very fast, and always if the
-        // permit has only woken the queue.
-        let is_refunded = self.handle(Event::Served) == Action::Refund && self.limits.rate.is_some()
-            || self.interval() > MAX_INTERVAL_WITHOUT_REFUNDS;
-        let has_unused = self.permits > usable && self.coordinator == Some(coordinator) && is_refunded;
+        // Drop the permits that no worker can use. The coordinator refunds one unless the rates are very fast, and always if the
+        // permit has only woken the queue. A report of spending needs no such message.
+        let is_refunded = self.handle(Event::Served) == Action::Refund && self.draws.have(Meter::Rate)
+            || self.draws.list.iter().any(|draw| draw.limits.interval() > MAX_INTERVAL_WITHOUT_REFUNDS);
+        let has_unused = self.permits > usable
+            && self.coordinator == Some(coordinator)
+            && is_refunded
+            && !self.draws.need_spending();
         self.permits = self.permits.min(usable);
         let request = self.next_ask(coordinator, usable, load, now);
         Review { request, has_unused, wants_permits: usable > 0, rests_until }
@@ -341,17 +393,25 @@ impl Limiter {
             let round = now.0.max(self.last_request.round.saturating_add(1));
             (self.coordinator, self.received, self.last_request) =
                 (Some(coordinator), 0, Ask { round, ..Ask::default() });
-            self.reports_left = if in_flight > 0 && self.limits.limits_in_flight() { REPORTS } else { 0 };
+            self.spent = Amount::default();
+            self.reports_left = if in_flight > 0 && self.limits_in_flight() { REPORTS } else { 0 };
         }
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
-        let is_try = may_try && wanted > 0 && self.limits.withdraws_requests();
-        let ask = Ask { round: self.last_request.round, received, used, wanted, is_try };
+        let is_try = may_try && wanted > 0 && self.withdraws_requests();
+        self.cost_per_job = load.cost_per_job.or(self.cost_per_job);
+        let spending = self.draws.need_spending().then(|| self.spending(in_flight));
+        let ask = Ask { round: self.last_request.round, received, used, wanted, is_try, spending };
         let begins_to_stand = self.last_request.is_try && !is_try && wanted > 0;
         // The permits requested so far, and the permits that are finished. A grant changes neither, so it causes no
         // new request.
-        let totals = |ask: Ask| (ask.received.saturating_add(u64::from(ask.wanted)), ask.finished());
+        let totals = |ask: Ask| {
+            // Estimates matter only while permits are wanted.
+            let estimates = |it: Spending| (wanted > 0).then_some((it.jobs_per_call, it.cost_per_job));
+            let spending = ask.spending.map(|it| (it.spent, it.calls, estimates(it)));
+            (ask.received.saturating_add(u64::from(ask.wanted)), ask.finished(), spending)
+        };
         let is_repeat_due = self.repeat_at(wanted > 0).is_some_and(|at| at <= now);
         // A coordinator that is new, or may have missed a message, needs a request even if nothing has changed.
         let is_repeated = totals(ask) == totals(self.last_request) && !is_new_coordinator && !begins_to_stand;
@@ -363,12 +423,22 @@ impl Limiter {
         } else {
             self.repeats = if is_repeated { self.repeats.saturating_add(1) } else { 0 };
         }
-        if self.limits.limits_in_flight() && used < self.last_request.used {
+        if self.limits_in_flight() && used < self.last_request.used {
             self.handle(Event::LeaseEnded);
             self.freed_at = now;
         }
         (self.last_request, self.last_request_at, self.is_confirmed) = (ask, now, false);
         Some(ask)
+    }
+
+    fn spending(&self, leases: u32) -> Spending {
+        Spending {
+            spent: self.spent,
+            held: self.permits,
+            calls: self.chunks.as_ref().map_or(leases, |chunks| chunks.calls(leases)),
+            jobs_per_call: self.jobs_per_call,
+            cost_per_job: self.cost_per_job,
+        }
     }
 
     /// When the last message is repeated. The coordinator remembers it, so repetitions only repair losses.
@@ -388,7 +458,7 @@ impl Limiter {
         self.handle(Event::Notified);
         (self.repeats, self.is_confirmed) = (0, false);
         self.reports_left =
-            self.reports_left.max((self.limits.limits_in_flight() && self.last_request.used > 0).into());
+            self.reports_left.max((self.limits_in_flight() && self.last_request.used > 0).into());
     }
 
     /// Takes the new permits of a grant, unless it was already received. A grant of another round shows that the
@@ -409,22 +479,12 @@ impl Limiter {
 
     /// Whether the queue can be removed without losing track of any permit or lease.
     pub(super) fn is_idle(&self) -> bool {
-        self.permits == 0 && self.used == 0 && self.allocator.used() == 0
-    }
-
-    /// Returns the time until which the queue must be kept. Removing it earlier would reset a slow rate.
-    pub(crate) fn busy_until(&self) -> UnixMillis {
-        self.allocator.busy_until()
+        self.permits == 0 && self.used == 0 && self.allocator.is_idle()
     }
 
     /// Starts a new round with the next request, because the coordinator may have changed or lost its state.
     pub(crate) fn reset_coordinator(&mut self) {
         self.coordinator = None;
-    }
-
-    /// The rate by which permits are given, if there is one.
-    pub(crate) fn rate(&self) -> Option<Rate> {
-        self.limits.rate
     }
 }
 
@@ -448,25 +508,3 @@ const REPEATS: ExpBackoff = ExpBackoff::new(ASK_AGAIN, Millis(16_000));
 const CONFIRMED_REPEATS: ExpBackoff = ExpBackoff::new(Millis(120_000), Millis(960_000));
 /// How long a node relies on the coordinator's notice of a free permit.
 const NOTICE_TIMEOUT: Millis = Millis(120_000);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_sides_of_a_partition_together_stay_within_the_limits() {
-        for all in 1..8 {
-            for jobs in 1..50 {
-                let limits = Limits { rate: Some(Rate { jobs, per: 1 }), in_flight: Some(jobs) };
-                assert_eq!(limits.share(all, all).in_flight, jobs);
-                for here in 1..all {
-                    let (one, other) = (limits.share(here, all), limits.share(all - here, all));
-                    assert!(one.in_flight + other.in_flight <= jobs, "{jobs} jobs, {here} of {all} nodes");
-                    assert!(2 * here <= all || one.in_flight > 0, "a majority can go on");
-                    let per_sec = |budget: Budget| 1e9 / budget.nanos_apart as f64;
-                    assert!(per_sec(one) + per_sec(other) <= f64::from(jobs) * 1.001);
-                }
-            }
-        }
-    }
-}

@@ -6,13 +6,12 @@
 use std::cmp::Reverse;
 
 use super::capacity::Capacity;
-use super::limiter::Limits;
 use crate::engine::api::policy::values::{GroupOrder, QueueOrder};
 use crate::engine::api::{PauseState, Policy};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::job_table::JobTable;
 use crate::types::Millis;
-use crate::types::extras::PRIORITY;
+use crate::types::extras::{COST, PRIORITY};
 
 /// The policy settings that decide which job is next, whether a job may be delivered, and whether one may be added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +21,7 @@ pub(super) struct Rules {
     aging: Millis,
     pub(super) pause: PauseState,
     pub(super) capacity: Capacity,
-    pub(super) limits: Limits,
+    pub(super) is_limited: bool,
     /// How many jobs of a group workers may have at a time. Zero: any number.
     pub(super) group_in_flight: u16,
     group_order: GroupOrder,
@@ -46,7 +45,7 @@ impl Rules {
             aging: policy.aging.millis(),
             pause: policy.pause,
             capacity: Capacity::of(policy),
-            limits: Limits::of(policy),
+            is_limited: policy.is_limited(),
             group_in_flight: policy.group_in_flight,
             group_order: policy.group_order,
             is_fair: policy.fair,
@@ -57,8 +56,8 @@ impl Rules {
     /// Whether both rules put jobs and groups in the same order.
     pub(super) fn orders_like(self, other: Rules) -> bool {
         // Compare all fields except these, which do not affect the order.
-        let Rules { pause, capacity, limits, watches_workers, .. } = self;
-        self == Rules { pause, capacity, limits, watches_workers, ..other }
+        let Rules { pause, capacity, is_limited, watches_workers, .. } = self;
+        self == Rules { pause, capacity, is_limited, watches_workers, ..other }
     }
 
     /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's
@@ -99,4 +98,9 @@ pub(super) type Turn = (Rank, u64);
 /// Returns the priority that the producer set, or 0.
 pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
     jobs.extras_at(job).integer(PRIORITY).unwrap_or(0)
+}
+
+/// Returns the cost that the producer set, or 1.
+pub(crate) fn cost_of(jobs: &JobTable, job: JobIndex) -> u32 {
+    jobs.extras_at(job).number(COST).map_or(1, |cost| cost.min(u32::MAX.into()) as u32)
 }

@@ -118,6 +118,11 @@ fn queue(queue: &QueueFigures) -> Value {
     })
 }
 
+/// Describes the limit that holds a queue back.
+pub(super) fn limit(name: &[u8], field: &str, level: i64) -> Value {
+    json!({ "name": bytes(name), "field": field, "level": level })
+}
+
 /// Describes the result of a job search. `after` is the cursor for the next page.
 pub(super) fn jobs(found: &Jobs) -> Value {
     let last = found.jobs.last().map(FoundJob::place);

@@ -292,13 +292,19 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     let sum = prefix.map(|prefix| Sum::of(prefix, &all.clone().seen_by(&caller.user).rows));
     let row = all.get(name).or_else(|| all.dead_letter_queues.iter().find(|row| *row.name == *name));
     let (asked, user) = (name.to_vec(), caller.user.clone());
+    let held_by = sum.as_ref().map(|sum| &sum.figures).or(row).and_then(|queue| queue.holdups.limit);
     let read = app.event_loop.read(move |engine, _| {
         let resume = QueueRequest::Pause { queue: &asked, change: Some(PauseState::NONE), broadcast: true };
         let is_foreign = |queue: &[u8]| !user.has_right(queue, Right::Both);
         let policies = engine.policies();
-        (policies.pause_of(&asked), policies.weakens_hold(&engine::Request::Queue(resume), is_foreign))
+        let paused_limit = policies.paused_limit(&asked).map(|name| json::limit(&name, "pause", 0));
+        let limit = held_by.and_then(|limit| {
+            Some(json::limit(&policies.budget_name(&asked, limit)?, limit.meter.word(), limit.level()))
+        });
+        let holds_foreign_queue = policies.weakens_hold(&engine::Request::Queue(resume), is_foreign);
+        (policies.pause_of(&asked), holds_foreign_queue, paused_limit.or(limit))
     });
-    let ((pause, ends, topic), holds_foreign_queue) = read.await?;
+    let ((pause, ends, topic), holds_foreign_queue, limit) = read.await?;
     let history = app.history.borrow();
     let interval = history.traffic();
     let of_queue = || Line::of_queue(row.unwrap_or(&unknown), interval);
@@ -309,6 +315,7 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     };
     let topic = topic.as_deref().map(json::bytes);
     queue["pause"] = serde_json::json!({ "in": until(pause.input, ends[0]), "out": until(pause.output, ends[1]), "topic": topic });
+    queue["limit"] = limit.into();
     queue["exists"] = (row.is_some() || sum.is_some_and(|sum| sum.queues > 0)).into();
     queue["may"] = caller.actions_on(name);
     queue["may_resume"] = (!holds_foreign_queue).into();

@@ -95,7 +95,7 @@ fn unit(field: PolicyField) -> &'static str {
     use PolicyField::*;
     match field {
         Ttl | DeadTtl => "none, seconds, or a duration such as 10m, 2h or 7d",
-        Retry | WorkingLimit | Keep | Aging | IdleDelete => {
+        Retry | WorkingLimit | Keep | Aging | IdleDelete | Burst => {
             "seconds, or a duration such as 500ms, 10m, 2h or 7d"
         }
         Backoff => "two durations, such as 10s..1h",
@@ -105,6 +105,8 @@ fn unit(field: PolicyField) -> &'static str {
         TenantMaxConnections => "a number of connections",
         MaxBytes | TenantMaxBytes => "bytes, or a size such as 64kb, 500mb or 2gb",
         Rate | TenantRate => "jobs per second, minute or hour, such as 100/s",
+        CostRate => "cost per second, minute or hour, such as 600000/m",
+        Limit => "the name of a shared limit, or none",
         DeadExpired | Fair | KeepBody => "yes or no",
         DeadQueue => "the name of a queue",
         Pause | Order | GroupOrder | Overflow | Unmatched => "one of the words above",

@@ -17,7 +17,8 @@ import { ask, clock, coded, count, make, span } from './words.js';
 /**
  * The policy on the dashboard's node. Each direction is null unless it is paused, and its end is null unless that is timed.
  * @typedef {{ end: number | null } | null} Direction
- * @typedef {Counts & { pause: { in: Direction, out: Direction, topic: Name | null }, may_resume: boolean }} Queue
+ * @typedef {{ name: Name, field: string, level: number } | null} Limit The limit that holds its jobs back.
+ * @typedef {Counts & { pause: { in: Direction, out: Direction, topic: Name | null }, limit: Limit, may_resume: boolean }} Queue
  */
 
 /**
@@ -66,7 +67,19 @@ export function pauseFacts(queue, nodes, now) {
     ...(words === '' ? [] : [make('span', { class: 'badge warn' }, words), ' ']),
     ...(topic === null ? [] : ['delivers nothing while its topic ', queueLink(topic), ' is paused · ']),
     ...ends(queue, now).map((text) => `${text} · `),
+    ...limitFacts(queue.limit),
   ];
+}
+
+/**
+ * @param {Limit} limit
+ * @returns {(string | Element)[]}
+ */
+function limitFacts(limit) {
+  if (limit === null) return [];
+  const { name, field, level } = limit;
+  if (field === 'pause') return ['delivers nothing while its limit ', queueLink(name), ' is paused · '];
+  return [`throttled by the ${field} of `, queueLink(name), level < 0 ? `, which is ${count(-level)} in debt · ` : ' · '];
 }
 
 /**
@@ -96,6 +109,7 @@ async function setPause(name, wish, refresh) {
   const { pause, sum } = queue;
   const facts = ends(queue, now);
   if (pause.topic !== null) facts.push(`it delivers nothing while its topic ${queueName(pause.topic)} is paused`);
+  if (queue.limit?.field === 'pause') facts.push(`it delivers nothing while its limit ${queueName(queue.limit.name)} is paused`);
   if (facts.length > 0)
     return `${queueName(name)}${wish.state === 'none' ? ' is still paused' : ''}: ${facts.join(', and ')}.`;
   const bound = await pausedBoundQueues(name);
@@ -127,9 +141,9 @@ function pauseFor(name, refresh) {
  * @param {() => void} refresh
  * @returns {Element}
  */
-export function pauseButtons({ name, pause, paused_in, paused_out, may_resume }, refresh) {
-  // These buttons do not change the pause of a topic that holds the queue back.
-  const [input, output] = [pause.in || paused_in > 0, pause.out || (paused_out > 0 && pause.topic === null)];
+export function pauseButtons({ name, pause, limit, paused_in, paused_out, may_resume }, refresh) {
+  // These buttons do not change the pause of a topic or a shared limit that holds the queue back.
+  const [input, output] = [pause.in || paused_in > 0, pause.out || (paused_out > 0 && pause.topic === null && limit?.field !== 'pause')];
   const current = input ? (output ? 'all' : 'in') : output ? 'out' : 'none';
   /** @type {(direction: string, other: Direction) => string} */
   const replaces = (direction, other) => (other?.end === null ? ` This replaces its own pause of ${direction}.` : '');

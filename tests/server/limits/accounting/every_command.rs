@@ -97,6 +97,7 @@ impl Node {
             "QCONF SET a.* tenant-max-bytes 1mb keep-body yes".into(),
             format!("ADDJOBS a.q 0 KEEP 1h BODIES{}", " x".repeat(1200)),
             "CRON SET a.schedule @daily QUEUE a.q BODY x".into(),
+            "QCONF SET a.limit cost-rate 4000000000/s".into(),
         ];
         let replies = pipeline(&mut self.operator, lines);
         assert_eq!(replies[..2], [Value::ok(), Value::ok()]);
@@ -288,8 +289,11 @@ fn settings() -> Vec<String> {
         let doc = field.doc().concat();
         let named = doc.split('`').skip(1).step_by(2).filter(is_word).filter(is_valid);
         let typical = ["1h", "1000", "yes", "1ms..2ms", "1000/s", "a.dead"].into_iter().find(is_valid);
-        let values: Vec<&str> =
-            if *field == PolicyField::DeadQueue { vec!["a.dead"] } else { named.chain(typical).collect() };
+        let values: Vec<&str> = match field {
+            PolicyField::DeadQueue => vec!["a.dead"],
+            PolicyField::Limit => vec!["a.limit"],
+            _ => named.chain(typical).collect(),
+        };
         assert!(!values.is_empty(), "{} needs a value here", field.name());
         let companion = match field.name() {
             "overflow" => "max-length 5000 ",

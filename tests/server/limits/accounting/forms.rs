@@ -37,9 +37,10 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 8] = [
+const COMPANIONS: [&[&str]; 9] = [
     &["TIMEOUT"],
     &["TIMEOUT", "FROM"],
+    &["TIMEOUT", "QUEUE", "CHUNK"],
     &["DEDUP"],
     &["GROUP", "BODIES"],
     &["BODIES"],
@@ -66,6 +67,8 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("acl", "CAT", "argument") => &["read"],
         ("acl", "GENPASS", "argument") => &["4096"],
         (_, _, "pattern") if spec.name == "getjob" => &["#*"],
+        (_, _, "count cost...") => &["1;5"],
+        ("limit", _, "name") => &["a.limit/#"],
         (_, _, "option value") => &["KEEP;1h", "BACKOFF;1s..2s"],
         (_, _, "field") => &["retry"],
         (_, _, "count id...") => &["3;$;$;$"],

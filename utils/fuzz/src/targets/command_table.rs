@@ -12,14 +12,14 @@ use disque::command::{
 };
 use disque::engine::{
     AddJob, AddJobs, AddUnique, Attempt, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global,
-    JScan, JScanReply, JobStates, KeyRequest, MoveJobs, NackReply, OnceAdded, Order, QConf, QScan, Query,
-    QueueRequest, ReplayJobs, Replication, Request, ScanBudget, ShowPurpose, TopicRequest, Wait, With,
-    WorkerRequest,
+    JScan, JScanReply, JobStates, KeyRequest, LimitRequest, MoveJobs, NackReply, OnceAdded, Order, QConf,
+    QScan, Query, QueueRequest, ReplayJobs, Replication, Request, ScanBudget, ShowPurpose, TopicRequest,
+    Wait, With, WorkerRequest,
 };
 use disque::resp::{Protocol, split_quoted, write};
 use disque::types::extras::ExtraKind;
 use disque::types::limits::MAX_TTL;
-use disque::types::{ArgList, Args, Ctime, Filter, JobId, Millis, Span, Span32};
+use disque::types::{ArgList, Args, Ctime, Filter, JobId, LimitAct, Millis, Span, Span32};
 
 use super::replies::assert_one_reply;
 
@@ -224,6 +224,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words
         }
         Request::Queue(QueueRequest::Cron(request)) => cron(request),
+        Request::Queue(QueueRequest::Limit(request)) => limit(request),
         Request::GetJob(get) => getjob(get),
         Request::AckJob { ids, result } => {
             let mut words = on_ids("ACKJOB", ids);
@@ -343,12 +344,10 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::GetFromSources(get) => {
             let mut words = getjob_options(get.wait, get.count, get.with, get.lease);
             for source in &get.sources {
-                words.add(if matches!(source, disque::engine::Source::Queue(_)) {
-                    "QUEUE"
-                } else {
-                    "PATTERN"
-                });
+                words.add(if source.queue().is_some() { "QUEUE" } else { "PATTERN" });
                 words.bytes(source.text());
+                words.option("CHUNK", source.chunk().map(|chunk| chunk.size));
+                words.option("MAXCOST", source.chunk().and_then(|chunk| chunk.max_cost));
             }
             words
         }
@@ -477,6 +476,8 @@ fn addjobs(add: &AddJobs<'_>) -> Words {
     words.add(add.model.timeout.0);
     addjob_options(&mut words, &add.model);
     words.option("WINDOW", add.keys.as_ref().map(|keys| format!("{}ms", keys.window.0)));
+    words.option("COSTS", Some(add.costs.len()).filter(|count| *count > 0));
+    add.costs.iter().for_each(|cost| words.add(cost));
     words.add(if add.keys.is_some() { "KEYED" } else { "BODIES" });
     for (at, body) in add.bodies.iter().enumerate() {
         add.keys.iter().for_each(|keys| words.bytes(&keys.keys[at]));
@@ -598,6 +599,20 @@ fn getjob(get: &GetJob<'_>) -> Words {
     let mut words = getjob_options(get.wait, get.count, get.with, get.lease);
     words.add("FROM");
     get.queues.iter().for_each(|queue| words.bytes(queue));
+    words
+}
+
+fn limit(request: &LimitRequest<'_>) -> Words {
+    let mut words = Words::new("LIMIT");
+    words.add(if matches!(request.act, LimitAct::Take { .. }) { "TAKE" } else { "CHARGE" });
+    words.bytes(request.name);
+    match request.act {
+        LimitAct::Take { cost, within } => {
+            words.option("COST", Some(cost));
+            words.option("WITHIN", Some(format!("{}ms", within.0)));
+        }
+        LimitAct::Charge { cost } => words.add(cost),
+    }
     words
 }
 

@@ -314,7 +314,7 @@ impl World {
                 queues,
                 count,
                 wait,
-                with: With { counters: true, token: false, extras: true, attempt: false },
+                with: With { chunk: false, counters: true, token: false, extras: true, attempt: false },
                 lease: None,
             }),
         );

@@ -26,6 +26,7 @@
 //! | `coverage.rs`, `trace.rs`, `report.rs` | coverage, event traces and statistics |
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
+//! | `shared_limits` | a shared limit with costs, with and without faults |
 //! | `statuses` | `SHOW … GLOBAL` in a healthy cluster |
 //! | `turns/` | a healthy cluster with busy workers, compared with one node |
 
@@ -50,6 +51,7 @@ mod rate;
 mod recovery;
 pub mod report;
 mod resp;
+pub mod shared_limits;
 pub mod shrink;
 mod spill;
 pub mod statuses;

@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use super::QueuePolicy;
 use super::bindings::Bindings;
 use super::pauses::OwnPause;
+use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::Purge;
 use crate::engine::api::{Policy, PolicyField};
@@ -32,6 +33,8 @@ pub(super) struct Entry {
     parsed: Option<Box<Parsed>>,
     /// The cached policy of the queues for which this is the most specific entry.
     pub(super) resolved: OnceLock<QueuePolicy>,
+    /// The same for the name's partitions.
+    pub(super) resolved_for_partitions: OnceLock<QueuePolicy>,
 }
 
 #[derive(Debug, Default)]
@@ -130,6 +133,23 @@ impl Entry {
 
     pub(super) fn is_empty(&self) -> bool {
         self.fields.is_empty() && self.local_pause.is_none()
+    }
+
+    pub(super) fn drop_cached_policies(&mut self) {
+        (self.resolved, self.resolved_for_partitions) = Default::default();
+    }
+
+    /// Applies the values of a task's entry to the policy of a partition.
+    pub(super) fn apply_to_partition(&self, policy: &mut Policy) {
+        for field in PolicyField::ALL {
+            match (self.value(field.name().as_bytes()), field.for_partitions()) {
+                (Some(value), ForPartitions::Default) => _ = policy.set(*field, value),
+                (Some(value), ForPartitions::Total) => {
+                    policy.has_task_limit |= value != field.default_value()
+                }
+                (None, _) | (_, ForPartitions::Nothing) => {}
+            }
+        }
     }
 
     /// Applies the entry's values to `policy`. Fields and values that only a later version understands are ignored.

@@ -77,7 +77,7 @@ impl PolicyMap {
 
     /// Returns the temporary exemptions of all nodes below the prefix `name`, shorter prefixes first.
     pub(crate) fn temporary_exemptions_below(&self, name: &[u8]) -> Vec<Name> {
-        let mut names = self.names_below(name, |entry| entry.is_exempt(Scope::Cluster));
+        let mut names = self.names_covered_by(name, |entry| entry.is_exempt(Scope::Cluster));
         names.retain(|below| self.exemption(below).is_some_and(|made| self.has_pause_before(below, made)));
         names
     }
@@ -127,9 +127,9 @@ impl PolicyMap {
 
     /// Removes this node's own exemptions below the prefix `name`, as far as no pause covers them any more.
     pub(crate) fn drop_unneeded_local_exemptions(&mut self, name: &[u8]) {
-        for exempted in
-            self.names_below(name, |entry| entry.local_pause.is_some_and(|own| own.state == PauseState::NONE))
-        {
+        for exempted in self.names_covered_by(name, |entry| {
+            entry.local_pause.is_some_and(|own| own.state == PauseState::NONE)
+        }) {
             self.set_local_pause(&exempted, PauseState::NONE);
         }
     }

@@ -4,6 +4,8 @@
 //! 2. A direction is paused if the name or one of its prefixes pauses it, by its own state or by a timed pause.
 //! 3. The prefixes above a name whose own state is `none` do not count. Such a name is *exempt* (`exemptions.rs`).
 //!
+//! A task counts as a prefix of its partitions (`parents.rs`).
+//!
 //! For example, if `mail.*` is paused, `mail.bulk` inherits that. If `mail.urgent` has the own state `none`, it is
 //! exempt, and stops only for a timed pause of its own name.
 
@@ -89,9 +91,9 @@ pub(super) fn pause_from<'a>(entries: impl Iterator<Item = &'a Entry>, scope: Sc
 }
 
 impl PolicyMap {
-    /// The entries of the prefixes of `name`, without its own.
+    /// The entries of the prefixes and parents of `name`, without its own.
     pub(super) fn entries_above<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a Entry> {
-        self.matches(name, true).map(|found| found.entry)
+        self.matches_with_parents(name, true).into_iter().map(|found| found.entry)
     }
 
     /// The state that `name` gets from its prefixes.
@@ -101,7 +103,10 @@ impl PolicyMap {
 
     /// Returns the pause state that a name will have once all timed pauses have ended.
     pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
-        let stored = self.matches(name, false).filter_map(|found| found.entry.stored_pause(Scope::Node));
+        let stored = self
+            .matches_with_parents(name, false)
+            .into_iter()
+            .filter_map(|found| found.entry.stored_pause(Scope::Node));
         stored.fold(PauseState::NONE, |inherited, own| own.applied_to(inherited))
     }
 

@@ -1,5 +1,5 @@
 //! Resolves the policy that applies to a queue. For each field the most specific value wins: the queue's own, then that
-//! of the longest prefix.
+//! of the longest prefix or parent (`parents.rs`).
 //!
 //! The result is cached in the most specific entry, so adding a job parses nothing, whether or not its queue exists.
 
@@ -8,9 +8,11 @@ use std::sync::Arc;
 
 use super::bindings::Bindings;
 use super::entry::Entry;
+use super::parents::parents_of;
 use super::pauses::{Scope, pause_from};
 use super::topic_pauses::covers;
 use super::{Name, PolicyMap, split};
+use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{PauseState, Policy, PolicyField};
@@ -28,8 +30,14 @@ struct Resolved {
     is_topic: bool,
     has_own_bindings: bool,
     is_dead_queue: bool,
-    /// The paused topic that has paused the output in `policy`, and the state without that.
-    paused_topic: Option<(Name, PauseState)>,
+    /// The paused topic or shared limit that has paused the output in `policy`, and the state without that.
+    paused_by: Option<(PausedBy, PauseState)>,
+}
+
+#[derive(Clone, Debug)]
+enum PausedBy {
+    Topic(Name),
+    Limit(Name),
 }
 
 impl Resolved {
@@ -38,7 +46,7 @@ impl Resolved {
         is_topic: false,
         has_own_bindings: false,
         is_dead_queue: false,
-        paused_topic: None,
+        paused_by: None,
     };
 }
 
@@ -80,15 +88,25 @@ impl QueuePolicy {
 
     /// The topic whose pause keeps this queue from delivering (`topic_pauses.rs`).
     pub(crate) fn paused_topic(&self) -> Option<&[u8]> {
-        Some(&self.0.as_ref()?.paused_topic.as_ref()?.0)
+        if let (PausedBy::Topic(topic), _) = self.0.as_ref()?.paused_by.as_ref()? {
+            Some(topic)
+        } else {
+            None
+        }
     }
 
-    /// The state that PAUSE reports and changes, which leaves out the pauses of topics.
+    /// The shared limit whose pause does that.
+    pub(crate) fn paused_limit(&self) -> Option<&[u8]> {
+        if let (PausedBy::Limit(limit), _) = self.0.as_ref()?.paused_by.as_ref()? {
+            Some(limit)
+        } else {
+            None
+        }
+    }
+
+    /// The state that PAUSE reports and changes, which leaves out the pauses of topics and shared limits.
     pub(crate) fn own_pause(&self) -> PauseState {
-        self.0
-            .as_ref()
-            .and_then(|resolved| resolved.paused_topic.as_ref())
-            .map_or(self.pause, |(_, own)| *own)
+        self.0.as_ref().and_then(|resolved| resolved.paused_by.as_ref()).map_or(self.pause, |(_, own)| *own)
     }
 
     /// Returns a changed copy, for a queue whose policy also depends on the rows of other names.
@@ -116,10 +134,31 @@ pub(crate) enum Source {
 pub(super) struct Match<'a> {
     text: &'a [u8],
     is_prefix: bool,
+    /// Whether the name is a partition of the entry's.
+    is_parent: bool,
     pub(super) entry: &'a Entry,
 }
 
-impl Match<'_> {
+impl<'a> Match<'a> {
+    pub(super) fn of_parent(text: &'a [u8], entry: &'a Entry) -> Match<'a> {
+        Match { text, is_prefix: false, is_parent: true, entry }
+    }
+
+    /// The more specific of two entries has the higher rank.
+    pub(super) fn rank(&self) -> (usize, bool) {
+        (self.text.len(), !self.is_prefix)
+    }
+
+    pub(super) fn apply(&self, policy: &mut Policy) {
+        if self.is_parent { self.entry.apply_to_partition(policy) } else { self.entry.apply(policy) }
+    }
+
+    /// Returns the value of a field, if it concerns the name.
+    fn value(&self, field: PolicyField) -> Option<&'a [u8]> {
+        let is_hidden = self.is_parent && field.for_partitions() == ForPartitions::Nothing;
+        self.entry.value(field.name().as_bytes()).filter(|_| !is_hidden)
+    }
+
     pub(super) fn name(&self) -> Vec<u8> {
         [self.text, if self.is_prefix { b"*" } else { b"" }].concat()
     }
@@ -143,9 +182,10 @@ impl PolicyMap {
     /// Adds what the rows of other names mean for a queue to the policy of its own name and its prefixes.
     fn linked_policy(&self, queue: &[u8]) -> QueuePolicy {
         let mut policy = self.cached_policy(queue);
-        if let Some(topic) = self.topic_pauses.held.get(queue) {
+        let topic = self.topic_pauses.held.get(queue).cloned().map(PausedBy::Topic);
+        if let Some(cause) = topic.or_else(|| self.paused_limit(queue, &policy).map(PausedBy::Limit)) {
             policy = policy.with(|resolved| {
-                resolved.paused_topic = Some((topic.clone(), resolved.policy.pause));
+                resolved.paused_by = Some((cause, resolved.policy.pause));
                 resolved.policy.pause.output = true;
             });
         }
@@ -160,16 +200,27 @@ impl PolicyMap {
         [self.review_topic_pauses(), std::mem::take(&mut self.changed_dead_queues)].concat()
     }
 
-    fn cached_policy(&self, queue: &[u8]) -> QueuePolicy {
-        let Some(found) = self.matches(queue, false).next_back() else { return QueuePolicy(None) };
-        found.entry.resolved.get_or_init(|| self.resolve(queue)).clone()
+    pub(super) fn cached_policy(&self, queue: &[u8]) -> QueuePolicy {
+        let closest = self.matches(queue, false).next_back().into_iter().chain(self.parent_matches(queue));
+        let Some(found) = closest.max_by_key(Match::rank) else { return QueuePolicy(None) };
+        // A wildcard such as `sync/*` covers both partitions and their dead letters, which have no parent.
+        let is_partition = parents_of(queue).next().is_some_and(|task| task.len() < found.text.len());
+        let cache = if found.is_parent || (found.is_prefix && is_partition) {
+            &found.entry.resolved_for_partitions
+        } else {
+            &found.entry.resolved
+        };
+        cache.get_or_init(|| self.resolve(queue)).clone()
     }
 
     /// Computes a queue's policy from all entries that apply to it, bypassing the cache.
     fn resolve(&self, queue: &[u8]) -> QueuePolicy {
-        let mut resolved = Resolved::DEFAULT;
-        for found in self.matches(queue, false) {
-            found.entry.apply(&mut resolved.policy);
+        let (mut resolved, matches) = (Resolved::DEFAULT, self.matches_with_parents(queue, false));
+        for found in &matches {
+            found.apply(&mut resolved.policy);
+            if found.is_parent {
+                continue;
+            }
             let has_bindings = found.entry.binding_bytes() > 0;
             resolved.is_topic |= has_bindings;
             resolved.has_own_bindings = has_bindings && !found.is_prefix;
@@ -177,14 +228,14 @@ impl PolicyMap {
             resolved.policy.has_tenant_rate |= resolved.policy.tenant_rate != Rate::NONE;
         }
         let policy = &mut resolved.policy;
-        policy.pause = pause_from(self.matches(queue, false).map(|found| found.entry), Scope::Node);
+        policy.pause = pause_from(matches.iter().map(|found| found.entry), Scope::Node);
         policy.has_admission_work = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
 
     /// Adds the timed pauses that apply to a name to `state`. Returns the source of the one that ends last.
     fn apply_timed_pauses(&self, name: &[u8], state: &mut PauseState) -> Option<Source> {
-        let matches = Vec::from_iter(self.matches(name, false));
+        let matches = self.matches_with_parents(name, false);
         let first = matches.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
         let ends = matches[first..].iter().filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
         ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
@@ -193,14 +244,17 @@ impl PolicyMap {
     /// Drops the cached policies that depend on the entry of `name`, which has changed.
     pub(super) fn invalidate(&mut self, name: &[u8]) {
         let (text, is_prefix) = split(name);
-        if !is_prefix {
-            return self.queues.get_mut(text).into_iter().for_each(|entry| drop(entry.resolved.take()));
-        }
-        self.prefix_lengths.insert(text.len());
+        let below = if is_prefix {
+            self.prefix_lengths.insert(text.len());
+            text.to_vec()
+        } else {
+            self.queues.get_mut(text).into_iter().for_each(Entry::drop_cached_policies);
+            [text, b"/"].concat()
+        };
         for entries in [&mut self.queues, &mut self.prefixes] {
-            let from = entries.range_mut::<[u8], _>((Bound::Included(text), Bound::Unbounded));
-            from.take_while(|(name, _)| name.starts_with(text))
-                .for_each(|(_, entry)| drop(entry.resolved.take()));
+            let from = entries.range_mut::<[u8], _>((Bound::Included(&below[..]), Bound::Unbounded));
+            from.take_while(|(name, _)| name.starts_with(&below))
+                .for_each(|(_, entry)| entry.drop_cached_policies());
         }
     }
 
@@ -215,11 +269,11 @@ impl PolicyMap {
         let end = if is_prefix && less_specific_only { text.len() } else { text.len() + 1 };
         let prefixes = self.prefix_lengths.range(..end).filter_map(move |len| {
             let text = &text[..*len];
-            Some(Match { text, is_prefix: true, entry: self.prefixes.get(text)? })
+            Some(Match { text, is_prefix: true, is_parent: false, entry: self.prefixes.get(text)? })
         });
         // A queue whose own name ends with `*` has the policy of that prefix.
         let own = if is_prefix || less_specific_only { None } else { self.queues.get(text) };
-        let own = own.map(|entry| Match { text, is_prefix: false, entry });
+        let own = own.map(|entry| Match { text, is_prefix: false, is_parent: false, entry });
         prefixes.chain(own).filter(|found| found.entry.has_effect())
     }
 
@@ -234,9 +288,9 @@ impl PolicyMap {
     pub(crate) fn explain(&self, name: &[u8], fields: &[PolicyField]) -> Vec<(Vec<u8>, Source)> {
         let mut values: Vec<_> =
             fields.iter().map(|field| (Policy::DEFAULT.show(*field), Source::Default)).collect();
-        for found in self.matches(name, false) {
+        for found in self.matches_with_parents(name, false) {
             for (field, explained) in fields.iter().zip(&mut values) {
-                if let Some(value) = found.entry.value(field.name().as_bytes())
+                if let Some(value) = found.value(*field)
                     && field.parse(value).is_ok()
                 {
                     *explained = (value.into(), Source::SetFor(found.name()));
@@ -283,9 +337,9 @@ impl PolicyMap {
         values.filter_map(|value| UnixMillis::parse(&[value]).ok()).max().unwrap_or_default()
     }
 
-    /// Whether a field is set for this queue, by its name or by a pattern.
+    /// Whether a field is set for this queue, by its name, a pattern or its task.
     pub(crate) fn is_set(&self, queue: &[u8], field: PolicyField) -> bool {
-        self.matches(queue, false).any(|found| found.entry.value(field.name().as_bytes()).is_some())
+        self.matches(queue, false).chain(self.parent_matches(queue)).any(|found| found.value(field).is_some())
     }
 
     /// Whether a field is set for this queue by its name.

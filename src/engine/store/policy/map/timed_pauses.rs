@@ -69,7 +69,7 @@ impl PolicyMap {
 
     /// Returns when the pauses of a name's input and of its output end, for each that only timed pauses hold.
     pub(crate) fn ends_of_pause(&self, name: &[u8]) -> [Option<UnixMillis>; 2] {
-        let (untimed, entries) = (self.untimed_pause(name), Vec::from_iter(self.matches(name, false)));
+        let (untimed, entries) = (self.untimed_pause(name), self.matches_with_parents(name, false));
         let first = entries.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
         [(INPUT, untimed.input), (OUTPUT, untimed.output)].map(|(start, lasts)| {
             let ends = entries[first..].iter().flat_map(|found| found.entry.values_from(start));

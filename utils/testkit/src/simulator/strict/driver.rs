@@ -340,7 +340,9 @@ impl Driver {
     /// Undoes every pause, rate limit and in-flight limit that the scenario has set.
     fn lift_limits(&mut self) {
         self.for_each_call(|call| (call.name() == "PAUSE").then(|| format!("PAUSE {} none", call.word(1))));
-        for (field, value) in [("pause", "none"), ("rate", "0"), ("in-flight", "0")] {
+        for (field, value) in
+            [("pause", "none"), ("rate", "0"), ("in-flight", "0"), ("cost-rate", "0"), ("limit", "none")]
+        {
             self.for_each_call(|call| match call.name() {
                 "QCONF" if call.word(1) == "SET" && call.has(field) => {
                     Some(format!("QCONF SET {} {field} {value}", call.word(2)))

@@ -125,6 +125,9 @@ impl Workload {
             1 => workload.draw_customers(rng),
             _ => {}
         }
+        if Rng::new(seed).split(22).permille(150) {
+            workload.share_a_limit(&mut Rng::new(seed).split(23));
+        }
         // A change of members holds the permits of limits back for a while.
         let has_limits = workload.queues().iter().any(|queue| workload.is_limited(queue));
         if workload.nodes > 3 && !has_limits && rng.permille(300) {
@@ -134,6 +137,19 @@ impl Workload {
             }
         }
         workload
+    }
+
+    /// Lets the first queue and some of the others draw on one limit.
+    pub fn share_a_limit(&mut self, rng: &mut Rng) {
+        let per_minute = (60 * SECOND * rng.between(10, 120) / 100 / self.time_between_jobs()).max(1);
+        self.policies.push(match rng.below(3) {
+            0 => format!("shared rate {per_minute}/m"),
+            1 => format!("shared cost-rate {per_minute}/m"),
+            _ => format!("shared in-flight {}", rng.between(1, self.slots() + 1)),
+        });
+        let queues = self.queues().into_iter().enumerate().filter(|(at, _)| *at == 0 || rng.permille(600));
+        let policies = Vec::from_iter(queues.map(|(_, queue)| format!("{queue} limit shared")));
+        self.policies.extend(policies);
     }
 
     /// Adds many similar queues before the others, as of one task's customers.
@@ -308,7 +324,7 @@ impl Workload {
     }
 
     fn is_limited(&self, queue: &str) -> bool {
-        self.has_policy(queue, "rate") || self.has_policy(queue, "in-flight")
+        ["rate", "in-flight", "limit"].iter().any(|field| self.has_policy(queue, field))
     }
 
     fn has_policy(&self, queue: &str, field: &str) -> bool {

@@ -20,11 +20,9 @@ use super::pace;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::local::coordinators::FormerSide;
-use crate::engine::runtime::QueueId;
-use crate::engine::store::Queue;
-use crate::engine::store::queue::allocator::Budget;
-use crate::engine::store::queue::limiter::{Limits, REPORT_TIME};
-use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::store::queue::limiter::REPORT_TIME;
+use crate::engine::store::queue::limits::{Draws, Share};
+use crate::types::{Meter, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a coordinator keeps its smaller share after its side has grown. Within this time, all nodes that can reach
 /// each other know that they can.
@@ -35,17 +33,17 @@ pub(super) const SHARE_GROWTH_DELAY: Millis = Millis(2000);
 
 /// What the coordinator of a queue may grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Allowance {
-    /// Permits within this budget, for all nodes together.
-    Grant(Budget),
-    /// Nothing before this time.
-    WaitUntil(UnixMillis),
+pub(super) struct Allowance {
+    /// The part of each limit, for all nodes together.
+    pub(super) share: Share,
+    /// Nothing may be granted before this time.
+    pub(super) from: UnixMillis,
 }
 
 /// What the coordinator knows of a queue and of the cluster.
 struct Inputs<'a> {
     now: UnixMillis,
-    limits: Limits,
+    limits_in_flight: bool,
     /// The number of nodes among which the limits are divided, including this one.
     sharing_nodes: u32,
     /// The nodes on this node's side that ask this coordinator and no other, including this node.
@@ -60,17 +58,15 @@ struct Inputs<'a> {
     confirmed_stable_at: Option<UnixMillis>,
     /// Whether the rate depends on what a previous coordinator has granted.
     needs_pace: bool,
-    /// The last time at which this node may have missed leases. `None` without an `in-flight` limit.
-    leases_unknown_at: Option<UnixMillis>,
+    /// The last time at which this node may have missed leases, or another may have been the coordinator by its policies.
+    unsure_at: Option<UnixMillis>,
 }
 
-/// Returns what this node may grant as the coordinator of a queue.
-pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
-    let queue = local.store.queues.queue(queue_id);
-    let limits = queue.map_or(Limits::default(), |queue| Limits::of(queue.policy()));
+/// Returns what this node may grant as the coordinator of the queue `name`. `has_granted` is whether it has done so before.
+pub(super) fn allowance_of(local: &Local, name: &[u8], draws: &Draws, has_granted: bool) -> Allowance {
     let (now, side, members) = (local.store.now, local.coordinators.side(), local.nodes.members());
     let ranks_first_among = |others: NodeSet| {
-        let key = RendezvousKey::of_queue(local.store.queues.name(queue_id));
+        let key = RendezvousKey::of_queue(draws.root().unwrap_or(name));
         local.nodes.coordinator_of(key, others.union(NodeSet::only(NodeIndex::MYSELF)))
             == Some(NodeIndex::MYSELF)
     };
@@ -81,18 +77,19 @@ pub(super) fn allowance_of(local: &Local, queue_id: QueueId) -> Allowance {
         .iter()
         .filter(|node| !ranks_first_among(NodeSet::only(*node)))
         .fold(side, |side, rival| side.intersection(local.nodes.unable_to_reach(rival)));
-    let has_granted = queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.allocator.has_given());
+    let limits_in_flight = draws.have(Meter::InFlight);
+    let moved_at = local.store.queues.policies.moved_at(name).filter(|_| !members.is_empty());
     let inputs = Inputs {
         now,
-        limits,
+        limits_in_flight,
         sharing_nodes: members.len() + 1 - local.nodes.retired_coordinators().without(side).len(),
         represented,
         others_on_side: local.coordinators.others_on_side(),
         accounted_for: side.union(local.nodes.inactive_coordinators(now)),
         former_sides: if members.is_empty() { &[] } else { local.coordinators.former_sides() },
         confirmed_stable_at: confirmed_stable_at(local),
-        needs_pace: !has_granted || pace::record_id(&local.store, queue_id).is_some(),
-        leases_unknown_at: if limits.limits_in_flight() { leases_unknown_at(local) } else { None },
+        needs_pace: !has_granted || pace::has_slow_rate(draws),
+        unsure_at: leases_unknown_at(local).filter(|_| limits_in_flight).max(moved_at),
     };
     decide(&inputs, ranks_first_among)
 }
@@ -116,7 +113,7 @@ fn leases_unknown_at(local: &Local) -> Option<UnixMillis> {
 fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> Allowance {
     debug_assert!(inputs.represented.contains(NodeIndex::MYSELF), "a share is never empty");
     let mut share_nodes = inputs.represented.len();
-    let mut wait_until = inputs.leases_unknown_at.map_or(UnixMillis(0), |at| at + REPORT_TIME);
+    let mut wait_until = inputs.unsure_at.map_or(UnixMillis(0), |at| at + REPORT_TIME);
     for former in inputs.former_sides {
         let may_have_stand_in = former.was_unstable && inputs.now < former.loss_is_mutual_at;
         let may_have_rival = inputs.now.since(former.until) < SHARE_GROWTH_DELAY || may_have_stand_in;
@@ -131,13 +128,9 @@ fn decide(inputs: &Inputs<'_>, ranks_first_among: impl Fn(NodeSet) -> bool) -> A
         // Wait for the nodes to report their leases, or the pace. The previous coordinator may not know yet of a node
         // that has joined the side.
         let has_gained_nodes = !former.nodes.contains_all(inputs.others_on_side);
-        if inputs.limits.limits_in_flight() || inputs.needs_pace && has_gained_nodes {
+        if inputs.limits_in_flight || inputs.needs_pace && has_gained_nodes {
             wait_until = wait_until.max(former.until + REPORT_TIME);
         }
     }
-    if inputs.now < wait_until {
-        Allowance::WaitUntil(wait_until)
-    } else {
-        Allowance::Grant(inputs.limits.share(share_nodes, inputs.sharing_nodes))
-    }
+    Allowance { share: Share::of(share_nodes, inputs.sharing_nodes), from: wait_until }
 }
