@@ -106,8 +106,8 @@ describe('costs', { concurrency: true, timeout: 60_000 }, () => {
   });
 
   test('two chunk tasks share a limit, which counts their calls', async (t) => {
-    const [first, second] = await cluster(t, 3);
-    const [disque, worker, calls] = [client(t, first.address), new Worker(second.address), []];
+    const [{ address }] = await cluster(t, 3);
+    const [disque, worker, calls] = [client(t, address), new Worker(address), []];
     await disque.setPolicy('llm', { rate: '10/s', costRate: '100000/s', inFlight: 1 });
     const running = { now: 0, most: 0 };
     const run = async (items, [{ queue }]) => {
