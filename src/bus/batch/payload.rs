@@ -32,14 +32,7 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         Message::Match { queue, word } => to.with(*word, |word, out| encode_match(queue, word, out)),
         Message::Trace { job, left, extras } => to.id(job).numbers(&[left.0]).name(extras.bytes()),
         Message::AskEnd { job } => to.id(job),
-        Message::AskKey { key, request_id, job, adds } => {
-            to.bytes(&key.0).numbers(&[*request_id]).id(job).flag(*adds)
-        }
-        Message::KeyIs { key, request_id, answer, job } => to
-            .bytes(&key.0)
-            .numbers(&[*request_id])
-            .with(*answer, put_key_answer)
-            .each(job.as_deref(), Payload::job),
+        Message::AskKey { .. } | Message::KeyIs { .. } => put_key(message, to),
         Message::ReplJobs { first, others } => to
             .job(first)
             .each(others, |to, job| to.id(&job.id).bytes(&job.ctime.0.to_le_bytes()).name(job.body.bytes())),
@@ -82,6 +75,21 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
             unreachable!("{} has no length", message.name())
         }
     };
+}
+
+/// Appends the payload of a message about a key.
+fn put_key<'a>(message: &Message<'_>, to: Payload<'a>) -> Payload<'a> {
+    match message {
+        Message::AskKey { key, request_id, job, adds } => {
+            to.bytes(&key.0).numbers(&[*request_id]).id(job).flag(*adds)
+        }
+        Message::KeyIs { key, request_id, answer, job } => to
+            .bytes(&key.0)
+            .numbers(&[*request_id])
+            .with(*answer, put_key_answer)
+            .each(job.as_deref(), Payload::job),
+        _ => unreachable!("{} is not about a key", message.name()),
+    }
 }
 
 /// Appends the payload of a message about the status of jobs.

@@ -397,6 +397,9 @@ impl Engine {
         out: &mut Effects,
     ) {
         match topics::pauses::prepare(&mut self.local, request, out) {
+            Ok(request) if versions::is_too_new(&self.local, &request) => {
+                out.reply(client, Reply::Refused(Refusal::MemberTooOld));
+            }
             Ok(request) => self.queue_request(client, request, guard, out),
             Err(refusal) => out.reply(client, refusal),
         }
@@ -412,7 +415,6 @@ impl Engine {
     ) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
-            _ if versions::is_too_new(local, &request) => Reply::Refused(Refusal::MemberTooOld),
             QueueRequest::SparingBoundQueues(_) => unreachable!("the caller has unwrapped it"),
             QueueRequest::Cron(request) => {
                 return features.schedules.cron(local, replicator, searches, client, &request, out);
