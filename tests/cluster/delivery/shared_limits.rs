@@ -5,7 +5,7 @@ use disque::types::Millis;
 use crate::budget::sized;
 use crate::crew::Crew;
 use crate::net::{Net, NodeNumber};
-use crate::support::{assert_error, each};
+use crate::support::{assert_error, each, values};
 
 const PATTERN: &str = "GETJOB TIMEOUT 500 FROM PATTERN embed/*";
 
@@ -76,6 +76,36 @@ fn many_partitions_under_one_limit_cause_few_messages() {
         // In its turn, a customer gets what the two workers have asked for.
         assert!(crew.jobs_by_queue().values().all(|jobs| *jobs <= 2), "{:?}", crew.jobs_by_queue());
     });
+}
+
+#[test]
+fn a_backlog_on_another_node_comes_in_full_chunks() {
+    let fetch = "GETJOB TIMEOUT 2000 PATTERN embed/* CHUNK 50 PATTERN tag/* CHUNK 200 MAXCOST 250";
+    each(
+        ["rate 10/s cost-rate 100000/s in-flight 1", "cost-rate 2000/s burst 1s", "in-flight 2"],
+        |limits| {
+            for (place, job_time) in [(1, 0), (2, 0), (1, 30), (2, 700)] {
+                let mut net = cluster(limits);
+                net.call_ok(0, "QCONF SET tag limit api");
+                net.run(Millis(1000));
+                for queue in ["embed/acme", "embed/gold", "tag/acme", "tag/gold"] {
+                    net.call_ok(0, &format!("ADDJOBS {queue} 0 COST 10 BODIES{}", " x".repeat(200)));
+                }
+                let mut sizes = Vec::new();
+                while sizes.len() < 2 * (200 / 50 + 200 / 25) {
+                    let reply = values(&net.call_ok(place, fetch));
+                    let jobs = reply.as_chunks::<5>().0;
+                    sizes.push(jobs.len());
+                    assert_eq!(jobs.len(), if reply[0].starts_with("embed") { 50 } else { 25 }, "{sizes:?}");
+                    net.run(Millis(job_time));
+                    net.call_ok(
+                        place,
+                        &jobs.iter().fold("ACKJOB".to_owned(), |line, job| line + " " + &job[1]),
+                    );
+                }
+            }
+        },
+    );
 }
 
 #[test]
