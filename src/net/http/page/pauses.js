@@ -79,7 +79,11 @@ function limitFacts(limit) {
   if (limit === null) return [];
   const { name, field, level } = limit;
   if (field === 'pause') return ['delivers nothing while its limit ', queueLink(name), ' is paused · '];
-  return [`throttled by the ${field} of `, queueLink(name), level < 0 ? `, which is ${count(-level)} in debt · ` : ' · '];
+  return [
+    `throttled by the ${field} of `,
+    queueLink(name),
+    level < 0 ? `, which is ${count(-level)} in debt · ` : ' · ',
+  ];
 }
 
 /**
@@ -109,7 +113,8 @@ async function setPause(name, wish, refresh) {
   const { pause, sum } = queue;
   const facts = ends(queue, now);
   if (pause.topic !== null) facts.push(`it delivers nothing while its topic ${queueName(pause.topic)} is paused`);
-  if (queue.limit?.field === 'pause') facts.push(`it delivers nothing while its limit ${queueName(queue.limit.name)} is paused`);
+  if (queue.limit?.field === 'pause')
+    facts.push(`it delivers nothing while its limit ${queueName(queue.limit.name)} is paused`);
   if (facts.length > 0)
     return `${queueName(name)}${wish.state === 'none' ? ' is still paused' : ''}: ${facts.join(', and ')}.`;
   const bound = await pausedBoundQueues(name);
@@ -143,7 +148,10 @@ function pauseFor(name, refresh) {
  */
 export function pauseButtons({ name, pause, limit, paused_in, paused_out, may_resume }, refresh) {
   // These buttons do not change the pause of a topic or a shared limit that holds the queue back.
-  const [input, output] = [pause.in || paused_in > 0, pause.out || (paused_out > 0 && pause.topic === null && limit?.field !== 'pause')];
+  const [input, output] = [
+    pause.in || paused_in > 0,
+    pause.out || (paused_out > 0 && pause.topic === null && limit?.field !== 'pause'),
+  ];
   const current = input ? (output ? 'all' : 'in') : output ? 'out' : 'none';
   /** @type {(direction: string, other: Direction) => string} */
   const replaces = (direction, other) => (other?.end === null ? ` This replaces its own pause of ${direction}.` : '');
