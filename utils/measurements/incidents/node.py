@@ -13,6 +13,7 @@ from typing import Any
 from resp import Client, ServerError, Word
 
 from .processes import DrillError, Process
+from .rendezvous import coordinator
 
 HOST = "127.0.0.1"
 # A node's port for other nodes is so much higher than its port for clients.
@@ -98,16 +99,9 @@ class DisqueNode(Node):
 
     def coordinated_queue(self, prefix: str) -> str:
         """Returns the name of a queue that this node coordinates."""
-        polls = 5
-        with self.connect() as client:
-            for number in itertools.count():
-                queue, sent = f"{prefix}.{number}", client.info()["cluster_matching_sent"]
-                # Only the coordinator can answer these without asking another node.
-                for _ in range(polls):
-                    client.call("GETJOB", "NOHANG", "FROM", queue)
-                if client.info()["cluster_matching_sent"] == sent:
-                    break
-        return queue
+        _, own_id, *members = self.call("HELLO")
+        names = (f"{prefix}.{number}" for number in itertools.count())
+        return next(name for name in names if coordinator(name, (member[0] for member in members)) == own_id)
 
     def is_ready(self) -> bool:
         try:
