@@ -66,7 +66,8 @@ fn many_partitions_under_one_limit_cause_few_messages() {
         (0..customers).for_each(|number| add(&mut net, number % 3, &format!("embed/{number}"), 3));
         let mut crew = Crew::default();
         [0, 1].into_iter().for_each(|place| crew.hire(place, PATTERN, job_time));
-        crew.run(&mut net, Millis(10_000));
+        // First, the nodes ask once for each queue, which they do only while a worker is free.
+        crew.run(&mut net, Millis(20_000));
         let before = crew.deliveries.len();
         let messages = messages_during(&mut net, &mut crew, Millis(10_000));
         let jobs = crew.deliveries.len() - before;
