@@ -172,7 +172,18 @@ pub(super) mod flag {
 pub(super) const PAUSE_INPUT: u32 = 1;
 pub(super) const PAUSE_OUTPUT: u32 = 2;
 
-/// Length of a gossip entry.
+/// Length of a gossip entry, whose integers are big-endian:
+///
+/// | offset | size | field                                                    |
+/// |--------|------|----------------------------------------------------------|
+/// | 0      | 40   | node ID                                                  |
+/// | 40     | 4    | time of the unanswered ping; unused                      |
+/// | 44     | 4    | time of the last pong; unused                            |
+/// | 48     | 46   | address, ended by a zero byte                            |
+/// | 94     | 2    | client port                                              |
+/// | 96     | 2    | flags: 1 suspected, 2 failed, 16 no address, 128 leaving |
+/// | 98     | 2    | bus port, or 0 for the default                           |
+/// | 100    | 4    | 0                                                        |
 pub(super) const GOSSIP_LEN: usize = 104;
 /// Length of an address in a header or a gossip entry, with the zero byte that must end it.
 pub(super) const IP_LEN: usize = 46;

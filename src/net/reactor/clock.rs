@@ -1,5 +1,4 @@
-//! The node's clock: Unix milliseconds that never go back and never jump. See "Timers" in
-//! docs/migration/from-rc1.md.
+//! The node's clock: Unix milliseconds that never go back and never jump. See "Clocks" in docs/guarantees.md.
 //!
 //! It starts at the wall clock's time and advances with the monotonic clock. When the two differ, because the wall
 //! clock was set or has drifted, this clock slews slowly towards the wall clock. Timers then run slightly fast or
