@@ -86,13 +86,22 @@ class DisqueRun(Run[DisqueNode]):
         return queue
 
     def start_workers(
-        self, *queues: str, languages: Sequence[str] = LANGUAGES, version: int = 1, at: DisqueNode | None = None
+        self,
+        *queues: str,
+        languages: Sequence[str] = LANGUAGES,
+        version: int = 1,
+        at: DisqueNode | None = None,
+        supervises_node: bool = False,
     ) -> list[Process]:
-        """Starts one worker in each language, with the tasks of these queues. With `at`, they get no other address."""
+        """Starts one worker in each language, with the tasks of these queues. With `at`, they get no other address.
+
+        Python always runs under `disque-worker`, and Node.js only with `supervises_node`.
+        """
         packages = self.settings.packages
+        node = packages.folder / "node_modules" / ".bin" / "disque-worker" if supervises_node else "node"
         commands: dict[str, list[object]] = {
             "python": [packages.program("disque-worker"), "incidents.programs.tasks:worker"],
-            "node": ["node", Path(__file__).parent / "programs" / "tasks.cjs"],
+            "node": [node, Path(__file__).parent / "programs" / "tasks.cjs"],
         }
         environment = self._application(queues, version, at)
         return [self.launch(self.program(f"{each}-worker", commands[each], environment)) for each in languages]
@@ -140,7 +149,8 @@ class DisqueRun(Run[DisqueNode]):
         return sum(node.call("QLEN", queue) for node in self.nodes)
 
     def failed_deliveries(self, queue: str) -> int:
-        return sum(fields(node.call("QSTAT", queue) or []).get("nacked", 0) for node in self.nodes)
+        statistics = [fields(node.call("QSTAT", queue) or []) for node in self.nodes]
+        return sum(each.get("nacked", 0) + each.get("timed-out", 0) for each in statistics)
 
     def expect_successors(self) -> None:
         """Requires the second task of each chain that was begun."""

@@ -50,7 +50,8 @@ class Recorder:
     """Appends to the ledger. Each entry is a single write, so entries of different processes never mix."""
 
     def __init__(self, folder: Path) -> None:
-        self._descriptor = os.open(folder / LEDGER_FILE, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o644)
+        # Only the drill creates the file. A child of a killed supervisor may still start while the folder is removed.
+        self._descriptor = os.open(folder / LEDGER_FILE, os.O_WRONLY | os.O_APPEND)
 
     def add(self, name: str, began: float, port: int | None = None, error: str | None = None) -> None:
         """Records the reply, which has just arrived, to an add that was sent at the time `began`."""

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from .disk import Disk
 from .health import Condition
-from .ledger import FOLDER_VARIABLE, Add, Ledger, Recorder, kind_of
+from .ledger import FOLDER_VARIABLE, LEDGER_FILE, Add, Ledger, Recorder, kind_of
 from .node import Node, Period
 from .packages import Packages
 from .processes import DrillError, Process
@@ -47,6 +47,7 @@ class Run[N: Node]:
         self.folder = folder
         self.result = result
         self.cleanup = contextlib.ExitStack()
+        (folder / LEDGER_FILE).touch()
         self.recorder = Recorder(folder)
         self.ledger = Ledger(folder)
         self.nodes: list[N] = []

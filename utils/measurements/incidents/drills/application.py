@@ -5,7 +5,7 @@ import time
 
 from ..census import take_census
 from ..disque_run import CULPRIT, LANGUAGES, DisqueRun
-from ..programs import SERVICE_DOWN_FILE, SERVICE_ERROR
+from ..programs import ATTEMPTS, SERVICE_DOWN_FILE, SERVICE_ERROR
 from ..registry import drill
 from ..result import Symptom
 
@@ -43,16 +43,7 @@ def fail_and_redrive(run: DisqueRun) -> None:
     flag.touch()
     with run.incident():
         run.start_workers("call")
-
-        def remaining_attempts() -> int:
-            """Falls with every failure, also before the first task has used up its attempts."""
-            if run.queue_length("call.dead") >= len(names):
-                return 0
-            return max(1, 10 * len(names) - run.failed_deliveries("call"))
-
-        if not run.wait_for_progress(remaining_attempts):
-            count = len(names) - run.queue_length("call.dead")
-            run.result.fail(Symptom.STALLED, f"{count:,} failing tasks did not become dead letters")
+        expect_dead_letters(run, "call", len(names))
         errors = take_census(run.nodes).dead_letters
         if unreadable := sum(f"{SERVICE_ERROR} for {name}" not in error for name, error in errors.items()):
             run.result.fail(Symptom.MISLEADING, f"{unreadable:,} of {len(errors):,} dead letters lack their exception")
@@ -60,6 +51,23 @@ def fail_and_redrive(run: DisqueRun) -> None:
         if error := run.nodes[0].error_of("MOVE", "call.dead"):
             run.result.fail(Symptom.REFUSED, f"MOVE: {error}")
         run.wait_for_progress(lambda: len(run.ledger.missing("call")))
+
+
+def expect_dead_letters(run: DisqueRun, queue: str, count: int) -> None:
+    """Waits as long as the failing tasks of a queue use up their attempts. They must then be dead letters."""
+
+    def alive() -> int:
+        return max(0, count - run.queue_length(f"{queue}.dead"))
+
+    def remaining_steps() -> int:
+        """Falls with every dead letter, and with every failure as long as the tasks should have attempts left."""
+        tasks = alive()
+        return tasks + max(0, ATTEMPTS * count - run.failed_deliveries(queue)) if tasks else 0
+
+    run.require(lambda: run.failed_deliveries(queue), "the first failure")
+    if not run.wait_for_progress(remaining_steps):
+        failures = f"{run.failed_deliveries(queue):,} failures, with a limit of {ATTEMPTS} each"
+        run.result.fail(Symptom.STALLED, f"{alive():,} of {count:,} tasks are no dead letters after {failures}")
 
 
 @drill()
@@ -84,7 +92,8 @@ def rolling_deploy(run: DisqueRun) -> None:
 @drill(variants=EACH_LANGUAGE)
 def hung_tasks(run: DisqueRun, language: str) -> None:
     """Tasks with a time limit hang, more often than the worker has slots. Only they may become dead letters."""
-    run_culprits(run, language, "hang", culprits=6)
+    # Only `disque-worker` can stop code that ignores its time limit.
+    run_culprits(run, language, "hang", culprits=6, supervises_node=True)
 
 
 @drill(variants=EACH_LANGUAGE)
@@ -93,7 +102,7 @@ def crashing_tasks(run: DisqueRun, language: str) -> None:
     run_culprits(run, language, "crash", culprits=1)
 
 
-def run_culprits(run: DisqueRun, language: str, queue: str, culprits: int) -> None:
+def run_culprits(run: DisqueRun, language: str, queue: str, culprits: int, supervises_node: bool = False) -> None:
     """Runs tasks that never succeed beside good ones, and more good ones after them."""
     neighbours = 7
     run.start_cluster()
@@ -101,7 +110,7 @@ def run_culprits(run: DisqueRun, language: str, queue: str, culprits: int) -> No
     run.complete(run.enqueuer("slow", neighbours))
     # A process that ends between a handler and its acknowledgement runs that task again.
     run.allowed_duplicates = 2 * neighbours
-    [worker] = run.start_workers(queue, "slow", languages=[language])
+    [worker] = run.start_workers(queue, "slow", languages=[language], supervises_node=supervises_node)
     worker.restarts = True
-    run.wait(lambda: run.queue_length(f"{queue}.dead") >= culprits, run.choose(full=120, short=40), pause=0.2)
+    expect_dead_letters(run, queue, culprits)
     run.complete(run.enqueuer("slow", neighbours, "--first", neighbours))

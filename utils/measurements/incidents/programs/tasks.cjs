@@ -1,10 +1,10 @@
 // The application of the drills for Node.js. tasks.py is the same for Python, and describes it.
-// It is a worker, or a producer if its argument is a rate.
+// It exports its worker for `disque-worker`. As a program, it runs that, or is a producer if its argument is a rate.
 
 'use strict';
 
 const { randomBytes } = require('node:crypto');
-const { existsSync, openSync, writeSync } = require('node:fs');
+const { constants, existsSync, openSync, writeSync } = require('node:fs');
 const { join } = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
 
@@ -13,12 +13,13 @@ const PACKAGE = 'disque-client';
 /** @type {typeof import('../../../../clients/node/src/index.d.ts')} */
 const { Worker } = require(PACKAGE);
 
+const ATTEMPTS = 5;
 const RESULT_BYTES = 50_000;
 const SERVICE_DOWN_FILE = 'service-down';
 const SERVICE_ERROR = 'the billing service is down';
 
 const { DRILL_FOLDER = '', DRILL_NODES, DRILL_QUEUES = '' } = process.env;
-const ledger = openSync(join(DRILL_FOLDER, 'ledger.jsonl'), 'a');
+const ledger = openSync(join(DRILL_FOLDER, 'ledger.jsonl'), constants.O_WRONLY | constants.O_APPEND);
 const worker = new Worker(DRILL_NODES);
 
 /** @typedef {{ name: string, padding?: string }} Data */
@@ -57,8 +58,13 @@ const FUNCTIONS = {
   },
 };
 
-/** @type {Record<string, { timeLimit?: number, lease?: number }>} */
-const OPTIONS = { hang: { timeLimit: 1000 }, crash: { lease: 3000 }, slow: { lease: 3000 } };
+/** @type {Record<string, { maxAttempts: number, timeLimit?: number, lease?: number }>} */
+const OPTIONS = {
+  call: { maxAttempts: ATTEMPTS },
+  hang: { maxAttempts: ATTEMPTS, timeLimit: 1000 },
+  crash: { maxAttempts: ATTEMPTS, lease: 3000 },
+  slow: { maxAttempts: ATTEMPTS, lease: 3000 },
+};
 
 const tasks = new Map(
   DRILL_QUEUES.split(',').map((queue) => [queue, worker.task(queue, FUNCTIONS[queue] ?? record, OPTIONS[queue])]),
@@ -78,8 +84,12 @@ async function produce(rate) {
   }
 }
 
-const [rate] = process.argv.slice(2);
-(rate ? produce(Number(rate)) : worker.run()).catch((error) => {
-  console.error(error);
-  process.exit(1);
-});
+module.exports = { worker };
+
+if (require.main === module) {
+  const [rate] = process.argv.slice(2);
+  (rate ? produce(Number(rate)) : worker.run()).catch((error) => {
+    console.error(error);
+    process.exit(1);
+  });
+}

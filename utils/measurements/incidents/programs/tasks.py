@@ -13,7 +13,7 @@ from typing import Any
 from disque import Task, Then, Worker
 
 from ..ledger import Recorder, drill_folder
-from . import RESULT_BYTES, SERVICE_DOWN_FILE, SERVICE_ERROR
+from . import ATTEMPTS, RESULT_BYTES, SERVICE_DOWN_FILE, SERVICE_ERROR
 
 worker = Worker(os.environ["DRILL_NODES"])
 recorder = Recorder(drill_folder())
@@ -81,7 +81,13 @@ FUNCTIONS: dict[str, Callable[..., Any]] = {
     "crash": crash,
 }
 # A lease of three seconds stands in for the default, for which a crashed worker's tasks would wait at each attempt.
-OPTIONS: dict[str, dict[str, Any]] = {"hang": {"time_limit": 1}, "crash": {"lease": 3}, "slow": {"lease": 3}}
+# `slow` has as few attempts as the failing tasks beside it, so it becomes a dead letter if it is blamed for them.
+OPTIONS: dict[str, dict[str, Any]] = {
+    "call": {"max_attempts": ATTEMPTS},
+    "hang": {"max_attempts": ATTEMPTS, "time_limit": 1},
+    "crash": {"max_attempts": ATTEMPTS, "lease": 3},
+    "slow": {"max_attempts": ATTEMPTS, "lease": 3},
+}
 
 TASKS: dict[str, Task[..., Any]] = {
     queue: worker.task(queue=queue, **OPTIONS.get(queue, {}))(FUNCTIONS.get(queue, record))
