@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
 import { Then, Worker } from '../src/index.js';
+import { sizeFor } from '../src/tasks/chunks.js';
 import { capture } from '../src/testing.js';
 import { cluster, eventually } from './servers.js';
 import { client, single } from './setup.js';
@@ -137,6 +138,22 @@ describe('costs', { concurrency: true, timeout: 60_000 }, () => {
       'summarize/gold 25': 8,
     });
     assert.deepEqual([running.most, errors], [1, []]);
+  });
+
+  test('chunks shrink as those do that the server counts as calls', async (t) => {
+    const [disque, sizes] = [client(t, (await single(t)).address), []];
+    await disque.setPolicy('llm', { rate: '100000/s' });
+    await disque.setPolicy('q', { limit: 'llm' });
+    await disque.addMany('q', Array(50).fill('x'));
+    for (let failures = 0; failures < 4; failures++) {
+      const ids = (await disque.command('GETJOB', 'QUEUE', 'q', 'CHUNK', 50)).map((row) => String(row[1]));
+      await disque.command('NACK', ...ids, 'DELAY', 0, 'NOCOUNT');
+      const jobs = [];
+      while (jobs.length < 50) jobs.push(...(await disque.fetch('q', { count: 50 })));
+      sizes.push(`${ids.length} ${sizeFor({ size: 50 }, jobs[0])}`);
+      await Promise.all(jobs.map((job) => job.nack({ delay: 0 })));
+    }
+    assert.deepEqual(sizes, ['50 50', '12 12', '3 3', '1 1']);
   });
 
   test('a policy takes the fields of limits, and LIMIT takes and charges', async (t) => {

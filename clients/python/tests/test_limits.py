@@ -7,6 +7,7 @@ import unittest
 
 import disque
 from disque import asyncio as aio
+from disque._tasks._chunks import Chunking
 from disque.sqlalchemy import Outbox
 from disque.testing import capture
 from relay import Relay
@@ -137,6 +138,21 @@ class Costs(WorkerTest):
         self.assertEqual([self.disque.length(name) for name in ("summarize", "summarize/a")], [3, 1])
         self.disque.pause_for("summarize", NEVER)
         self.assertEqual(self.disque.fetch("summarize/a", timeout=0), [])
+
+    def test_chunks_shrink_as_those_do_that_the_server_counts_as_calls(self):
+        self.disque.set_policy("llm", rate="100000/s")
+        self.disque.set_policy("q", limit="llm")
+        self.disque.add_many("q", ["x"] * 50)
+        sizes = []
+        for _ in range(4):
+            ids = [row[1].decode() for row in self.disque.command("GETJOB", "QUEUE", "q", "CHUNK", 50)]
+            self.disque.snooze(*ids)
+            jobs = []
+            while len(jobs) < 50:
+                jobs += self.disque.fetch("q", count=50)
+            sizes.append((len(ids), Chunking(50, 0).size_for(jobs[0])))
+            self.disque.nack(*(job.id for job in jobs), delay=0)
+        self.assertEqual(sizes, [(50, 50), (12, 12), (3, 3), (1, 1)])
 
     def test_take_and_charge_are_never_resent(self):
         self.disque.set_policy("llm", cost_rate="1/s")
