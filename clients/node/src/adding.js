@@ -36,7 +36,9 @@ const MARGIN = 5000;
 /** How long the cancellation of a job that lacks replicas may take. */
 const CANCEL_WAIT = 500;
 
-const NOT_REPLACED = 'ERR the job with this key has started, and no other can follow it; nothing was replaced';
+const NOT_REPLACED =
+  'ERR the job with this key has started, and no other can follow it; nothing was replaced. ' +
+  'Add it again after that job or its window has ended, or use rerun';
 
 const KEY_LENGTH = 16;
 /** Random characters for the next keys. Asking for many at once costs about as much as asking for one key's. */

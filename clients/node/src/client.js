@@ -52,7 +52,7 @@ class Job {
 
   constructor(disque, row, node, at = positionsIn(row)) {
     this.#disque = disque;
-    this.#state = { node, cost: Number(row[at.cost] ?? 1), isGrouped: false, isHopeless: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
+    this.#state = { node, cost: Number(row[at.cost] ?? 1), isGrouped: false, isHopeless: false, wasAttemptRead: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
@@ -79,6 +79,7 @@ class Job {
   }
 
   get attempt() {
+    this.#state.wasAttemptRead = true;
     return this.#failures + 1;
   }
 
@@ -339,7 +340,7 @@ class Disque {
     const { keep = timeout + 60_000 } = options;
     const id = await this.add(queue, body, { ...options, keep });
     const [{ state, reason, result }] = await this.wait(id, { timeout, signal });
-    if (state === 'open') throw new TimedOut(`job ${id} has not ended yet`);
+    if (state === 'open') throw new TimedOut(`job ${id} has not ended yet; it may still run, so wait longer or cancel it`);
     // Without KEEP, a job that succeeded is unknown too.
     const hasFailed = state === 'done' ? !['acknowledged', 'distributed'].includes(reason) : state === 'unknown' && keep > 0;
     if (hasFailed) throw new JobFailed(id, reason ?? state);

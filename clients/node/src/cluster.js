@@ -378,7 +378,10 @@ class Cluster {
  */
 function publicError(error, node, command) {
   if (!error.sent) return new Unreachable(`${nameOf(node)} could not be reached: ${error.message}`);
-  const hint = command === 'ADDJOB' ? 'the job may have been added or not' : 'it may have been done or not';
+  const hint =
+    command === 'ADDJOB'
+      ? 'the job may have been added or not. With a key and a window, it is safe to send again'
+      : 'it may have been done or not';
   return new ReplyLost(`the connection to ${nameOf(node)} was lost during ${command}: ${error.message}; ${hint}`);
 }
 

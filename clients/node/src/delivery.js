@@ -2,7 +2,16 @@
 
 'use strict';
 
-const { GiveUp, JobAborted, Refused, ReplyLost, ResultDiscarded, Snooze, TryAgain } = require('./errors.js');
+const {
+  DisqueError,
+  GiveUp,
+  JobAborted,
+  Refused,
+  ReplyLost,
+  ResultDiscarded,
+  Snooze,
+  TryAgain,
+} = require('./errors.js');
 const { failureText, logText } = require('./failure-text.js');
 const { acknowledge, isOutdated } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
@@ -30,6 +39,8 @@ const { textOrBytes } = require('./words.js');
  * @property {number} cost Only a fetch that may bring a chunk tells it.
  * @property {boolean} isGrouped
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
+ * @property {boolean} wasAttemptRead
+ * @property {string} [taskQueue] The queue of its task, if the job is in a partition.
  * @property {AbortController} [controller]
  * @property {'ack' | 'nack'} [released] Set if the handler settled the job itself, or another process will.
  * @property {Pick<Lease, 'report' | 'stop'>} [lease]
@@ -53,6 +64,9 @@ const SHORTAGES = ['OOM', 'MISCONF', 'FULL', 'NOREPL'];
 /** How long such a successor is offered again, and the longest pause in between. */
 const SHORTAGE_PATIENCE = 60_000;
 const SHORTAGE_PAUSE = 5000;
+
+/** @type {Set<string>} */
+const queuesWithReportedSnooze = new Set();
 
 /** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
 class NoAttemptLeft extends GiveUp {}
@@ -425,8 +439,10 @@ class Delivery {
       error instanceof TryAgain && !dead
         ? { delay: this.#delayOf(error), reason: describeRetry(error) }
         : { reason: shared && error === thrown ? shared.text : describe(error) };
-    if (error instanceof Snooze && !dead)
+    if (error instanceof Snooze && !dead) {
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
+      if (!error.message.startsWith('NeedsNewerWorker')) this.#reportEndlessSnooze();
+    }
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
     const next =
@@ -438,6 +454,17 @@ class Delivery {
     this.#ending = 'dead_lettered';
     logDeadLetter(this.#job, failure.reason);
     await this.#task?.afterDeadLetter(this.#job, error);
+  }
+
+  /** Code that snoozes until `attempt` grows never ends. Other code may only log the number, so the job goes on. */
+  #reportEndlessSnooze() {
+    const [job, queue] = [this.#job, this.#state.taskQueue ?? this.#job.queue];
+    if (!this.#state.wasAttemptRead || job.additionalDeliveries === 0 || queuesWithReportedSnooze.has(queue)) return;
+    queuesWithReportedSnooze.add(queue);
+    const remedy = 'If its code waits for job.attempt to grow, test job.additionalDeliveries instead';
+    this.report(
+      new DisqueError(`the job is snoozed again at attempt ${job.attempt}, as snoozes do not count. ${remedy}`),
+    );
   }
 
   /** Resolves to the job's state. It is `dead` if this delivery has caused that. @param {import('./index.d.ts').NackOptions} failure */

@@ -18,8 +18,8 @@ class ReplyLost extends DisqueError {}
 /** The server refused a command. `code` is the first word of its reply, as NOREPL, OOM, MAXLEN, PAUSED, NOAUTH, BADID. */
 class Refused extends DisqueError {
   constructor(text) {
-    super(text);
     const code = text.split(' ', 1)[0];
+    super(code === 'NOAUTH' ? `${text} Put the login into the URL, as in disque://user:password@host` : text);
     this.code = /^[A-Z]+$/.test(code) ? code : 'ERR';
   }
 }

@@ -88,12 +88,12 @@ function disable() {
 }
 
 /** @param {import('./index.d.ts').Job} job */
-function describeJob({ id, attempt, attributes }) {
+function describeJob({ id, failures = 0, attributes }) {
   const parent = propagation.extract(ROOT_CONTEXT, attributes);
   return {
     parent,
     links: linksTo(parent),
-    attributes: { 'messaging.message.id': id, 'messaging.disque.attempt': attempt },
+    attributes: { 'messaging.message.id': id, 'messaging.disque.attempt': failures + 1 },
   };
 }
 

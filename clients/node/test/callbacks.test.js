@@ -9,6 +9,8 @@ import { cluster, eventually, freePort } from './servers.js';
 import { client, single } from './setup.js';
 import { serve } from './workers.js';
 
+const HOW_TO_RUN = 'A callback that must run anyway needs onlyIfSucceeded: false';
+
 const forgotten = (count) =>
   Array.from({ length: count }, (_, n) => ({ queue: 'member', id: `D-00000000-${String(n).padStart(24, '0')}-0001` }));
 
@@ -131,7 +133,7 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     ]) {
       await assert.rejects(callback.result(), { name: 'JobFailed' });
       const { attempt, error } = await callback.status();
-      assert.deepEqual([attempt, error.split('\n')[0]], [1, `GiveUp: ${text}`]);
+      assert.deepEqual([attempt, error.split('\n')[0]], [1, `GiveUp: ${text}. ${HOW_TO_RUN}`]);
     }
     await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
   });
@@ -210,7 +212,9 @@ describe('captured callbacks', () => {
     const passing = await task.enqueue('data', { after: [good], onlyIfSucceeded: true });
     assert.deepEqual(tasks.dataOf(task), ['data', 'data']);
     await assert.rejects(tasks.run(), { name: 'AssertionError' });
-    await assert.rejects(tasks.run(), { message: `the member ${bad.id} of check has not succeeded: dead` });
+    await assert.rejects(tasks.run(), {
+      message: `the member ${bad.id} of check has not succeeded: dead. ${HOW_TO_RUN}`,
+    });
     await tasks.run();
     assert.deepEqual(await statesOf([failing, passing]), ['failed', 'succeeded']);
   });

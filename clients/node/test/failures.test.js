@@ -71,7 +71,10 @@ describe('failures', { concurrency: true, timeout: 60_000 }, () => {
     await assert.rejects(disque.call('cancelled', 'x'), { name: 'JobFailed', reason: 'cancelled' });
     await assert.rejects(disque.call('nobody', 'x', { ttl: 1000 }), { name: 'JobFailed', reason: 'expired' });
     assert.equal(await disque.call('silent', 'x'), undefined);
-    await assert.rejects(disque.call('nobody', 'x', { timeout: 10 }), { name: 'TimedOut' });
+    await assert.rejects(disque.call('nobody', 'x', { timeout: 10 }), {
+      name: 'TimedOut',
+      message: /wait longer or cancel it/,
+    });
     await stop();
   });
 

@@ -87,6 +87,16 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     assert.deepEqual(nodes[0].commands.map(keyOf), [undefined, undefined, undefined]);
   });
 
+  test('errors about a key name their remedy', async (t) => {
+    const lost = (await scripted(t, { add: drop })).disque.task('q').enqueue(1, { key: 'k' });
+    await assert.rejects(lost, { name: 'ReplyLost', message: /With a key and a window, it is safe/ });
+    const disque = client(t, (await single(t)).address);
+    await disque.add('q', 'x', { key: 'k' });
+    await disque.fetch('q');
+    const refused = disque.task('q').enqueue(1, { key: 'k', replace: true, window: 60_000 });
+    await assert.rejects(refused, { name: 'Refused', message: /or use rerun/ });
+  });
+
   test('a refusal after a lost reply does not claim that nothing was added', async (t) => {
     const { disque } = await scripted(t, {
       add: (words, socket) => (words.includes('WITHSTATE') ? new Error('OOM full') : drop(words, socket)),

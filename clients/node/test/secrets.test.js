@@ -85,3 +85,9 @@ test('clients, workers and authentication errors hide the password', async (t) =
   await assert.rejects(disque.command('PING'), hidesSecret);
   assert.ok(hidesSecret([disque, new Worker(url)]));
 });
+
+test('a missing login says where it belongs', async (t) => {
+  const disque = new Disque((await start(t, '--requirepass', 'other')).address);
+  t.after(() => disque.close());
+  await assert.rejects(disque.command('PING'), { code: 'NOAUTH', message: /Put the login into the URL/ });
+});

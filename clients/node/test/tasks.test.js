@@ -134,6 +134,25 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     ]);
   });
 
+  test('code that reads the attempt and snoozes again gets one error', async (t) => {
+    const worker = new Worker((await single(t)).address);
+    const declare = (name, snoozes, { readsAttempt }) =>
+      worker.task(name, (_, job) => {
+        if ((!readsAttempt || job.attempt === 1) && job.additionalDeliveries < snoozes)
+          throw new Snooze('busy', { delay: 0 });
+      });
+    const tasks = [
+      declare('once', 1, { readsAttempt: true }),
+      declare('polls', 3, { readsAttempt: false }),
+      declare('stuck', 3, { readsAttempt: true }),
+    ];
+    const [errors, queues] = [serve(t, worker), []];
+    worker.on('error', (_, job) => queues.push(job.queue));
+    for (const task of tasks) await (await task.enqueue()).result();
+    assert.deepEqual(queues, ['stuck']);
+    assert.match(errors[0].message, /snoozed again at attempt 1.*test job.additionalDeliveries/);
+  });
+
   test('a successor waits for room, and its refusal is no failure', async (t) => {
     const { address, disque } = await single(t);
     let runs = 0;

@@ -153,7 +153,8 @@ class Callbacks(WorkerTest):
         ]:
             self.assertRaises(disque.JobFailed, callback.result, PATIENCE)
             status = callback.status()
-            self.assertEqual((status.state, status.attempt, status.error), ("failed", 1, f"GiveUp: {error}"))
+            text = f"GiveUp: {error}. A callback that must run anyway needs only_if_succeeded=False"
+            self.assertEqual((status.state, status.attempt, status.error), ("failed", 1, text))
 
 
 class AsyncioCallbacks(Callbacks):

@@ -82,7 +82,7 @@ class Blocking(unittest.TestCase):
         worker.start()
         self.assertEqual(self.disque.call("sums", "1 2"), b"3")
         worker.join()
-        self.assertRaises(TimeoutError, self.disque.call, "sums", "nobody", timeout=0.05)
+        self.assertRaisesRegex(TimeoutError, "wait longer or cancel it", self.disque.call, "sums", "nobody", timeout=0.05)
 
     def test_a_call_fails_if_its_job_is_lost(self) -> None:
         with ThreadPoolExecutor() as threads, disque.Disque(self.server.address, rounds=20) as caller:
@@ -114,8 +114,8 @@ class Blocking(unittest.TestCase):
         self.addCleanup(locked.remove)
         with disque.Disque(f"disque://:a%2Fb%40c@{locked.address}") as client:
             self.assertEqual(client.length("q"), 0)
-        for wrong in (locked.address, f"disque://:no@{locked.address}"):
-            with self.assertRaises(disque.AccessDenied):
+        for wrong, remedy in ((locked.address, "Put the login into the URL"), (f"disque://:no@{locked.address}", "is the password right")):
+            with self.assertRaisesRegex(disque.AccessDenied, remedy):
                 disque.Disque(wrong).length("q")
 
     def test_threads_share_a_client(self) -> None:

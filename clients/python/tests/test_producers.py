@@ -117,6 +117,14 @@ class Threads(ServerTest):
             self.assertRaises(disque.ReplyLost, self.enqueue, each)
             self.assertEqual([b"DEDUP" in add for add in relay.adds], [False])
 
+    def test_errors_about_a_key_name_their_remedy(self):
+        node = self.server()
+        relay = self.enter(Relay(node.port))
+        task, relay.losses = self.task(relay.address).using(key="k"), 1
+        self.assertRaisesRegex(disque.ReplyLost, "With a key and a window, it is safe", self.enqueue, task)
+        self.client(node).fetch("q")
+        self.assertRaisesRegex(disque.Refused, "or use rerun", self.enqueue, task.using(replace=True, window=60))
+
 
 class Asyncio(Threads):
     def call(self, target, name):

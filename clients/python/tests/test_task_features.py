@@ -215,7 +215,7 @@ class Threads(WorkerTest):
     def put_off(self, handle):
         return self.disque.show(handle.id).get("additional-deliveries", 0)
 
-    def test_snoozes_raise_the_attempt_but_are_no_failures(self):
+    def test_a_snooze_is_neither_an_attempt_nor_a_failure(self):
         seen = []
 
         @self.worker.task
@@ -228,6 +228,24 @@ class Threads(WorkerTest):
         self.start()
         task.enqueue().result(PATIENCE)
         self.assertEqual(seen, [(1, 0, 1), (1, 0, 1), (2, 1, 2), (2, 1, 2)])
+
+    def test_code_that_reads_the_attempt_and_snoozes_again_gets_one_error(self):
+        def declare(name, snoozes, *, reads_attempt):
+            @self.worker.task(queue=f"{name}-{type(self).__name__}")
+            def task():
+                job = disque.current_job()
+                if (not reads_attempt or job.attempt == 1) and job.additional_deliveries < snoozes:
+                    raise disque.Snooze(delay=0)
+
+            return task
+
+        tasks = [declare("once", 1, reads_attempt=True), declare("polls", 3, reads_attempt=False)]
+        tasks.append(stuck := declare("stuck", 3, reads_attempt=True))
+        self.start()
+        for task in tasks:
+            task.enqueue().result(PATIENCE)
+        [error] = [line for line in self.logged if "job.attempt" in line]
+        self.assertRegex(error, f"of {stuck.queue} is snoozed again at attempt 1.*test job.additional_deliveries")
 
     def test_a_task_sees_the_id_of_its_handle(self):
         task = self.worker.task(queue="q")(lambda: disque.current_job().id)

@@ -20,6 +20,7 @@ const { followRedrives, isSuccess } = require('./redrives.js');
  * @typedef {{ reasons: Reasons, successors: Map<string, string> }} Ends What is known of the jobs that a callback waits for.
  */
 
+const HOW_TO_RUN = 'A callback that must run anyway needs onlyIfSucceeded: false';
 /** How many members one WAITJOB names. */
 const CHUNK = 500;
 const SHORT_WAIT = 50;
@@ -141,11 +142,14 @@ function requireSuccess({ members, onlyIfSucceeded }, reasons) {
   if (!onlyIfSucceeded) return;
   for (const [queue, id] of members) {
     const reason = reasons.get(id);
-    if (reason && !isSuccess(reason)) throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}`);
+    if (reason && !isSuccess(reason))
+      throw new GiveUp(`the member ${id} of ${queue} has not succeeded: ${reason}. ${HOW_TO_RUN}`);
   }
   for (const [queue, id] of members) {
     if (!reasons.get(id))
-      throw new GiveUp(`the outcome of the member ${id} of ${queue} is not known; its keep time may have passed`);
+      throw new GiveUp(
+        `the outcome of the member ${id} of ${queue} is not known; its keep time may have passed. ${HOW_TO_RUN}`,
+      );
   }
 }
 

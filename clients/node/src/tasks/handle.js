@@ -96,7 +96,8 @@ class TaskHandle {
         shown: null,
         hasAllAnswers: false,
       }));
-      if (shown ? shown.ended !== 'dead' : !hasAllAnswers) throw new TimedOut(`job ${this.id} has not ended yet`);
+      if (shown ? shown.ended !== 'dead' : !hasAllAnswers)
+        throw new TimedOut(`job ${this.id} has not ended yet; it may still run, so wait longer or cancel it`);
     }
     let latest = null;
     try {

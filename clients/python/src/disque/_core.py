@@ -37,6 +37,7 @@ SHARED_WAIT = 1.0
 GLOBAL_WAIT = 1.0
 #: How many concurrent `wait` calls get a connection each.
 EXCLUSIVE_WAITS = 64
+LOST_JOB = "the job may have been added or not. With a key and a window, it is safe to send again"
 
 NackKind = Literal["failure", "uncounted", "dead"]
 
@@ -93,7 +94,7 @@ class Core:
             except ConnectionFailed as error:
                 if sending == sendings or not repeatable:
                     name = _text(words[0])
-                    hint = "the job may have been added or not" if name == "ADDJOB" else "it may have been done or not"
+                    hint = LOST_JOB if name == "ADDJOB" else "it may have been done or not"
                     raise ReplyLost(f"no reply to {name}: {error}; {hint}") from None
             except NotEnoughCopies as error:
                 has_moved = not node and (yield from _reach.has_moved_since(self.pool, sent_at))
@@ -237,7 +238,7 @@ class Core:
         id = yield from self.add(queue, body, ADD_TIMEOUT, given)
         [end] = yield from self.wait([id], timeout, kept=bool(given["keep"]))
         if end.state == "open":
-            raise TimeoutError(f"job {id} has not ended yet")
+            raise TimeoutError(f"job {id} has not ended yet; it may still run, so wait longer or cancel it")
         if end.state == "done" and end.reason not in ("acknowledged", "distributed"):
             raise JobFailed(id, end.reason)
         # Without KEEP, a job that succeeded is unknown too.

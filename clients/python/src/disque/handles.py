@@ -131,7 +131,7 @@ class TaskHandle[R]:
 
     def _result(self, job: Snapshot) -> R:
         if not _public(job).is_finished:
-            raise TimeoutError(f"job {self.id} has not ended yet")
+            raise TimeoutError(f"job {self.id} has not ended yet; it may still run, so wait longer or cancel it")
         if job.state == "unknown":
             raise ResultExpired(
                 f"no node remembers job {self.id}: the time for which its result is kept has passed, "

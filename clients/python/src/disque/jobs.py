@@ -46,7 +46,13 @@ class Job:
     @property
     def attempt(self) -> int:
         """1 plus `failures`. A snooze, a deploy or a failover uses up no attempt."""
+        for job in self._jobs:
+            job.__dict__["_was_attempt_read"] = True
         return self.failures + 1
+
+    @property
+    def _was_attempt_read(self) -> bool:
+        return "_was_attempt_read" in self.__dict__
 
     @property
     def failures(self) -> int:

@@ -61,7 +61,7 @@ class _Tracer(_tracing.Tracer):
         else:
             creation = propagate.extract(job.attributes)
             links = _links(creation)
-            about = {"messaging.message.id": job.id, "messaging.disque.attempt": job.attempt}
+            about = {"messaging.message.id": job.id, "messaging.disque.attempt": job.failures + 1}
         with self._span("process", job.queue, trace.SpanKind.CONSUMER, creation, links, about) as span:
             token = context.attach(trace.set_span_in_context(span, creation))
             try:

@@ -20,7 +20,10 @@ PREFIX = "disque-resend:"
 WINDOW = 60
 #: No resend begins in the last so many seconds of the window, since the key may be free when it arrives.
 MARGIN = 5
-NOT_REPLACED = "ERR the job with this key has started, and no other can follow it; nothing was replaced"
+NOT_REPLACED = (
+    "ERR the job with this key has started, and no other can follow it; nothing was replaced. "
+    "Add it again after that job or its window has ended, or use rerun"
+)
 
 
 class StoredKey(str):

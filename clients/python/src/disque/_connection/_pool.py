@@ -21,7 +21,7 @@ from . import _fork, _version
 from ._connector import Attempt, Connector
 from ._deadline import LEAST_SILENCE, SILENCE, UNLIMITED, Budget
 from ._outage import Outage
-from ._protocol import Call, ConnectionFailed, Exchange, Request, Watch
+from ._protocol import Call, ConnectionFailed, Exchange, Request, Watch, describe_denial
 
 #: Connections to a load balancer for each node of the cluster, to find one node. A random choice misses once in 3,000.
 PROBES_PER_NODE = 8
@@ -419,7 +419,7 @@ class Pool:
             if isinstance(error, ConnectionFailed):
                 self.topology.mark_failed(address)
                 raise
-            raise AccessDenied(f"{address}: {error}; is the password right?") from None
+            raise AccessDenied(f"{address}: {describe_denial(error)}") from None
         yield from self._greet(link := Link(address, connection, is_direct, opened=opened), budget)
         if not is_direct:
             self._shared.add(link)

@@ -120,11 +120,18 @@ def translate(error: redis.RedisError) -> Exception:
     if isinstance(error, redis.BusyLoadingError):
         return Loading(text)
     if isinstance(error, redis.AuthenticationError):
-        return AccessDenied(text)
+        return AccessDenied(describe_denial(error))
     # redis-py strips the codes that it knows.
     stripped: dict[type, str] = {redis.OutOfMemoryError: "OOM", redis.exceptions.NoPermissionError: "NOPERM"}
     code = stripped.get(type(error)) or text.partition(" ")[0]
     return refusal(code if code in CODES and not text.startswith("MAXLEN must") else "ERR", text)
+
+
+def describe_denial(error: redis.RedisError) -> str:
+    """The server's refusal of a login, with its remedy. redis-py strips the code NOAUTH."""
+    if str(error).startswith("Authentication required"):
+        return f"{error} Put the login into the URL, as in disque://user:password@host"
+    return f"{error}; is the password right?"
 
 
 def to_text(value: object) -> str:

@@ -18,6 +18,7 @@ from ..errors import AccessDenied, Unsupported
 from ..jobs import Job
 from . import _redrives
 
+HOW_TO_RUN = "A callback that must run anyway needs only_if_succeeded=False"
 #: The body with which producers of 0.12.0 mark the end of a group in one queue.
 BARRIER = '{"$barrier":true}'
 #: Follows the envelope. The body is then no JSON, so a worker that lacks the option fails instead of running it.
@@ -134,10 +135,12 @@ def failure(batch: Batch, reasons: Mapping[str, str]) -> GiveUp | None:
         return None
     for queue, id in batch.members:
         if (reason := reasons[id]) and reason not in _redrives.SUCCESSES:
-            return GiveUp(f"the member {id} of {queue} has not succeeded: {reason}")
+            return GiveUp(f"the member {id} of {queue} has not succeeded: {reason}. {HOW_TO_RUN}")
     for queue, id in batch.members:
         if not reasons[id]:
-            return GiveUp(f"the outcome of the member {id} of {queue} is not known; its keep time may have passed")
+            return GiveUp(
+                f"the outcome of the member {id} of {queue} is not known; its keep time may have passed. {HOW_TO_RUN}"
+            )
     return None
 
 

@@ -48,6 +48,7 @@ SHORTAGE_PATIENCE = 60.0
 SHORTAGE_PAUSE = 5.0
 
 _discarded_types: set[type] = set()
+_queues_with_logged_snooze: set[str] = set()
 
 
 @dataclass
@@ -362,6 +363,8 @@ class Delivery:
         job, error = self.job, _exception_groups.unwrap_request(error)
         if isinstance(error, NeedsNewerWorker):
             error = yield from _rules.leave_for_newer_worker(core, job, error, self._functions.deploy_window)
+        elif isinstance(error, Snooze):
+            _log_endless_snooze(job)
         if not self._has_logged:
             self._has_logged = True
             _log_failure(job, error)
@@ -400,6 +403,20 @@ def _log_failure(job: Job, error: BaseException) -> None:
         log.error("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
     elif error.__cause__ is not None and not isinstance(error, Snooze):
         log.warning("job %s of %s failed at attempt %d", job.id, job.queue, job.attempt, exc_info=error)
+
+
+def _log_endless_snooze(job: Job) -> None:
+    """Code that snoozes until `attempt` grows never ends. Other code may only log the number, so the job goes on."""
+    if job._was_attempt_read and job.additional_deliveries and job._task_queue not in _queues_with_logged_snooze:
+        _queues_with_logged_snooze.add(job._task_queue)
+        remedy = "If its code waits for job.attempt to grow, test job.additional_deliveries instead"
+        log.error(
+            "job %s of %s is snoozed again at attempt %d, as snoozes do not count. %s",
+            job.id,
+            job.queue,
+            job.attempt,
+            remedy,
+        )
 
 
 def _delay(job: Job, again: TryAgain) -> float | None:
