@@ -117,7 +117,10 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 	})
 	switch {
 	case err == nil && a.replaces && item(reply, 1) != "new":
-		return nil, &ServerError{"ERR", "ERR the job with this key has started, and no other can follow it; nothing was replaced"}
+		return nil, &ServerError{"ERR", "ERR the job with this key has started, and no other can follow it; nothing was replaced. " +
+			"Add it again after that job or its window has ended"}
+	case isSentOnce && errors.Is(err, ErrReplyLost):
+		return nil, fmt.Errorf("%w. With a Key and a Window, it is safe to send again", err)
 	case err == nil && list(reply) != nil:
 		return list(reply)[:1], nil
 	case err == nil:

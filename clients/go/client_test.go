@@ -255,6 +255,16 @@ func TestTheConnectionsOfABurstAreClosedAfterIt(t *testing.T) {
 	eventually(t, "the surplus is closed", func() bool { return s.connections() <= maxIdle })
 }
 
+func TestErrorsAboutAKeyNameTheirRemedy(t *testing.T) {
+	s, _ := newProxiedStage(t, func(reply string) bool { return !strings.HasSuffix(reply, "new\r\n") })
+	_, err := echo.Enqueue(s.ctx, s.client, "a", Key("k"))
+	check(t, "the reply is lost", errors.Is(err, ErrReplyLost), true)
+	checkContains(t, err, "With a Key and a Window, it is safe")
+	s.server.ask("GETJOB", "FROM", "echo")
+	_, err = echo.Enqueue(s.ctx, s.client, "b", Key("k"), Replace(), Window(time.Minute))
+	checkContains(t, err, "Add it again after that job or its window has ended")
+}
+
 func TestRefusalsEndCallsAndRun(t *testing.T) {
 	t.Parallel()
 	node := startCluster(t, 1, "right", nil)[0]
@@ -264,6 +274,9 @@ func TestRefusalsEndCallsAndRun(t *testing.T) {
 		_, ended := serve(s, echo, repeat)
 		err := receive(t, ended)
 		check(t, fmt.Sprint("Run: ", err), hasCode(err, code), true)
+		if code == "NOAUTH" {
+			checkContains(t, err, "Put the login into the URL")
+		}
 		_, err = echo.Enqueue(s.ctx, s.client, "a")
 		check(t, fmt.Sprint("Enqueue: ", err), hasCode(err, code), code != "NOPERM")
 	}

@@ -47,7 +47,12 @@ type ServerError struct {
 	Message string
 }
 
-func (e *ServerError) Error() string { return "disque: " + e.Message }
+func (e *ServerError) Error() string {
+	if e.Code == "NOAUTH" {
+		return "disque: " + e.Message + " Put the login into the URL, as in disque://user:password@host"
+	}
+	return "disque: " + e.Message
+}
 
 // hasCode reports whether err is an error reply with one of these codes.
 func hasCode(err error, codes ...string) bool {

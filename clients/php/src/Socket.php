@@ -21,6 +21,7 @@ final class Socket
     private const LONGEST_LINE = 65536;
     /** The first byte of a TLS port's answer to plain text. */
     private const TLS_ALERT = "\x15";
+    private const HOW_TO_LOG_IN = ' Put the login into the URL, as in disque://user:password@host';
 
     /** The IP address and the port of the other end. */
     public readonly string $peer;
@@ -102,7 +103,7 @@ final class Socket
         $text = substr($line, 1, -2);
         return match ($line[0]) {
             '+' => $text,
-            '-' => new Refused($text),
+            '-' => new Refused(str_starts_with($text, 'NOAUTH') ? $text . self::HOW_TO_LOG_IN : $text),
             ':' => (int) $text,
             '$' => $text === '-1' ? null : $this->readString((int) $text),
             '*' => $text === '-1' ? null : $this->readList((int) $text),

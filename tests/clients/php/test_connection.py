@@ -125,7 +125,7 @@ def test_passwords(laravel, node):
     for login in (":", "default:", ""):
         push(laravel, url_of(node, login=f"{login}{quote(password, safe='')}@"))
     push(laravel, url_of(node, login=f":{password}@"))
-    assert error_of(laravel, url_of(node)).startswith(r"Disque\Refused: NOAUTH")
+    assert error_of(laravel, url_of(node)).startswith(r"Disque\Refused: NOAUTH Authentication required. Put the login")
     assert error_of(laravel, url_of(node, login=":wrong@")) == r"Disque\Refused: ERR invalid password"
     assert error_of(laravel, url_of(node, login="nobody:wrong@")).startswith(r"Disque\Refused: WRONGPASS")
 
