@@ -2,7 +2,8 @@
 
 import time
 
-from .frame import Run, scenario
+from . import pauses
+from .frame import Run, scenario, wait_until
 
 RETRY_SECONDS = 5
 REST_SECONDS = 2 * RETRY_SECONDS
@@ -22,7 +23,7 @@ def idle(run: Run) -> None:
     size = run.total("aof_current_size")
     with run.measure(run.n, f"idle for {REST_SECONDS} s") as sample:
         time.sleep(REST_SECONDS)
-    run.expect(sample.messages <= 2 * usual, f"more than twice the {usual} messages of the empty cluster")
+    run.expect_cost(sample.messages <= 2 * usual, f"more than twice the {usual} messages of the empty cluster")
     run.expect(run.total("aof_current_size") == size, "the AOF grows")
 
 
@@ -37,3 +38,13 @@ def redrive_beside_backlog(run: Run) -> None:
             [[_, job, _]] = run.client.call("GETJOB", "FROM", "q")
             run.client.call("NACK", job, "DEAD")
             run.client.call("ENQUEUE", "IN", "q", "STATE", "dead")
+
+
+@scenario(n=1000, cluster=True)
+def dead_letters(run: Run) -> None:
+    """One NACK … DEAD of N jobs."""
+    ids = run.client.add_jobs("q", run.n)
+    run.client.call("GETJOB", "COUNT", run.n, "FROM", "q")
+    with run.measure(run.n, pause_ms=run.n * pauses.MS_PER_REMOVED_JOB):
+        run.client.call("NACK", *ids, "DEAD")
+        wait_until(lambda: run.client.call("QLEN", "q.dead") == run.n, "the dead letters")

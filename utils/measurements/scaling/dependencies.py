@@ -3,10 +3,14 @@
 import statistics
 import time
 
-from .frame import Client, Run, scenario, wait_until
+from . import pauses
+from .frame import Client, Run, ScenarioError, scenario, wait_until
 
 DIAMONDS = 20
 POLLS = 1000
+# The costs of ends that another node confirms one by one, because it is behind (docs/performance.md, "Pauses").
+LAGGING_GROWTH = 3
+LAGGING_MESSAGES_PER_END = 20
 
 
 def _add_after(client: Client, queue: str, *members: bytes) -> bytes:
@@ -46,17 +50,21 @@ def many_waiting(run: Run) -> None:
         time.sleep(2)
     with run.measure(4 * DIAMONDS, "diamonds"):
         delay = statistics.median(_finish_diamond(run) for _ in range(DIAMONDS))
-    run.expect(delay < 0.1, f"a job came {1000 * delay:.0f} ms after its last member")
-    with run.measure(run.n, "release"):
+    run.expect_cost(delay < 0.1, f"a job came {1000 * delay:.0f} ms after its last member")
+    with run.measure(run.n, "release", pause_ms=pauses.LONG_MS) as sample:
         run.client.acknowledge(members)
         _wait_for_length(run, "waiting", run.n)
+    sample.max_growth = LAGGING_GROWTH
+    run.expect_cost(
+        sample.messages <= LAGGING_MESSAGES_PER_END * run.n, f"over {LAGGING_MESSAGES_PER_END} messages per member"
+    )
 
 
 @scenario(n=1000, cluster=True)
 def one_for_many(run: Run) -> None:
     """One job waits for N members."""
     members = run.client.add_jobs("members", run.n)
-    with run.measure(run.n, large_reply=True):
+    with run.measure(run.n):
         _add_after(run.clients[1], "waiting", *members)
         run.client.acknowledge(members)
         _wait_for_length(run, "waiting", 1)
@@ -72,6 +80,17 @@ def many_for_one(run: Run) -> None:
         _wait_for_length(run, "waiting", run.n)
 
 
+def _cancel_batch(client: Client, callback: bytes) -> tuple[int, bool]:
+    """Returns how many jobs were cancelled, and whether the reply was PARTIAL."""
+    try:
+        return client.call("CANCEL", "BATCH", callback), False
+    except ScenarioError as error:
+        code, count, *_ = str(error).split()
+        if code != "PARTIAL":
+            raise
+        return int(count), True
+
+
 @scenario(n=1000, cluster=True)
 def progress(run: Run) -> None:
     """One job waits for N members: the first count, further polls, and cancelling all."""
@@ -82,7 +101,8 @@ def progress(run: Run) -> None:
     with run.measure(POLLS, "poll"):
         for _ in range(POLLS):
             run.client.call("SHOW", callback, "GLOBAL", "BRIEF")
-    with run.measure(run.n, "cancel", large_reply=True):
-        cancelled = run.client.call("CANCEL", "BATCH", callback)
+    with run.measure(run.n, "cancel", pause_ms=run.n * pauses.MS_PER_REMOVED_JOB):
+        cancelled, is_partial = _cancel_batch(run.client, callback)
         run.wait_for_jobs(0)
     run.expect(cancelled == run.n + 1, f"{cancelled} jobs were cancelled")
+    run.expect_cost(not is_partial, "the other nodes have answered too late")

@@ -25,6 +25,8 @@ import servers
 from resp import Client
 from resp import ServerError as ScenarioError
 
+from . import pauses
+
 __all__ = ["EMPTY_FILE", "SCENARIOS", "Client", "Run", "Sample", "ScenarioError", "scenario", "wait_until"]
 
 PATIENCE_SECONDS = 300
@@ -38,13 +40,17 @@ class Sample:
 
     step: str
     items: int
-    large_reply: bool
+    max_iteration_ms: float
+    # The most by which the CPU time per item may exceed that of the smaller size.
+    max_growth: float = 1.5
     cpu_seconds: float = 0
     longest_iteration_ms: float = 0
     is_wall_time: bool = False
     messages: int = 0
     peak_rss: int = 0
+    # The wrong results, and the costs above a bound of the scenario.
     misses: list[str] = field(default_factory=list)
+    overruns: list[str] = field(default_factory=list)
 
 
 class Run:
@@ -71,9 +77,9 @@ class Run:
             connection.close()
 
     @contextlib.contextmanager
-    def measure(self, items: int, step: str = "", *, large_reply: bool = False) -> Iterator[Sample]:
-        """Measures a block. With `large_reply`, one request or reply has all items, so its iteration may be long."""
-        sample = Sample(step, items, large_reply)
+    def measure(self, items: int, step: str = "", *, pause_ms: float = 0) -> Iterator[Sample]:
+        """Measures a block. `pause_ms` is from pauses.py, for a step that may have longer iterations than usual."""
+        sample = Sample(step, items, max(pauses.USUAL_MS, pause_ms))
         for probe in self._probes:
             probe.call("CONFIG", "RESETSTAT")
             _longest_iteration(probe)
@@ -89,9 +95,14 @@ class Run:
         self.samples.append(sample)
 
     def expect(self, holds: bool, miss: str) -> None:
-        """Flags the latest row with `miss` unless a bound of the scenario holds."""
+        """Flags the latest row with `miss` unless a result is right. It must be so in every try."""
         if not holds:
             self.samples[-1].misses.append(miss)
+
+    def expect_cost(self, holds: bool, overrun: str) -> None:
+        """The same for a bound on time or messages, which other programs can raise. It must hold in one try."""
+        if not holds:
+            self.samples[-1].overruns.append(overrun)
 
     def total(self, info_field: str) -> int:
         """The sum of an INFO field over all nodes."""

@@ -2,13 +2,14 @@
 
 import time
 
+from . import pauses
 from .frame import Run, scenario, wait_until
 
 
 def _wait_for_all(run: Run, waiter_node: int) -> None:
     ids = run.client.add_jobs("q", run.n, "REPLICATE", 1, "KEEP", 600)
     waiter = run.connect(waiter_node)
-    with run.measure(run.n, large_reply=True):
+    with run.measure(run.n, pause_ms=run.n * pauses.MS_PER_AWAITED_JOB):
         waiter.send("WAITJOB", *ids)
         wait_until(lambda: run.total("blocked_clients") == 1, "the waiter")
         run.client.pipeline(("ACKJOB", job) for job in ids)

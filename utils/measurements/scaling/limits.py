@@ -11,6 +11,7 @@ from .frame import Client, Run, scenario, wait_until
 BACKLOG = 10
 IDLE_SECONDS = 5
 MAX_MESSAGES_PER_SECOND = 300
+MAX_MESSAGES_PER_FIRST_JOB = 20
 PATTERN = ("PATTERN", "api.*")
 
 
@@ -47,15 +48,25 @@ def _workers(run: Run, queues: Sequence[str]) -> Iterator[list[bytes]]:
             worker.result()
 
 
+def _wait_for_first_jobs(run: Run, finished: list[bytes]) -> None:
+    """Times out only if a thousand jobs take too long, since a busy machine needs minutes for all of them."""
+
+    def wait_for(count: int) -> None:
+        wait_until(lambda: len(finished) >= count, f"the first jobs of {count:,} queues")
+
+    for count in [*range(1000, run.n, 1000), run.n]:
+        wait_for(count)
+
+
 def _measure_held_queues(run: Run, queues: Sequence[str]) -> None:
     _fill(run)
     with _workers(run, queues) as finished:
-        wait_until(lambda: len(finished) >= run.n, "the first job of each queue")
+        _wait_for_first_jobs(run, finished)
         # The acknowledgements and the first repetitions of reports are still under way.
         time.sleep(IDLE_SECONDS)
         with run.measure(run.n, f"idle for {IDLE_SECONDS} s") as sample:
             time.sleep(IDLE_SECONDS)
-    run.expect(
+    run.expect_cost(
         sample.messages <= MAX_MESSAGES_PER_SECOND * IDLE_SECONDS, f"over {MAX_MESSAGES_PER_SECOND} messages a second"
     )
     run.expect(len(finished) == run.n, "a rate is exceeded")
@@ -77,5 +88,8 @@ def held_and_named(run: Run) -> None:
 def first_jobs(run: Run) -> None:
     """Workers that take the first job of each queue by a pattern."""
     _fill(run)
-    with run.measure(run.n), _workers(run, PATTERN) as finished:
-        wait_until(lambda: len(finished) >= run.n, "the first job of each queue")
+    with run.measure(run.n) as sample, _workers(run, PATTERN) as finished:
+        _wait_for_first_jobs(run, finished)
+    run.expect_cost(
+        sample.messages <= MAX_MESSAGES_PER_FIRST_JOB * run.n, f"over {MAX_MESSAGES_PER_FIRST_JOB} messages per job"
+    )

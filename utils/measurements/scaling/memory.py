@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from resp import Word
 
+from . import pauses
 from .frame import Run, ScenarioError, scenario, wait_until
 
 MAX_RESIDENT_SHARE = 1.3
@@ -30,10 +31,10 @@ def _send_until_full(run: Run, commands: Iterable[Command], depth: int = 100) ->
             raise
 
 
-def _within_limit(run: Run, work: Callable[[], object]) -> None:
+def _within_limit(run: Run, work: Callable[[], object], pause_ms: float = 0) -> None:
     limit = run.n * 1000
     run.client.call("CONFIG", "SET", "maxmemory", limit)
-    with run.measure(run.n) as sample:
+    with run.measure(run.n, pause_ms=pause_ms) as sample:
         work()
     share = (sample.peak_rss - run.empty_rss) / limit
     run.expect(share <= MAX_RESIDENT_SHARE, f"RSS is {share:.2f} times maxmemory")
@@ -79,7 +80,7 @@ def delayed_topic(run: Run) -> None:
         _send_until_full(run, itertools.repeat(("ADDJOB", "topic", "x" * 100, 0, "DELAY", 2)))
         wait_until(lambda: run.total("jobs_active") == 0, "the fan-out")
 
-    _within_limit(run, work)
+    _within_limit(run, work, pauses.LONG_MS)
 
 
 @scenario(n=LIMIT_KB)
@@ -145,7 +146,7 @@ def changing_sizes(run: Run) -> None:
     """Jobs of 1, 20 and 300 KB fill the node in turn. A tenth of each stays delayed, and the rest is drained."""
     limit = run.n * 1000
     run.client.call("CONFIG", "SET", "maxmemory", limit)
-    with run.measure(run.n) as sample:
+    with run.measure(run.n, pause_ms=pauses.LONG_MS) as sample:
         for size in (1000, 20_000, 300_000):
             jobs = (("ADDJOB", "q", f"{n:0{size}}", 0, "DELAY", 0 if n % 10 else 9999) for n in itertools.count())
             _send_until_full(run, jobs, depth=10)

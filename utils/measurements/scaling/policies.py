@@ -1,5 +1,6 @@
 """Policies, bindings and purges, and the files that store them."""
 
+from . import pauses
 from .frame import EMPTY_FILE, Run, scenario, wait_until
 
 CHANGES = 100
@@ -98,7 +99,7 @@ def bind(run: Run) -> None:
     run.client.call("ADDJOB", "news", "x", 0)
     with run.measure(run.n, "QBIND"):
         _bind(run)
-    with run.measure(10 * run.n, "fan-out"):
+    with run.measure(10 * run.n, "fan-out", pause_ms=pauses.LONG_MS):
         run.client.pipeline([("ADDJOB", "news", "x", 0)] * 10)
 
 

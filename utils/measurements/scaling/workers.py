@@ -27,7 +27,7 @@ def _rest_behind_limits(run: Run) -> None:
     time.sleep(2 * REST_SECONDS)
     with run.measure(run.n) as sample:
         time.sleep(REST_SECONDS)
-    run.expect(sample.cpu_seconds < 0.01 * REST_SECONDS, "over 1 % of a core at rest")
+    run.expect_cost(sample.cpu_seconds < 0.01 * REST_SECONDS, "over 1 % of a core at rest")
 
 
 @scenario(n=200)
