@@ -1,9 +1,11 @@
 // The application with faults for the drills. The name of a customer chooses the fault.
 
-import { appendFileSync, existsSync } from 'node:fs';
+import { appendFileSync, existsSync, promises as files } from 'node:fs';
+import { syncBuiltinESMExports } from 'node:module';
+import { basename } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 
-import { worker } from '../src/tasks.js';
+export { worker } from '../src/tasks.js';
 
 const FAULTS: Record<string, () => unknown> = {
   hangs: () => new Promise(() => {}),
@@ -17,9 +19,10 @@ const FAULTS: Record<string, () => unknown> = {
   },
 };
 
-worker.around(async (job, next) => {
-  if (job.queue === 'write-invoice') await FAULTS[job.json().customer.split('-')[0]]?.();
-  await next();
-});
-
-export { worker };
+// The faults strike as an invoice is saved. An `around` hook would repeat them in the process that reports a crash.
+const { writeFile } = files;
+files.writeFile = async (path, ...rest) => {
+  await FAULTS[basename(String(path)).split('-')[0]]?.();
+  await writeFile(path, ...rest);
+};
+syncBuiltinESMExports();
