@@ -12,8 +12,9 @@ use serde_json::{Value, json};
 use crate::client::{Client, Error, Fields, Reply, Resend, words};
 
 const KEY: &[u8] = b"owner";
-/// The seconds for which a record lasts.
+/// The seconds for which a record lasts. It is delayed for all but the last of them, so that no worker gets it.
 const RECORD_TTL: u64 = 7 * 86_400 + 1;
+/// The owner writes its record again after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(4);
 /// An owner whose record has not changed for this long is gone.
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(30);
@@ -28,9 +29,10 @@ pub(super) struct Ownership {
     pub(super) version: String,
     /// The version that was last seen to own the schedules.
     pub(super) owner: Option<String>,
-    /// By version, in Unix milliseconds.
+    /// When the cluster first saw each version, in Unix milliseconds.
     first_seen: BTreeMap<String, u64>,
     record: Option<Record>,
+    /// Since when the record has not changed. `None` before the first reading.
     unchanged_since: Option<Instant>,
 }
 
@@ -103,7 +105,7 @@ impl Ownership {
         Ok(())
     }
 
-    /// The owner could not renew its record either, so the wait for it begins again.
+    /// Restarts the wait for a silent owner, which could not renew its record during an outage either.
     pub(super) fn note_outage(&mut self) {
         self.unchanged_since = self.unchanged_since.map(|_| Instant::now());
         self.record = None;

@@ -118,7 +118,7 @@ pub(crate) fn add_jobs(
     let jobs: Vec<JobIndex> = (0..).zip(bodies).map(make).collect();
     if create::needs_others(local, &draft) && draft.replication != Replication::Async {
         // A batch fits one message only if it is short and its jobs share their extras, which they do not if
-        // they are routed by body or have their own costs.
+        // they are routed by body or have their own costs. `usize::MAX` makes such a batch count as too long.
         let bytes = if routes_by_body || !costs.is_empty() { usize::MAX } else { bytes };
         return replicator.wait_for_batch(local, client, jobs, &draft, bytes, out);
     }

@@ -1,4 +1,5 @@
-//! Dispatches the messages about a job's owner and end. The router dispatches those that every job needs by itself.
+//! Dispatches the messages about a job's owner and end. The most frequent ones, such as END, go from the router
+//! straight to their handlers.
 
 use super::Replicator;
 use crate::bus::Message;

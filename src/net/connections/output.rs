@@ -15,8 +15,9 @@ use crate::types::{Millis, UnixMillis};
 
 /// How often a job's lease is renewed while its reply waits for a spilled body.
 const RENEWAL_PERIOD: Millis = Millis(100);
-/// The writer thread sends the output of at most this many clients, and this many bytes of each. For more, one wake-up of the
-/// event loop costs little, and the next write to the disk should not wait.
+/// While the event loop sleeps, the AOF's writer thread sends held replies itself (`storage/aof/handover.rs`). It does so for
+/// at most this many clients, and this many bytes of each. For more, one wake-up of the event loop costs little, and the next
+/// write to the disk should not wait.
 const MAX_HANDED_CLIENTS: usize = 4;
 const MAX_HANDED_BYTES: usize = 4096;
 
@@ -119,7 +120,7 @@ impl Connections {
         slots.iter().map(copy).collect()
     }
 
-    /// Records what the writer thread has sent of a client's output. [`Connections::release_held`] sees to the rest.
+    /// Records what the writer thread has sent of a client's output. [`Connections::release_held`] flushes the rest.
     pub(in crate::net) fn take_back(
         &mut self,
         reply: HeldReply,

@@ -3,7 +3,7 @@
 //! Depending on the job, that is the refusal of a new replica, the loss of a replica or of the owner, or the answer to
 //! a bid.
 //!
-//! `watch` plans a holder's bid for the job (`takeover.rs`).
+//! If the job has lost its owner, `Replicator::watch` (`takeover.rs`) plans this node's bid for it.
 
 use super::super::{Replicator, repair};
 use super::bids::Approval;
@@ -15,7 +15,7 @@ use crate::engine::store::Phase;
 use crate::types::{JobId, NodeIndex, NodeSet};
 
 impl Replicator {
-    /// Handles a job of LACKJOBS: the sender has no replica of it.
+    /// Handles one job of a LACKJOBS message: the sender has no replica of it.
     pub(crate) fn lack_message(
         &mut self,
         local: &mut Local,
@@ -28,6 +28,7 @@ impl Replicator {
             return;
         };
         let job = &local.store.jobs[index];
+        // The sender refuses the replica of a new job, whose producer still waits.
         if job.phase == Phase::Replicating
             && self.pending.is_waited_for(index)
             && !job.replicas().confirmed().contains(sender)
@@ -44,6 +45,7 @@ impl Replicator {
             return;
         }
         local.store.jobs.reset_confirmation(index, NodeSet::only(sender));
+        // The owner is still a member, but has lost the job, so another holder must take it over.
         if is_owner
             && local.store.jobs[index].has_announcing_owner()
             && local.nodes.current_members().contains(sender)
@@ -57,7 +59,7 @@ impl Replicator {
     }
 
     /// Handles the notice that a client has deleted the job at `sender`. If that was the owner, the job waits for its
-    /// retry time before this node bids. Returns whether it was.
+    /// retry time before this node bids. Returns whether `sender` was the owner.
     pub(in crate::engine::replication) fn owner_has_deleted(
         &mut self,
         local: &mut Local,

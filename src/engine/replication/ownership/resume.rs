@@ -52,7 +52,7 @@ pub(super) enum NewDue {
 
 /// Decides how the winner of a bid continues the job.
 pub(super) fn resume(job: WonJob) -> Resume {
-    // If so, the former owner has no lease that the record does not show.
+    // A complete record shows every lease that the former owner has given.
     let is_record_complete = job.has_announcing_owner && job.owner_has_yielded;
     let was_deliverable =
         job.stage == Stage::Waiting || job.is_due && matches!(job.stage, Stage::Delayed | Stage::BackingOff);
