@@ -21,6 +21,10 @@ PASSWORD = os.environ["DISQUE_PASSWORD"]
 PATIENCE = 20
 
 
+class Hang(SystemExit):
+    """Ends a case. A library would take an ordinary error for a lost connection, and resend its command."""
+
+
 class Suite:
     def __init__(self, name):
         self.name = name
@@ -42,7 +46,7 @@ class Suite:
             took = time.monotonic() - begin
             # Told, so that one sees what makes the whole run slow.
             self._say("ok", claim if took < 1 else f"{claim} [{took:.1f} s]")
-        except Exception as error:
+        except (Exception, Hang) as error:
             self.failed = True
             self._say("not ok", f"{claim}: {type(error).__name__}: {str(error)[:300]}")
             traceback.print_exc()
@@ -50,7 +54,7 @@ class Suite:
             signal.alarm(0)
 
     def _hangs(self, _signal, _frame):
-        raise TimeoutError("the case hangs")
+        raise Hang("the case hangs")
 
     def _say(self, verdict, text):
         print(verdict, f"{self.name}: {text}".replace("\n", " "), flush=True)
