@@ -368,6 +368,10 @@ impl Store {
         } else if is_from_key {
             self.tombstones.removed.insert_with(id, Some(why), self.now);
         }
+        // The job goes on at its other holders, and an outcome would hide that and its real end.
+        if why == EndReason::Deleted && job.is_shared() {
+            return;
+        }
         if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT, SUCCESSOR]) {
             return;
         }

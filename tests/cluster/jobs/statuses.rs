@@ -267,3 +267,20 @@ fn beside_an_rc1_node_the_answer_is_right_or_refused() {
         assert_error(&net.call(0, &format!("SHOW {id} GLOBAL")), "ERR A node of the cluster is too old");
     }
 }
+
+#[test]
+fn a_job_has_not_ended_while_deljob_leaves_it_on_other_nodes() {
+    // DELJOB runs at the owner or at another holder. The job is asked for at once, or after repair has brought it back.
+    each(pairs(&[0, 1], &[0, 20_000]), |(place, pause)| {
+        let mut net = cluster(3);
+        let id = net.add_job(0, "ADDJOB q body 0 REPLICATE 3 RETRY 2 KEEP 1h");
+        let waiter = net.send(place, &format!("WAITJOB TIMEOUT 60000 {id}"));
+        assert_eq!(net.call(place, &format!("DELJOB {id}")), ":1");
+        net.run(Millis(pause));
+        assert_eq!(status(&mut net, place, &format!("{id} GLOBAL")).as_deref(), Some("waiting"));
+        assert_eq!(net.call(place, &format!("CANCEL BATCH {id}")), ":1");
+        let end = net.await_answer(place, waiter, Millis(5000)).expect("the job has ended");
+        assert!(end.contains("cancelled"), "{end}");
+        assert_eq!(status(&mut net, place, &format!("{id} GLOBAL")).as_deref(), Some("cancelled"));
+    });
+}
