@@ -28,6 +28,7 @@ mod requests;
 
 use std::sync::Arc;
 
+pub(super) use self::pace::is_slow_rate_free;
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::Peers;

@@ -30,6 +30,7 @@ pub(crate) mod limits;
 pub(crate) mod patterns;
 mod reviews;
 pub(crate) mod routing;
+mod shares;
 
 use std::collections::BTreeSet;
 

@@ -167,3 +167,29 @@ fn a_worker_that_returns_after_minutes_gets_the_older_job_of_a_node_without_work
     fill(&mut net, 0, "q", 9);
     assert_eq!(net.fetch(0, "FROM q").id, older);
 }
+
+#[test]
+fn quick_workers_empty_a_backlog_of_other_nodes_in_few_round_trips() {
+    const JOBS: usize = 600;
+    const ROUND_TRIP: u64 = 100;
+    // The number of queues, and whether each has jobs at all other nodes or at one.
+    let backlogs = [(200, false), (200, true), (20, true), (1, true)];
+    each(pairs(&backlogs, &[false, true]), |((queues, is_spread), is_pattern)| {
+        let (mut net, mut crew) = (cluster(5), Crew::default());
+        net.distant = Some((0, Millis(ROUND_TRIP / 2)));
+        net.run(Millis(8000));
+        net.nodes.iter_mut().for_each(|node| node.is_audited = false);
+        for job in 0..JOBS {
+            let queue = if is_spread { job % queues } else { job * queues / JOBS };
+            let place = 1 + if is_spread { job / queues } else { queue } % 4;
+            net.send(place, &format!("ADDJOB q{queue} x 0 REPLICATE 1"));
+            net.run(Millis((job % 10 == 0).into()));
+        }
+        let sources = if is_pattern { "PATTERN q*".to_owned() } else { format!("FROM {}", names(queues)) };
+        (0..2).for_each(|_| crew.hire(0, &format!("GETJOB {sources}"), Millis(2)));
+        // One node would take a millisecond per job.
+        let limit = Millis(JOBS as u64 + 20 * ROUND_TRIP);
+        let took = crew.run_until(&mut net, limit, |crew| crew.deliveries.len() == JOBS);
+        assert!(took.is_some(), "{} jobs were delivered", crew.deliveries.len());
+    });
+}

@@ -176,7 +176,8 @@ impl Delivery {
             if !plans_again && requests.iter().any(|request| self.lacks(local, request) != Lacks::default()) {
                 if requests.iter().any(|request| request.pulled.is_some()) {
                     let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
-                    prefixes.for_each(|prefix| self.prefetch_by_pattern(local, prefix, peers));
+                    prefixes.for_each(|prefix| self.prefetch_by_pattern(&mut local.store, prefix, peers));
+                    self.prefetch_by_name(&mut local.store, (queues, fetch.wanted), peers);
                 }
                 return Some(Awaited::Claims(requests));
             }

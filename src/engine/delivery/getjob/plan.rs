@@ -9,10 +9,13 @@
 use super::rules::{self, Facts, Outlook, Permits};
 use super::{Fetch, MAX_ROUNDS, Sources};
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::limits::is_slow_rate_free;
 use crate::engine::delivery::routing::Peers;
+use crate::engine::delivery::shares::divide;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Queue;
+use crate::engine::store::queue::limiter::Prospect;
 
 /// The most jobs that one fetch asks for.
 const MAX_CLAIMED_JOBS: u64 = 10_000;
@@ -166,11 +169,15 @@ impl Delivery {
             // because they have asked before a permit was freed.
             let room = limiter.room(leases).max(limiter.permits()).max(1);
             let room = room.saturating_add(if limiter.has_just_freed(now) { queue.claimed() } else { 0 });
+            let prospect = || match limiter.prospect(leases, now) {
+                // Every node has the records of a slow rate, and each needless permit would cost two more.
+                Prospect::Unknown if is_slow_rate_free(local, &limiter.draws) => Prospect::Likely,
+                prospect => prospect,
+            };
             Permits {
                 held: limiter.permits(),
                 possible: limiter.likely_permits(now).min(room),
-                prospect: (local.coordinator(queue_id) != Some(local.nodes.me()))
-                    .then(|| limiter.prospect(leases, now)),
+                prospect: (local.coordinator(queue_id) != Some(local.nodes.me())).then(prospect),
             }
         });
         Facts {
@@ -197,14 +204,14 @@ impl Plan {
         jobs.extend(
             claims.chunk_by(same_source).map(|claims| if claims[0].is_fallback { 0 } else { sum(claims) }),
         );
-        rules::divide(jobs, count);
+        divide(jobs, count);
         self.unfilled = count - jobs.iter().sum::<u32>();
         let sources = jobs.len();
         for (at, claims) in claims.chunk_by_mut(same_source).enumerate() {
             let of_source = jobs[at];
             jobs.truncate(sources);
             jobs.extend(claims.iter().map(|claim| claim.jobs));
-            rules::divide(&mut jobs[sources..], of_source);
+            divide(&mut jobs[sources..], of_source);
             for (claim, jobs) in
                 claims.iter_mut().zip(&jobs[sources..]).filter(|(claim, _)| claim.chunk_size.is_none())
             {

@@ -41,6 +41,15 @@ pub(super) fn has_slow_rate(draws: &Draws) -> bool {
     draws.rates().any(|(draw, meter, _)| is_slow(draw, meter))
 }
 
+/// Whether these budgets have a slow rate, and this node has no record of a permit that still uses one up.
+pub(in crate::engine::delivery) fn is_slow_rate_free(local: &Local, draws: &Draws) -> bool {
+    let is_free = |(draw, meter, rate): (&Draw, Meter, Rate)| {
+        let record = local.store.outcomes.get(&record_id(draw, meter, rate));
+        record.is_none_or(|record| !is_later_than(record, UnixMillis(0)))
+    };
+    has_slow_rate(draws) && draws.rates().filter(|(draw, meter, _)| is_slow(draw, *meter)).all(is_free)
+}
+
 /// Returns the ID of a pace record. Each value of a rate has its own.
 fn record_id(draw: &Draw, meter: Meter, rate: Rate) -> JobId {
     let key =

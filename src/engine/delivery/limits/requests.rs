@@ -102,7 +102,9 @@ impl Delivery {
             return self.on_permit_request(local, coordinator, queue_id, request, out);
         }
         let recipient = local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only);
-        if let Some(limiter) = local.store.queues.queue(queue_id).and_then(Queue::limiter) {
+        if request.wanted > 0
+            && let Some(limiter) = local.store.queues.queue(queue_id).and_then(Queue::limiter)
+        {
             pace::resend(local, &Arc::clone(&limiter.draws), Records::OfSlowRates, recipient, out);
         }
         let Ask { round, received, used, wanted, is_try, spending } = request;

@@ -12,7 +12,7 @@
 //!
 //! 1. `watching.rs`: watches, and receives the reports.
 //! 2. `reporting.rs`: sends the reports. `interests.rs` lists who watches what.
-//! 3. `pulling.rs`: pulls for a fetch. `transfer.rs` answers a pull with jobs.
+//! 3. `pulling.rs`: pulls for a fetch, and `prefetch.rs` for later ones. `transfer.rs` answers a pull with jobs.
 //! 4. `outbox.rs`: sends one message per node and step, and tracks the answers.
 //! 5. `earlier.rs` and `rc1.rs`: the protocols of 0.12.0 and of Disque 1.0-rc1.
 //!
@@ -24,6 +24,7 @@
 pub(super) mod earlier;
 mod interests;
 mod outbox;
+mod prefetch;
 pub(super) mod pulling;
 pub(super) mod rc1;
 mod reporting;

@@ -1,25 +1,19 @@
 //! Pulls the jobs of other nodes that a fetch lacks, or that come before those of this node.
 //!
 //! Jobs move only when a worker asks. Sent ahead, they would wait beside a worker that has begun a long job, or has left. Quick
-//! workers would then spend most of their time waiting, so their pulls also *prefetch* the jobs of a few round trips.
+//! workers would then spend most of their time waiting, so their pulls also bring further jobs (`prefetch.rs`).
 
+use super::prefetch::{max_prefetch, next_suppliers};
 use super::rules::{self, Head, Precedence};
 use super::{Peers, Routing, suppliers_among};
 use crate::bus::routing::{Availability, Pull, Request, Want};
-use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::limiter::Prospect;
 use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME};
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
 use crate::types::{NodeIndex, NodeSet};
 
-/// The most jobs of one queue that are prefetched, and the most queues of a pattern.
-const MAX_PREFETCHED_JOBS: u32 = 1000;
-const MAX_PREFETCHED_QUEUES: u32 = 32;
-/// Prefetched jobs take at most this fraction of a `max-length`.
-const PREFETCH_DIVISOR: u32 = 10;
 /// How many jobs are pulled from a late node. They must last until its next answer.
 const JOBS_FROM_LATE_NODE: u32 = 16;
 
@@ -117,9 +111,11 @@ impl Routing {
         let queue = store.queues.queue(queue_id)?;
         let (claimed, here, incoming) = (queue.claimed(), queue.candidate_count(), queue.incoming());
         let ahead = peers.jobs_ahead(queue, store.now).min(max_prefetch(store, queue));
-        let mut extra = if incoming == 0 { ahead } else { 0 };
         let takes_any = here < claimed;
         if takes_any {
+            // A single supplier gets one pull for all, and may have more jobs than it has reported.
+            let is_single = ahead > 0 && incoming == 0 && next_suppliers(store, queue, peers).len() == 1;
+            let mut extra = if is_single { ahead } else { 0 };
             let mut lacking = (claimed - here).saturating_sub(incoming);
             while lacking > 0
                 && let Some(supplier) = best_supplier(store, queue_id, peers)
@@ -139,7 +135,12 @@ impl Routing {
                 };
                 self.pull(store, queue_id, supplier.node, pull, peers);
             }
+            self.raise_stock(store, queue_id, ahead, peers);
         } else {
+            if here.saturating_add(queue.expected()) < ahead / 2 {
+                self.raise_stock(store, queue_id, here + ahead, peers);
+            }
+            let (queue, extra) = (store.queues.queue(queue_id)?, if incoming == 0 { ahead } else { 0 });
             let (node, pull, is_awaited) = pull_beside_local_jobs(store, queue, (jobs, extra), peers)?;
             self.pull(store, queue_id, node, pull, peers);
             is_awaited.then_some(())?;
@@ -148,7 +149,14 @@ impl Routing {
         (suppliers.incoming() > 0).then_some(Pulled { total: suppliers.pulled, takes_any })
     }
 
-    fn pull(&mut self, store: &mut Store, queue_id: QueueId, node: NodeIndex, pull: Pull, peers: Peers) {
+    pub(super) fn pull(
+        &mut self,
+        store: &mut Store,
+        queue_id: QueueId,
+        node: NodeIndex,
+        pull: Pull,
+        peers: Peers,
+    ) {
         let (now, queue) = (store.now, store.queues.open(queue_id, store.now));
         let is_last = queue
             .suppliers()
@@ -161,50 +169,6 @@ impl Routing {
         }
         let name = store.queues.name(queue_id).into();
         self.outbox.request(node, Request { name, want: Want::Jobs(Pull { is_last, ..pull }) });
-    }
-}
-
-impl Delivery {
-    /// Pulls the jobs of a pattern's next queues that have none here, if its workers are quick.
-    pub(in crate::engine::delivery) fn prefetch_by_pattern(
-        &mut self,
-        local: &mut Local,
-        prefix: &[u8],
-        peers: Peers,
-    ) {
-        let store = &mut local.store;
-        let mut ahead = self.patterns.get(prefix).taken.within(peers.pull_period, store.now);
-        let considered = ahead.min(MAX_PREFETCHED_QUEUES) as usize;
-        let is_remote = |queue_id: &QueueId| {
-            store.queues.queue(*queue_id).is_some_and(|queue| {
-                queue.is_empty()
-                    && queue.incoming() == 0
-                    && queue
-                        .limiter()
-                        .is_none_or(|limiter| limiter.prospect(0, store.now) != Prospect::Contested)
-                    && !store.is_short_of_memory()
-            })
-        };
-        for queue_id in Vec::from_iter(store.queues.with_jobs(prefix).take(considered).filter(is_remote)) {
-            let Some(supplier) = best_supplier(store, queue_id, peers).filter(|_| ahead > 0) else {
-                continue;
-            };
-            let queue = store.queues.queue(queue_id).expect("it has a supplier");
-            let extra = supplier.supply.jobs.min(ahead).min(max_prefetch(store, queue)).max(1);
-            ahead -= extra;
-            self.routing.pull(store, queue_id, supplier.node, Pull { extra, ..Pull::default() }, peers);
-        }
-    }
-}
-
-/// Returns how many jobs this node may import that no worker waits for. They are never refused, and must leave a queue with a
-/// length limit room for its producers.
-fn max_prefetch(store: &Store, queue: &Queue) -> u32 {
-    match queue.policy() {
-        _ if store.is_short_of_memory() => 0,
-        policy if policy.max_bytes.0 > 0 => 0,
-        policy if policy.max_length > 0 => (policy.max_length / PREFETCH_DIVISOR).min(MAX_PREFETCHED_JOBS),
-        _ => MAX_PREFETCHED_JOBS,
     }
 }
 
@@ -242,10 +206,6 @@ fn pull_beside_local_jobs(
             Pull { min_priority: Some(priority), created_before: Some(created), ..pull }
         }
         Precedence::Turn => pull,
-        // The prefetched jobs are running out.
-        Precedence::Later if queue.candidate_count() < extra / 2 && !supplier.supply.has_workers => {
-            Pull { extra, ..Pull::default() }
-        }
         Precedence::Later => return None,
     };
     // A quick worker gets these jobs with one of its next fetches.

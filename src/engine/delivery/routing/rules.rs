@@ -131,10 +131,22 @@ pub(super) fn rank(supplier: &Supplier, now: UnixMillis) -> impl Ord + use<> {
     (Reverse((availability, priority)), next_created.0.saturating_add(lead_of(supplier, now)))
 }
 
-/// Returns by how much a supplier's next job must be older than another to come first, in the unit of [`Ctime`].
+/// Whether a supplier without workers has jobs that come at about the same time as those of the `best` one.
+pub(super) fn is_level_with(other: &Supplier, best: &Supplier, now: UnixMillis) -> bool {
+    let (theirs, next) = (other.supply, best.supply);
+    (theirs.availability, theirs.priority) == (Availability::Ready, next.priority)
+        && !theirs.has_workers
+        && theirs.next_created.0 <= next.next_created.0.saturating_add(margin_for(next, now))
+}
+
+/// Returns by how much a supplier's next job must be older than another to come first.
 fn lead_of(supplier: &Supplier, now: UnixMillis) -> u64 {
-    let lead = MAX_LEAD.0 + now.since(supplier.supply.next_created.millis()).0 / LEAD_DIVISOR;
-    if supplier.supply.has_workers { Ctime::at(UnixMillis(lead)).0 } else { 0 }
+    if supplier.supply.has_workers { margin_for(supplier.supply, now) } else { 0 }
+}
+
+/// Returns by how much an age must differ from that of a supply's next job to differ clearly, in the unit of [`Ctime`].
+fn margin_for(supply: Supply, now: UnixMillis) -> u64 {
+    Ctime::at(UnixMillis(MAX_LEAD.0 + now.since(supply.next_created.millis()).0 / LEAD_DIVISOR)).0
 }
 
 /// Returns how many of a queue's `spare` jobs to send for a pull. Beyond those that workers wait for, a node with workers of its

@@ -60,7 +60,9 @@ pub(crate) struct Suppliers {
     /// How many jobs were pulled in total, and how many of those have arrived or were reported as missing.
     pub(crate) pulled: u64,
     pub(crate) settled: u64,
-    /// The nodes from which the others were pulled, and when the last one was.
+    /// How many of the others had been reported. A pull may ask for more.
+    pub(crate) expected: u32,
+    /// The nodes from which they were pulled, and when the last one was.
     pub(crate) pulled_from: NodeSet,
     pub(crate) pulled_at: UnixMillis,
 }
@@ -100,7 +102,9 @@ impl Suppliers {
 
     /// Records a pull. `counts` are the queue's acknowledged jobs, and those that have left it.
     pub(crate) fn note_pull(&mut self, node: NodeIndex, pull: Pull, counts: (u64, u64), now: UnixMillis) {
+        self.expected = self.expected.min(self.incoming());
         for supplier in self.known.iter_mut().filter(|supplier| supplier.node == node) {
+            self.expected = self.expected.saturating_add(supplier.supply.jobs.min(pull.likely_jobs()));
             supplier.supply.jobs = supplier.supply.jobs.saturating_sub(pull.likely_jobs());
             (supplier.acknowledged, supplier.pulled_at_job) = (counts.0, Some(counts.1));
         }

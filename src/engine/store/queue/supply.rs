@@ -65,7 +65,12 @@ impl Queue {
         self.traffic.as_ref().map_or(0, |traffic| traffic.suppliers.incoming())
     }
 
-    /// Returns a node from which those jobs were pulled.
+    /// How many of those the reports of their suppliers lead to expect.
+    pub(crate) fn expected(&self) -> u32 {
+        self.traffic.as_ref().map_or(0, |traffic| traffic.suppliers.expected).min(self.incoming())
+    }
+
+    /// Returns a node from which the incoming jobs were pulled.
     pub(crate) fn awaited_supplier(&self) -> Option<NodeIndex> {
         self.traffic.as_ref()?.suppliers.pulled_from.iter().next()
     }

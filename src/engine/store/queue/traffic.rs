@@ -76,6 +76,13 @@ impl RateMeter {
         }
     }
 
+    /// Estimates how many jobs were taken during the last `span`. Unlike [`RateMeter::within`], it does not take a single
+    /// recent job for a fast pace, so the estimates of many queues can be summed.
+    pub(crate) fn during_last(&self, span: Millis, now: UnixMillis) -> u32 {
+        let at_steady_pace = u64::from(self.per_sec(now).min(self.per_sec)) * span.0 / 1000;
+        if now.since(self.last_at) < span { self.count.max(at_steady_pace as u32) } else { 0 }
+    }
+
     /// Returns how many jobs are likely to be taken within `span`.
     pub(crate) fn within(&self, span: Millis, now: UnixMillis) -> u32 {
         (u64::from(self.per_sec(now)) * span.0 / 1000) as u32
