@@ -50,6 +50,17 @@ pub(super) fn diagnose(
     findings.list
 }
 
+/// The queues with the most job data. Finding them takes about 100 µs, so the refusals of one iteration share them.
+#[derive(Default)]
+pub(super) struct LargeQueues(Option<(UnixMillis, Vec<Vec<u8>>)>);
+
+impl LargeQueues {
+    fn at(&mut self, engine: &Engine, now: UnixMillis) -> &[Vec<u8>] {
+        self.0.take_if(|(found_at, _)| *found_at != now);
+        &self.0.get_or_insert_with(|| (now, engine.monitoring().large_queues())).1
+    }
+}
+
 /// Returns the text of a refusal with its cause and remedy, if more is known than the usual text says. It names only
 /// queues that `user` may read.
 #[cold]
@@ -59,6 +70,7 @@ pub(super) fn explain(
     storage: &Storage,
     config: &Configuration,
     user: &User,
+    (large_queues, now): (&mut LargeQueues, UnixMillis),
 ) -> Option<String> {
     let usual = || String::from_utf8_lossy(&refusal_text(refusal)).into_owned();
     let is_for_memory =
@@ -76,15 +88,14 @@ pub(super) fn explain(
         _ => None,
     };
     let is_for_space = is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::DiskLow);
-    match is_for_space.then(|| large_queue_names(engine, user)).flatten() {
+    match is_for_space.then(|| large_queue_names(large_queues.at(engine, now), user)).flatten() {
         Some(names) => Some(format!("{}. The largest queues are: {names}", text.unwrap_or_else(usual))),
         None => text,
     }
 }
 
 /// Lists those of the queues with the most job data that `user` may read, if any.
-fn large_queue_names(engine: &Engine, user: &User) -> Option<String> {
-    let queues = engine.monitoring().large_queues();
+fn large_queue_names(queues: &[Vec<u8>], user: &User) -> Option<String> {
     let names: Vec<_> = (queues.iter().filter(|queue| user.may_read(queue)))
         .map(|queue| shell_word(&queue[..queue.len().min(MAX_NAME_SHOWN)]))
         .collect();

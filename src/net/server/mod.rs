@@ -52,6 +52,7 @@ pub(in crate::net) struct Server {
     engine: Engine,
     /// The effects of the last step. Its buffers are reused.
     effects: Effects,
+    large_queues: diagnosis::LargeQueues,
     config: Configuration,
     config_file: ConfigFile,
     connections: Connections,
@@ -120,6 +121,7 @@ impl Server {
             reactor,
             engine,
             effects,
+            large_queues: Default::default(),
             config,
             config_file,
             connections,
@@ -330,7 +332,7 @@ impl Server {
     fn signal(&mut self, offset: usize) {
         match self.reactor.receive_signal(offset) {
             Some(Signal::Shutdown(name)) => self.stop_for_signal(name),
-            Some(Signal::Reopen) => self.read_files_again(),
+            Some(Signal::Reload) => self.read_files_again(),
             None => {}
         }
     }

@@ -125,7 +125,14 @@ impl Server {
                 }
                 Effect::Reply { client, reply: Reply::Refused(refusal) }
                     if let user = connections.user(*client).unwrap_or(security.users().default_user())
-                        && let Some(text) = explain(*refusal, engine, storage, config, user) =>
+                        && let Some(text) = explain(
+                            *refusal,
+                            engine,
+                            storage,
+                            config,
+                            user,
+                            (&mut self.large_queues, now),
+                        ) =>
                 {
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }

@@ -69,11 +69,15 @@ fn own_digests(local: &Local) -> [u64; PARTS] {
     std::array::from_fn(|part| local.store.queues.policies.digests()[part].wrapping_add(of_users[part]))
 }
 
+/// What merging a row adds to the `Effort` of its message.
+const ROW_EFFORT: usize = 4;
+
 /// Handles the POLICIES message: merges the rows that are newer than this node's.
 pub(crate) fn policies_message(local: &mut Local, deletions: &Deletions, rows: &[PolicyRow]) {
     // The names whose rows have changed, each with whether it names a schedule instead of a queue.
     let mut changed: Vec<(&[u8], bool)> = Vec::new();
     let mut has_binding = false;
+    local.store.agenda.effort.add_jobs(rows.len() * ROW_EFFORT);
     for row in rows.iter().filter(|row| row.stamp.is_some()) {
         if row.is_of_user() {
             if local.policies.users.are_shared {

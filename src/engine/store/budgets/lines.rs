@@ -171,7 +171,7 @@ impl Budgets {
 
     /// Has the first queue in a budget's line reviewed, unless it is the one that is being reviewed.
     pub(super) fn wake_first(&mut self, draw: &Draw, reviewed: QueueId) {
-        let first = self.table.get(&*draw.name).and_then(|budget| budget.line.first());
+        let first = self.table.get(&draw.name).and_then(|budget| budget.line.first());
         self.woken.extend(first.filter(|first| *first != reviewed));
     }
 

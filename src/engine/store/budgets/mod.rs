@@ -7,11 +7,11 @@
 
 pub(crate) mod bucket;
 mod lines;
+mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::fast::FixedState;
-use hashbrown::HashMap;
 
 use super::queue::limits::{Amount, Draw, Draws, Share, Unit};
 use crate::engine::runtime::QueueId;
@@ -19,6 +19,7 @@ use crate::types::{Meter, Millis, UnixMillis};
 use bucket::{Bucket, Flow};
 use lines::Line;
 pub(crate) use lines::{Seat, Waiting};
+use table::Table;
 
 /// How long a budget stays after its last use, at least.
 const IDLE_TIME: Millis = Millis(60_000);
@@ -99,7 +100,7 @@ pub(crate) struct Hold {
 /// All budgets, by name. The table is never iterated.
 #[derive(Debug)]
 pub(crate) struct Budgets {
-    table: HashMap<Vec<u8>, Budget, FixedState>,
+    table: Table,
     idle_checks: BTreeSet<(UnixMillis, Vec<u8>)>,
     /// The queues that are first in a line whose budget may now allow their call.
     woken: Vec<QueueId>,
@@ -112,18 +113,11 @@ pub(crate) struct Budgets {
 impl Budgets {
     pub(crate) fn new(hasher: FixedState) -> Budgets {
         let (idle_checks, woken, bytes_by_tenant) = Default::default();
-        Budgets {
-            table: HashMap::with_hasher(hasher),
-            idle_checks,
-            woken,
-            last_ticket: 0,
-            bytes: 0,
-            bytes_by_tenant,
-        }
+        Budgets { table: Table::new(hasher), idle_checks, woken, last_ticket: 0, bytes: 0, bytes_by_tenant }
     }
 
     pub(crate) fn clear(&mut self) {
-        *self = Budgets::new(self.table.hasher().clone());
+        *self = Budgets::new(self.table.hasher.clone());
     }
 
     #[inline]
@@ -133,7 +127,7 @@ impl Budgets {
 
     /// Returns how many bytes [`Budgets::open`] adds for these draws.
     pub(crate) fn bytes_to_open(&self, draws: &Draws) -> usize {
-        let missing = draws.list.iter().filter(|draw| !self.table.contains_key(&*draw.name));
+        let missing = draws.list.iter().filter(|draw| self.table.get(&draw.name).is_none());
         missing.map(|draw| bytes_of(&draw.name)).sum()
     }
 
@@ -149,7 +143,7 @@ impl Budgets {
         if added > 0 && before + added <= most {
             self.bytes_by_tenant.insert(tenant.into(), before + added);
             for draw in &draws.list {
-                if !self.table.contains_key(&*draw.name) {
+                if self.table.get(&draw.name).is_none() {
                     self.open(draw, now).tenant = Some(tenant.into());
                 }
             }
@@ -159,7 +153,7 @@ impl Budgets {
 
     /// Returns the budget of a draw, which is created if necessary and follows the draw's limits.
     pub(crate) fn open(&mut self, draw: &Draw, now: UnixMillis) -> &mut Budget {
-        let budget = self.table.entry_ref(&*draw.name).or_insert_with(|| {
+        let budget = self.table.get_or_insert_with(&draw.name, || {
             self.bytes += bytes_of(&draw.name);
             self.idle_checks.insert((now + IDLE_TIME, draw.name.to_vec()));
             Budget { has_idle_check: true, ..Budget::default() }
@@ -263,7 +257,7 @@ impl Budgets {
     /// Records that another node grants from these budgets.
     pub(crate) fn resign(&mut self, draws: &Draws) {
         for draw in &draws.list {
-            self.table.get_mut(&*draw.name).into_iter().for_each(|budget| budget.has_granted = false);
+            self.table.get_mut(&draw.name).into_iter().for_each(|budget| budget.has_granted = false);
         }
     }
 
