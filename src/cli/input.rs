@@ -31,8 +31,9 @@ impl<R: Read> Input<R> {
     /// Waits for input, and returns false at its end.
     fn has_more(&mut self) -> io::Result<bool> {
         let available = self.reader.fill_buf()?;
-        if !std::mem::replace(&mut self.has_begun, true) {
-            text::check_start(available)?;
+        // No command begins with a NUL, but UTF-16 has one in its first two bytes.
+        if !std::mem::replace(&mut self.has_begun, true) && available.iter().take(2).any(|byte| *byte == 0) {
+            return Err(text::TextError.into());
         }
         Ok(!available.is_empty())
     }
@@ -78,6 +79,15 @@ mod tests {
             .take_while(|chunk| !chunk.is_empty())
             .flatten()
             .collect()
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_refused() {
+        for text in [&b"P\0I\0N\0G\0\n\0"[..], b"\0P\0I\0N\0G\0\n"] {
+            for error in [Input::new(text).requests().unwrap_err(), Input::new(text).lines().unwrap_err()] {
+                assert!(error.to_string().ends_with("save it as UTF-8"), "{error}");
+            }
+        }
     }
 
     #[test]

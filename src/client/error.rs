@@ -140,7 +140,7 @@ impl fmt::Display for Error {
                 write!(f, "the connection to {node} was lost during {command}: {reason}")?;
                 match &**command {
                     "ADDJOB" => f.write_str(
-                        "; the job may have been added or not, so add it again only if twice does no harm",
+                        "; the job may have been added or not. With a key and a window, it is safe to send again",
                     ),
                     _ => f.write_str("; it may have been done or not"),
                 }
@@ -148,7 +148,9 @@ impl fmt::Display for Error {
             Error::Unexpected { command, reply } => {
                 write!(f, "{command} was answered by {reply}; is this a disque server?")
             }
-            Error::TimedOut(id) => write!(f, "job {id} has not ended yet"),
+            Error::TimedOut(id) => {
+                write!(f, "job {id} has not ended yet; it may still run, so wait longer or cancel it")
+            }
             Error::PoolBusy { size, waited } => {
                 write!(f, "all {size} connections were in use for {waited:?}; make the pool larger")
             }
@@ -196,7 +198,7 @@ mod tests {
     #[test]
     fn a_lost_addjob_says_that_the_outcome_is_unknown() {
         let lost = Error::Lost { node: "h:1".into(), command: "ADDJOB".into(), reason: "closed".into() };
-        assert!(lost.to_string().ends_with("add it again only if twice does no harm"));
+        assert!(lost.to_string().ends_with("With a key and a window, it is safe to send again"));
     }
 
     #[test]

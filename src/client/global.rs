@@ -22,12 +22,12 @@ pub(super) enum Answer {
 
 impl Client {
     pub(super) fn show_global(&mut self, id: &JobId, follow: Follow) -> Result<Answer, Error> {
-        let mut command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
+        let command = words(&[b"SHOW", &id.text(), b"GLOBAL", b"HISTORY"]);
         let reply = match follow {
             Follow::Nothing => self.run(&command, Resend::Safe, SERVER_WAIT)?,
             #[cfg(feature = "tasks")]
             Follow::Redrives => {
-                command.push(b"FOLLOW".to_vec());
+                let command = [command.as_slice(), &words(&[b"FOLLOW"])].concat();
                 self.run_with_option(&command, (command.len(), "BRIEF"), SERVER_WAIT)?
             }
         };

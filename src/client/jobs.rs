@@ -11,8 +11,8 @@ use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend
 use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
 
-const NOT_REPLACED: &str =
-    "ERR the job with this key has started, and no other can follow it; nothing was replaced";
+const NOT_REPLACED: &str = "ERR the job with this key has started, and no other can follow it; nothing was replaced. \
+    Add it again after that job or its window has ended, or use rerun";
 
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -35,17 +35,13 @@ pub(crate) fn decoded<R: io::Read>(source: R) -> DecodeReaderBytes<R, Vec<u8>> {
     DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(source)
 }
 
-/// Checks the start of what [`decoded`] has read. A single NUL passes, since a secret may be binary.
-pub(crate) fn check_start(text: &[u8]) -> Result<(), TextError> {
-    if text.iter().take(4).filter(|byte| **byte == 0).count() > 1 { Err(TextError) } else { Ok(()) }
-}
-
 /// Decodes a whole file. Line endings stay as they are.
 #[cfg(feature = "tls")]
 pub(crate) fn decode(bytes: &[u8]) -> Result<Vec<u8>, TextError> {
     let mut text = Vec::with_capacity(bytes.len());
     io::Read::read_to_end(&mut decoded(bytes), &mut text).expect("reading from memory cannot fail");
-    check_start(&text).map(|()| text)
+    // A single NUL passes, since a secret may be binary.
+    if text.iter().take(4).filter(|byte| **byte == 0).count() > 1 { Err(TextError) } else { Ok(text) }
 }
 
 /// Decodes a whole file and ends each line with LF.

@@ -123,7 +123,8 @@ fn check_success(members: &[Member], reasons: &Reasons) -> Result<(), Failure> {
         let Member { queue, id } = members.iter().find(|member| !reasons.contains_key(&member.id))?;
         Some(format!("the outcome of the member {id} of {queue} is not known; its keep time may have passed"))
     };
-    failed.or_else(unknown).map_or(Ok(()), |why| Err(Failure::from(why).for_good()))
+    let Some(why) = failed.or_else(unknown) else { return Ok(()) };
+    Err(Failure::from(format!("{why}. A callback that must run anyway needs enqueue_after_end")).for_good())
 }
 
 /// Returns the latest job of each member, or `None` while one is unfinished. One that no node remembers has ended. Each

@@ -46,7 +46,9 @@ impl fmt::Display for Error {
             Error::Json(text) | Error::Declaration(text) => f.write_str(text),
             Error::Failed { id, error: Some(error), .. } => write!(f, "job {id} has failed: {error}"),
             Error::Failed { id, reason, .. } => write!(f, "job {id} ended without success: {reason}"),
-            Error::TimedOut(id) => write!(f, "job {id} has not ended yet"),
+            Error::TimedOut(id) => {
+                write!(f, "job {id} has not ended yet; it may still run, so wait longer or cancel it")
+            }
             Error::NoResult(id) => {
                 write!(
                     f,

@@ -73,7 +73,7 @@ const KEY_AT_TOPIC: &str = "ERR A topic's job ends at once and releases its key;
 const MAXLEN_AT_TOPIC: &str = "ERR No job waits in a topic, so MAXLEN would limit nothing; omit it";
 const AGING_WITH_LIFO: &str = "ERR aging does not act with order lifo; set aging 0 or order fifo";
 const CANNOT_REPLACE: &str = "ERR The job with this key has started, and no other can follow it with WINDOW, PREPARED or AFTER, \
-    or if it has RETRY 0; nothing was replaced";
+    or if it has RETRY 0; nothing was replaced. Send it again after that job or its window has ended, or add WITHSTATE to get that job's ID";
 const NAMES_DEAD_LETTER_QUEUE: &str =
     "ERR To select dead letters, name the queue or prefix that they came from, as in IN mail STATE dead";
 const FOREIGN_WILDCARD: &str = "ERR No queue has this name, and the only wildcard is one * at the end";

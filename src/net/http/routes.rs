@@ -36,7 +36,8 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     }
     access::check_host(request, caller.password.as_deref())?;
     let response = dashboard::respond(request, &caller, app).await?;
-    response.ok_or_else(|| not_found(request, ", and the dashboard at /"))
+    let hint = ", and the dashboard at /. The paths below /api/ serve only its pages; programs use commands or /metrics";
+    response.ok_or_else(|| not_found(request, hint))
 }
 
 /// Builds the 404 response. `dashboard` ends its text with a hint about the dashboard.

@@ -119,10 +119,17 @@ fn a_callback_after_success_names_the_first_failed_member_and_fails_its_own_call
     client.cancel(&[second.id(), first.id()])?;
 
     let running = Running::start(worker(&disque).task(REPORT, report));
-    assert_eq!(error_of(&failed), format!("the member {} of mail has not succeeded: cancelled", first.id()));
-    assert_eq!(error_of(&chained), format!("the member {} of report has not succeeded: dead", failed.id()));
+    let remedy = "A callback that must run anyway needs enqueue_after_end";
+    assert_eq!(
+        error_of(&failed),
+        format!("the member {} of mail has not succeeded: cancelled. {remedy}", first.id())
+    );
+    assert_eq!(
+        error_of(&chained),
+        format!("the member {} of report has not succeeded: dead. {remedy}", failed.id())
+    );
     let why = "of mail is not known; its keep time may have passed";
-    assert_eq!(error_of(&unknown), format!("the outcome of the member {} {why}", forgotten.id()));
+    assert_eq!(error_of(&unknown), format!("the outcome of the member {} {why}. {remedy}", forgotten.id()));
     running.stop()
 }
 
@@ -167,7 +174,7 @@ fn a_diamond_is_resumed_from_the_dashboard_in_either_order() -> Result<(), Error
                 worker.task(step(name), move |name, job| run_step(Arc::clone(&runs), name, job))
             },
         ));
-        assert!(error_of(&bottom).ends_with("of left has not succeeded: dead"));
+        assert!(error_of(&bottom).contains("of left has not succeeded: dead."));
         let resumed = bottom.id().derive(Derivation::DeadLetter, b"").derive(Derivation::Move, b"");
         for queue in order {
             let action = format!(r#"{{"order": "queue", "state": "dead", "queue": "{queue}"}}"#);
