@@ -4,7 +4,7 @@
 //! Quotations are from the manual in `docs/`.
 
 use super::super::disruption::Disruption;
-use super::super::history::is_id;
+use super::super::history::{Call, is_id};
 use super::super::scenario::nodes_in;
 use super::{Model, Tracked};
 
@@ -37,6 +37,19 @@ impl<'a> Model<'a> {
 
     /// Returns when the last replica of the job's members and their successors was removed: 0 without members, and `None` if one remains.
     pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
+        let last = self.batch_of(job).iter().map(|member| member.gone()).max();
+        Some(last.unwrap_or(0)).filter(|at| *at != u64::MAX)
+    }
+
+    /// Whether a call is a CANCEL BATCH that may have found the job. "Cancellation with `batch` also ends the open members".
+    pub(super) fn cancels_as_member(&self, call: &Call, job: &Tracked<'a>) -> bool {
+        let mut callbacks =
+            self.jobs.iter().filter(|named| call.word(1) == "BATCH" && named.id == call.word(2));
+        callbacks.any(|callback| self.batch_of(callback).iter().any(|member| member.family == job.family))
+    }
+
+    /// Returns the job's members and their successors.
+    fn batch_of(&self, job: &Tracked<'a>) -> Vec<&Tracked<'a>> {
         let mut members = Vec::from_iter(self.awaited_by(job));
         let mut next = 0;
         while let Some(member) = members.get(next).copied() {
@@ -47,8 +60,8 @@ impl<'a> Model<'a> {
             members.extend(successors);
             next += 1;
         }
-        let members = members.into_iter().chain(self.may_follow(job));
-        Some(members.map(|member| member.gone()).max().unwrap_or(0)).filter(|at| *at != u64::MAX)
+        members.extend(self.may_follow(job));
+        members
     }
 
     /// Returns the jobs that an `ACKJOB … THEN` of a job has added.

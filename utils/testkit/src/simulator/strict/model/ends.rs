@@ -440,7 +440,7 @@ impl<'a> Model<'a> {
         by_command || by_policy || self.may_be_deleted_as_idle(queue, created, at)
     }
 
-    /// Whether CANCEL KEY or CANCEL IN may have ended the job by `at`.
+    /// Whether CANCEL KEY, CANCEL IN or the CANCEL BATCH of a callback may have ended the job by `at`.
     pub(super) fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
         self.effective("CANCEL").any(|call| {
@@ -450,7 +450,9 @@ impl<'a> Model<'a> {
             let is_in_time = call.sent <= at && job.born().min(job.created) <= self.settled(call);
             // Holders that missed the end learn of it when the acknowledgement is repeated.
             let is_prompt = at <= self.settled(call) + 5 * SECOND || !self.timeline.is_quiet(call.sent, at);
-            is_in_time && is_prompt && (by_key || self.selects(call, job))
+            is_in_time
+                && is_prompt
+                && (by_key || self.selects(call, job) || self.cancels_as_member(call, job))
         })
     }
 

@@ -217,9 +217,14 @@ impl<'a> Model<'a> {
                 entry.from,
                 to,
             ) {
-                entries.extend(self.dead_queues(&entry.queue, entry.from, to).into_iter().map(|queue| {
-                    Entry { origin: Origin::DeadLetter, queue, to, source: None, ..entry.clone() }
-                }));
+                entries.extend(
+                    self.dead_queues(&entry.queue, entry.from, to).into_iter().map(|queue| Entry {
+                        origin: Origin::DeadLetter,
+                        queue,
+                        to,
+                        ..entry.clone()
+                    }),
+                );
             }
         }
     }
