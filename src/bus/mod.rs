@@ -73,5 +73,5 @@ pub use policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
 pub use replica_status::ReplicaStatus;
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};
 pub use transit::TransitClock;
-pub use words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
+pub use words::{Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 pub use writer::FrameWriter;

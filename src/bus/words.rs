@@ -60,13 +60,13 @@ pub enum KeyStage {
 
 /// A message about the delivery order of a job group (docs/internals/protocol/jobs.md, "Groups").
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum GroupWord {
+pub enum GroupMessage {
     /// Requests the highest sequence number or fencing token that the receiver knows.
     AskClock {
         /// The request ID.
         question: u64,
     },
-    /// Answers [`GroupWord::AskClock`].
+    /// Answers [`GroupMessage::AskClock`].
     Clock {
         /// The request ID.
         question: u64,
@@ -75,7 +75,7 @@ pub enum GroupWord {
     },
     /// Asks for a vote on delivering a job to a worker of the sender.
     AskTurn(Motion),
-    /// The vote that answers [`GroupWord::AskTurn`].
+    /// The vote that answers [`GroupMessage::AskTurn`].
     Turn(Ballot),
     /// An earlier job of the group has ended, so the receiver should ask again.
     AskAgain {

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use disque::bus::{
-    Ballot, Counts, Features, Gossip, GroupWord, Header, KeyAnswer, KeyStage, MAX_JOBS, Matching, Message,
+    Ballot, Counts, Features, Gossip, GroupMessage, Header, KeyAnswer, KeyStage, MAX_JOBS, Matching, Message,
     Motion, NodeFlags, Notice, Sibling, Totals, Verdict,
 };
 use disque::types::extras::Tag;
@@ -146,7 +146,7 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
     ]
 }
 
-fn group_word() -> impl Strategy<Value = GroupWord> {
+fn group_word() -> impl Strategy<Value = GroupMessage> {
     let motion = (bytes(), bytes(), job_id(), any::<(u64, u64, u16, u64)>()).prop_map(
         |(queue, group, job, numbers)| {
             let (place, token, in_flight, remember) = numbers;
@@ -165,11 +165,11 @@ fn group_word() -> impl Strategy<Value = GroupWord> {
         |((token, clock), verdict, ahead)| Ballot { token, clock, verdict: Verdict::ALL[verdict], ahead },
     );
     prop_oneof![
-        any::<u64>().prop_map(|question| GroupWord::AskClock { question }),
-        any::<(u64, u64)>().prop_map(|(question, clock)| GroupWord::Clock { question, clock }),
-        motion.prop_map(GroupWord::AskTurn),
-        ballot.prop_map(GroupWord::Turn),
-        any::<u64>().prop_map(|token| GroupWord::AskAgain { token }),
+        any::<u64>().prop_map(|question| GroupMessage::AskClock { question }),
+        any::<(u64, u64)>().prop_map(|(question, clock)| GroupMessage::Clock { question, clock }),
+        motion.prop_map(GroupMessage::AskTurn),
+        ballot.prop_map(GroupMessage::Turn),
+        any::<u64>().prop_map(|token| GroupMessage::AskAgain { token }),
     ]
 }
 

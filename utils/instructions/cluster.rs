@@ -1,4 +1,6 @@
 //! Engines in one process, with what a server has around them: request parsing, AOF framing and the cluster bus.
+//!
+//! The tests' drivers would not do here: valgrind would also count their audits, histories and replies as text.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;

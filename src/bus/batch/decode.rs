@@ -11,7 +11,7 @@ use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
 use super::super::words::{
-    Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
+    Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
 };
 use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
 use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
@@ -172,12 +172,12 @@ impl<'a> Input<'a> {
     }
 
     /// Decodes the payload of GROUP. Returns `None` for a subtype or verdict of a later version.
-    fn group_message(&mut self) -> Decoded<Option<GroupWord>> {
+    fn group_message(&mut self) -> Decoded<Option<GroupMessage>> {
         let ([word], number) = (self.array()?, self.number(u64::MAX)?);
         Ok(Some(match word {
-            0 => GroupWord::AskClock { question: number },
-            1 => GroupWord::Clock { question: number, clock: self.number(u64::MAX)? },
-            2 => GroupWord::AskTurn(Motion {
+            0 => GroupMessage::AskClock { question: number },
+            1 => GroupMessage::Clock { question: number, clock: self.number(u64::MAX)? },
+            2 => GroupMessage::AskTurn(Motion {
                 token: number,
                 place: self.number(u64::MAX)?,
                 in_flight: self.number(u64::from(u16::MAX))? as u16,
@@ -189,9 +189,9 @@ impl<'a> Input<'a> {
             3 => {
                 let (clock, [verdict]) = (self.number(u64::MAX)?, self.array()?);
                 let Some(&verdict) = Verdict::ALL.get(usize::from(verdict)) else { return Ok(None) };
-                GroupWord::Turn(Ballot { token: number, clock, verdict, ahead: self.job_ids() })
+                GroupMessage::Turn(Ballot { token: number, clock, verdict, ahead: self.job_ids() })
             }
-            4 => GroupWord::AskAgain { token: number },
+            4 => GroupMessage::AskAgain { token: number },
             _ => return Ok(None),
         }))
     }

@@ -2,7 +2,7 @@
 
 use super::super::message::{Message, extensions, frames, short_entries};
 use super::super::ownership::{Bid, JobReport};
-use super::super::words::{Ballot, GroupWord, KeyAnswer, KeyStage, Matching, Motion};
+use super::super::words::{Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number};
 use super::ownership::put_report;
 use super::routing::{put_request, put_supply_report};
@@ -320,25 +320,25 @@ fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
 }
 
 /// Appends the payload of GROUP: a subtype byte, then its fields.
-fn put_group_message(word: &GroupWord, out: &mut Vec<u8>) {
+fn put_group_message(word: &GroupMessage, out: &mut Vec<u8>) {
     let mut begin = |word: u8, numbers: &[u64]| {
         out.push(word);
         numbers.iter().for_each(|number| put_number(*number, out));
     };
     match word {
-        GroupWord::AskClock { question: request_id } => begin(0, &[*request_id]),
-        GroupWord::Clock { question: request_id, clock } => begin(1, &[*request_id, *clock]),
-        GroupWord::AskTurn(Motion { queue, group, job, place, token, in_flight, remember }) => {
+        GroupMessage::AskClock { question: request_id } => begin(0, &[*request_id]),
+        GroupMessage::Clock { question: request_id, clock } => begin(1, &[*request_id, *clock]),
+        GroupMessage::AskTurn(Motion { queue, group, job, place, token, in_flight, remember }) => {
             begin(2, &[*token, *place, u64::from(*in_flight), remember.0]);
             out.extend_from_slice(job.bytes());
             [queue, group].into_iter().for_each(|name| put_name(name, out));
         }
-        GroupWord::Turn(Ballot { token, clock, verdict, ahead }) => {
+        GroupMessage::Turn(Ballot { token, clock, verdict, ahead }) => {
             begin(3, &[*token, *clock]);
             out.push(*verdict as u8);
             ahead.iter().for_each(|job| out.extend_from_slice(job.bytes()));
         }
-        GroupWord::AskAgain { token } => begin(4, &[*token]),
+        GroupMessage::AskAgain { token } => begin(4, &[*token]),
     }
 }
 

@@ -9,7 +9,7 @@ use crate::bus::ownership::{End, EndRange};
 use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Supply};
-use crate::bus::words::{GroupWord, KeyAnswer, Matching};
+use crate::bus::words::{GroupMessage, KeyAnswer, Matching};
 use crate::types::job_view::Detail;
 use crate::types::{
     BodyArg, Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis,
@@ -41,7 +41,7 @@ samples! {
     EndRange = EndRange { first: 0, len: 1 };
     EndReason = EndReason::Acknowledged;
     Extras<'static> = Extras::NONE;
-    GroupWord = GroupWord::AskClock { question: 1 };
+    GroupMessage = GroupMessage::AskClock { question: 1 };
     JobId = JobId::new([1; 4], [2; 18], Millis(60_000), true);
     KeyAnswer = KeyAnswer::Free;
     KeyMark = KeyMark([3; 16]);

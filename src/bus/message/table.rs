@@ -19,7 +19,7 @@ use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{EarlierPull, Report, Request, Supply};
-use crate::bus::words::{GroupWord, KeyAnswer, Matching, QueueReport, Sibling};
+use crate::bus::words::{GroupMessage, KeyAnswer, Matching, QueueReport, Sibling};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::{
     Ctime, Extras, HeldBy, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis, NodeId, Piece,
@@ -244,7 +244,7 @@ with_carried_rows! {
         names: Vec<Box<[u8]>>,
     } = NAMES(49), Current, Immediate;
     /// A request or reply about the delivery order of a job group.
-    Group(word: Box<GroupWord>) = GROUP(50), Current, AfterLog;
+    Group(word: Box<GroupMessage>) = GROUP(50), Current, AfterLog;
     /// Requests the waiting jobs that match a filter, for MOVE.
     NeedMatches {
         /// Their queue.

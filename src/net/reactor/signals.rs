@@ -26,7 +26,7 @@ pub(crate) enum Signal {
     /// SIGTERM or SIGINT, with its name.
     Shutdown(&'static str),
     /// SIGHUP: reopen the logs, and reload the certificates and the secret files.
-    Reopen,
+    Reload,
 }
 
 impl Signals {
@@ -54,6 +54,6 @@ impl Signals {
         while let Ok(1..) = receiver.read(&mut bytes) {
             received = true;
         }
-        received.then_some(if *number == SIGHUP { Signal::Reopen } else { Signal::Shutdown(name) })
+        received.then_some(if *number == SIGHUP { Signal::Reload } else { Signal::Shutdown(name) })
     }
 }

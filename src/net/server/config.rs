@@ -21,7 +21,7 @@ const TLS: [Setting; 7] = [
     Setting::TlsProtocols,
 ];
 /// The parameters of the cluster bus's authentication and encryption, which are also applied together.
-const SEAL: [Setting; 4] =
+const BUS_SECURITY: [Setting; 4] =
     [Setting::ClusterName, Setting::ClusterSecret, Setting::ClusterSecretFile, Setting::ClusterAuth];
 
 impl Server {
@@ -66,7 +66,7 @@ impl Server {
 
     /// Runs CONFIG SET. The values are first validated on a copy of the configuration, so an invalid one changes
     /// nothing. They are then applied in order: if the operating system refuses one, the earlier ones stay in effect.
-    /// The password and those of [`TLS`] and [`SEAL`] change only if the whole command succeeds.
+    /// The password and those of [`TLS`] and [`BUS_SECURITY`] change only if the whole command succeeds.
     fn config_set(&mut self, pairs: &[[&[u8]; 2]]) -> Result<(), SetError> {
         let mut changed = self.config.clone();
         let mut parameters = SettingSet::default();
@@ -74,7 +74,10 @@ impl Server {
         for pair @ [name, value] in pairs {
             let parameter = changed.set(name, value)?;
             parameters.insert(parameter);
-            if TLS.contains(&parameter) || SEAL.contains(&parameter) || parameter == Setting::RequirePass {
+            if TLS.contains(&parameter)
+                || BUS_SECURITY.contains(&parameter)
+                || parameter == Setting::RequirePass
+            {
                 security_pairs.push(pair);
             } else {
                 other_pairs.push(pair);
@@ -87,7 +90,7 @@ impl Server {
             self.load_certificates(&changed).map_err(|reason| SetError::SecretFile { reason })?;
         }
         let mut result = Ok(());
-        if includes_any(parameters, &SEAL) {
+        if includes_any(parameters, &BUS_SECURITY) {
             result =
                 self.configure_bus_encryption(&changed).map_err(|reason| SetError::SecretFile { reason });
         }
@@ -106,7 +109,7 @@ impl Server {
         {
             tracing::error!(%error, "the TLS settings cannot be restored after a failed CONFIG SET");
         }
-        if includes_any(parameters, &SEAL)
+        if includes_any(parameters, &BUS_SECURITY)
             && let Err(error) = self.configure_bus_encryption(&config)
         {
             tracing::error!(%error, "the cluster secret cannot be restored after a failed CONFIG SET");

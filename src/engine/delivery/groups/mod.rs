@@ -38,7 +38,7 @@ mod votes;
 use std::collections::BTreeMap;
 
 use super::Delivery;
-use crate::bus::GroupWord;
+use crate::bus::GroupMessage;
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -105,31 +105,31 @@ impl Delivery {
         local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
-        message: GroupWord,
+        message: GroupMessage,
         out: &mut Effects,
     ) {
         match message {
-            GroupWord::AskClock { question: request_id } => {
+            GroupMessage::AskClock { question: request_id } => {
                 let clock = local.store.next_group_number();
                 quorum::send_group_message(
                     local,
                     NodeSet::only(sender),
-                    &GroupWord::Clock { question: request_id, clock },
+                    &GroupMessage::Clock { question: request_id, clock },
                     out,
                 );
             }
-            GroupWord::Clock { question: request_id, clock } => {
+            GroupMessage::Clock { question: request_id, clock } => {
                 replicator.on_clock_received(local, sender, request_id, clock, out)
             }
-            GroupWord::AskTurn(motion) => {
+            GroupMessage::AskTurn(motion) => {
                 let ballot = self.vote_on(local, sender, &motion, out);
-                quorum::send_group_message(local, NodeSet::only(sender), &GroupWord::Turn(ballot), out);
+                quorum::send_group_message(local, NodeSet::only(sender), &GroupMessage::Turn(ballot), out);
             }
-            GroupWord::Turn(ballot) => {
+            GroupMessage::Turn(ballot) => {
                 self.grouping.last_ballots.insert(sender, ballot.token);
                 self.count_ballot(local, sender, ballot, out)
             }
-            GroupWord::AskAgain { token } => self.drop_vote(&mut local.store, token),
+            GroupMessage::AskAgain { token } => self.drop_vote(&mut local.store, token),
         }
     }
 

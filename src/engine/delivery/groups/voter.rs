@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::rules::{self, Agreed, BARRIER_MOTION};
 use super::tokens::last_token_of;
 use super::{GroupLine, votes};
-use crate::bus::{Ballot, Counts, GroupWord, Motion, Verdict};
+use crate::bus::{Ballot, Counts, GroupMessage, Motion, Verdict};
 use crate::engine::api::{Effects, Hold};
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
@@ -148,7 +148,12 @@ impl Delivery {
             if node == local.nodes.me() {
                 self.drop_vote(&mut local.store, token);
             } else if let Some(node) = local.nodes.find_member(&node) {
-                quorum::send_group_message(local, NodeSet::only(node), &GroupWord::AskAgain { token }, out);
+                quorum::send_group_message(
+                    local,
+                    NodeSet::only(node),
+                    &GroupMessage::AskAgain { token },
+                    out,
+                );
             }
         }
     }

@@ -18,7 +18,7 @@ use super::rules::{self, Candidate, Decision, Objection, Tally};
 use super::tokens::last_token_of;
 use super::vote_table::{Attempt, Vote};
 use super::{GroupLine, voter};
-use crate::bus::{Ballot, GroupWord, Motion, Verdict};
+use crate::bus::{Ballot, GroupMessage, Motion, Verdict};
 use crate::engine::api::Effects;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::delivery::Delivery;
@@ -286,7 +286,7 @@ impl Delivery {
 /// Sends a motion to all other voters.
 fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
     let voters = local.nodes.voters();
-    quorum::send_group_message(local, voters, &GroupWord::AskTurn(motion), out);
+    quorum::send_group_message(local, voters, &GroupMessage::AskTurn(motion), out);
 }
 
 /// Starts an attempt. It asks for long retention from the start if some member cannot vote.

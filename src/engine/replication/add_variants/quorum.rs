@@ -2,7 +2,7 @@
 //!
 //! Both the request for a sequence number (`sequence.rs`) and the vote on a delivery (`delivery/groups`) use this rule.
 
-use crate::bus::{GroupWord, Message};
+use crate::bus::{GroupMessage, Message};
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
@@ -36,7 +36,12 @@ pub(crate) fn note_timeouts(local: &mut Local, answered: NodeSet, asked_at: Unix
     }
 }
 
-pub(crate) fn send_group_message(local: &mut Local, nodes: NodeSet, message: &GroupWord, out: &mut Effects) {
+pub(crate) fn send_group_message(
+    local: &mut Local,
+    nodes: NodeSet,
+    message: &GroupMessage,
+    out: &mut Effects,
+) {
     for node in nodes.iter() {
         local.nodes.send(node, Outgoing::Other(Box::new(Message::Group(Box::new(message.clone())))), out);
     }

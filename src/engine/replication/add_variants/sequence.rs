@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::quorum;
-use crate::bus::GroupWord;
+use crate::bus::GroupMessage;
 use crate::engine::api::policy::values::GroupOrder;
 use crate::engine::api::{Effects, Refusal};
 use crate::engine::local::Local;
@@ -110,7 +110,7 @@ impl Replicator {
         quorum::send_group_message(
             local,
             local.nodes.voters(),
-            &GroupWord::AskClock { question: request },
+            &GroupMessage::AskClock { question: request },
             out,
         );
     }

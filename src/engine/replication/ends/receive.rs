@@ -57,11 +57,11 @@ impl Replicator {
         end: End,
         out: &mut Effects,
     ) -> Applied {
-        let (is_done, sender_is_holder) =
-            (end.reason == Some(EndReason::Acknowledged), end.digest != NOT_A_HOLDER);
+        let is_acknowledged = end.reason == Some(EndReason::Acknowledged);
+        let sender_is_holder = end.digest != NOT_A_HOLDER;
         // Do not confirm the end before it is as durable as the AOF policy requires.
         local.store.journal.hold_replies(Hold::Policy);
-        if is_done {
+        if is_acknowledged {
             self.withdraw_dead_letter(local, &id, out);
         } else if end.reason == Some(EndReason::Cancelled) {
             self.note_cancelled(local, &id, out);
@@ -86,7 +86,7 @@ impl Replicator {
                 return Applied::Handled;
             }
             OnEnd::AnswerProducerFirst => {
-                self.ended_while_replicating(local, index, is_done, out);
+                self.ended_while_replicating(local, index, is_acknowledged, out);
                 // A node that was to keep no replica has given the job away.
                 if local.store.jobs.find(&id) != Some(index) {
                     send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);
@@ -95,10 +95,9 @@ impl Replicator {
             }
         }
 
-        // The source of a hand-off stays, unconfirmed, for as long as this node lacks its successor.
-        if end.has_successor && handoff::keep_until_replaced(local, sender, index, out)
-            || handoff::is_kept_for_another(local, sender, index, end.reason)
-        {
+        // A job that was dead-lettered or moved stays, unconfirmed, for as long as this node lacks the job that replaces it.
+        let lacks_successor = end.has_successor && handoff::keep_until_replaced(local, sender, index, out);
+        if lacks_successor || handoff::is_kept_for_another(local, sender, index, end.reason) {
             return Applied::Handled;
         }
         // The sender has not counted this end in its statistics, so one of the holders does.
@@ -124,7 +123,8 @@ impl Replicator {
     ) {
         // Leave a tombstone, because a replica may still be on its way here. A leaving node refuses that anyway, and must
         // not report the end of a source to holders that lack its successor.
-        if !(end.has_successor && local.nodes.is_leaving()) {
+        let leaves_tombstone = !end.has_successor || !local.nodes.is_leaving();
+        if leaves_tombstone {
             let reason = known_end(&local.store, &id).or(end.reason);
             local.store.note_removed(id, reason);
         }

@@ -70,12 +70,12 @@ impl CountedNodes {
     /// Like [`CountedNodes::is_short`], for a job that has these `replicas`.
     fn are_too_few(self, local: &Local, job: &Job, replicas: NodeSet) -> bool {
         let replicas = replicas.intersection(self.live);
-        local.nodes.missing_replicas(self.wanted(local, job), replicas, self.staying) > 0
-            // The owner counts the job. If it is not live, the holder of the highest rank does.
-            && match job.owner().filter(|owner| self.live.contains(*owner)) {
-                Some(owner) => owner == NodeIndex::MYSELF,
-                None => is_first_of(local, replicas, job.id),
-            }
+        // The owner counts the job. If it is not live, the holder of the highest rank does.
+        let is_counted_here = || match job.owner().filter(|owner| self.live.contains(*owner)) {
+            Some(owner) => owner == NodeIndex::MYSELF,
+            None => is_first_of(local, replicas, job.id),
+        };
+        local.nodes.missing_replicas(self.wanted(local, job), replicas, self.staying) > 0 && is_counted_here()
     }
 
     /// Returns how many replicas a job is expected to have.
@@ -123,15 +123,7 @@ impl Gaps {
         }
         let (wanted, confirmed) =
             (nodes.wanted(local, job), job.replicas().confirmed().intersection(nodes.live));
-        let replicas = match job.owner() {
-            _ if job.is_owned() => confirmed,
-            // RC1 nodes leave repair to the holder of the highest rank.
-            _ if !job.has_announcing_owner() && is_first_of(local, confirmed, job.id) => confirmed,
-            _ if !job.has_announcing_owner() => return,
-            Some(owner) if owner != NodeIndex::MYSELF && nodes.live.contains(owner) => return,
-            // Only an owner knows which holders have refused their replicas, and this job has yet to get a new one.
-            _ => NodeSet::only(NodeIndex::MYSELF),
-        };
+        let Some(replicas) = replicas_to_check(local, job, confirmed, nodes.live) else { return };
         if local.nodes.missing_replicas(wanted, replicas, nodes.staying) == 0 {
             return;
         }
@@ -141,6 +133,20 @@ impl Gaps {
         self.needed_nodes = self.needed_nodes.union(needed);
         self.has_last_replicas |= wanted > 1 && replicas.len() < 2;
     }
+}
+
+/// Returns the replicas that a job is known to have, or `None` if another node checks the job.
+fn replicas_to_check(local: &Local, job: &Job, confirmed: NodeSet, live: NodeSet) -> Option<NodeSet> {
+    if job.is_owned() {
+        return Some(confirmed);
+    }
+    // RC1 nodes leave repair to the holder of the highest rank.
+    if !job.has_announcing_owner() {
+        return is_first_of(local, confirmed, job.id).then_some(confirmed);
+    }
+    let has_live_owner = job.owner().is_some_and(|owner| owner != NodeIndex::MYSELF && live.contains(owner));
+    // Only an owner knows which holders have refused their replicas, and this job has yet to get a new one.
+    (!has_live_owner).then_some(NodeSet::only(NodeIndex::MYSELF))
 }
 
 /// The state of the scan, and its last result.

@@ -39,10 +39,11 @@ impl Store {
         let Some(Outcome { until, extras }) = self.outcomes.get(&id) else { return };
         let Some(ended_at) = extras.number(ENDED_AT).map(UnixMillis) else { return };
         let extension = Millis(2 * self.now.since(ended_at).0).min(MAX_EXTENSION);
-        let is_due = until.since(ended_at) >= MIN_KEEP && until.since(self.now).0 < extension.0 / 2;
+        let is_kept_long = until.since(ended_at) >= MIN_KEEP;
+        let expires_soon = until.since(self.now).0 < extension.0 / 2;
         // What cannot be evicted would take memory from new jobs.
         let is_evictable = self.memory.evicts && extras.get(RETAINED).is_none();
-        if is_due && is_evictable && self.disk.take_for_text(extras.bytes().len()) {
+        if is_kept_long && expires_soon && is_evictable && self.disk.take_for_text(extras.bytes().len()) {
             let extras = extras.clone();
             self.replace_outcome(id, self.now + extension, extras);
         }
