@@ -1,14 +1,14 @@
 //! Detects this node's health conditions from the state of the engine and the disk. `admin/conditions.rs` tracks them.
 
+use super::Server;
 use crate::acl::User;
 use crate::admin::{Condition, ConditionCode};
+use crate::command::{CommandError, refusal_text};
 use crate::config::Configuration;
+use crate::engine::Refusal;
 use crate::engine::{Engine, MemoryLevel, PeerTrouble, TroubledPeer};
 use crate::net::security::Expiry;
 use crate::net::storage::{Stall, Storage};
-
-use crate::command::{CommandError, refusal_text};
-use crate::engine::Refusal;
 use crate::types::quoting::shell_word;
 use crate::types::{SpillState, UnixMillis, counted, size_text};
 
@@ -88,18 +88,31 @@ pub(super) fn explain(
         _ => None,
     };
     let is_for_space = is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::DiskLow);
-    match is_for_space.then(|| large_queue_names(large_queues.at(engine, now), user)).flatten() {
-        Some(names) => Some(format!("{}. The largest queues are: {names}", text.unwrap_or_else(usual))),
-        None => text,
+    if is_for_space {
+        return Some(with_large_queues(text.unwrap_or_else(usual), large_queues.at(engine, now), user));
+    }
+    text
+}
+
+impl Server {
+    /// Builds the `MISCONF` error for the client in `slot`. If the disk is low on space, it names the queues to clean up.
+    #[cold]
+    pub(super) fn explain_aof_refusal(&mut self, slot: u32, why: String) -> CommandError {
+        if self.storage.lack_of_space().is_none() {
+            return CommandError::AofBroken(why);
+        }
+        let user = self.connections.client_mut(slot).user().unwrap_or(self.security.users().default_user());
+        let queues = self.large_queues.at(&self.engine, self.reactor.now());
+        CommandError::AofBroken(with_large_queues(why, queues, user))
     }
 }
 
-/// Lists those of the queues with the most job data that `user` may read, if any.
-fn large_queue_names(queues: &[Vec<u8>], user: &User) -> Option<String> {
+/// Appends to a text those of the queues with the most job data that `user` may read, if any.
+fn with_large_queues(text: String, queues: &[Vec<u8>], user: &User) -> String {
     let names: Vec<_> = (queues.iter().filter(|queue| user.may_read(queue)))
         .map(|queue| shell_word(&queue[..queue.len().min(MAX_NAME_SHOWN)]))
         .collect();
-    (!names.is_empty()).then(|| names.join(", "))
+    if names.is_empty() { text } else { format!("{text}. The largest queues are: {}", names.join(", ")) }
 }
 
 /// Returns the `NOREPL` timeout error with an explanation, if some peers are too full to accept replicas.

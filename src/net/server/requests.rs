@@ -191,8 +191,9 @@ impl Server {
             return Ok(None);
         }
         if let Some(why) = self.storage.refusal_of(spec) {
-            return Err(CommandError::AofBroken(why.to_owned()));
+            return Err(self.explain_aof_refusal(slot, why.to_owned()));
         }
+        let client = self.connections.client_mut(slot);
         if self.storage.is_loading() && !spec.is_allowed_while_loading() {
             return Err(CommandError::Loading);
         }
@@ -500,7 +501,7 @@ impl Server {
         let is_restricted = self.security.is_restricted(self.connections.client_mut(slot));
         for (spec, words) in commands {
             if let Some(why) = self.storage.refusal_of(spec) {
-                return Err(CommandError::AofBroken(why.to_owned()).text().to_vec());
+                return Err(self.explain_aof_refusal(slot, why.to_owned()).text().to_vec());
             }
             if is_restricted {
                 self.security.authorize_queued(

@@ -315,6 +315,11 @@ fn jobs_that_the_node_adds_itself_wait_for_room() {
     // A part of the reserve stays, so that the log can be written.
     disk.fill_except(128 << 10, &mut client);
     wait_until("the disk is low", || text(&client.run("ADDJOB probe x 0")).starts_with("MISCONF"));
+    let refusal = text(&client.run("ADDJOB probe x 0"));
+    assert!(
+        refusal.split_once("The largest queues are: ").is_some_and(|(_, names)| names.contains("from")),
+        "{refusal}"
+    );
     targets.iter().for_each(|queue| _ = client.run(&format!("PAUSE {queue} none")));
     let then = format!("ACKJOB {id} THEN ADDJOB next x 0");
     assert!(text(&client.run(&then)).starts_with("MISCONF"));
