@@ -308,13 +308,13 @@ impl Store {
 
     /// Evicts what the policy allows until memory is no longer critical or nothing more is found.
     pub(crate) fn relieve_memory(&mut self) {
-        if !self.memory.evicts {
+        if !self.memory.evicts || !self.is_short_of_memory() {
             return;
         }
         for _ in 0..EVICT_SLOTS.min(self.jobs.slot_count()) {
             // Removing the last job of a page may free the page.
             let slots = self.jobs.slot_count();
-            if !self.is_short_of_memory() || slots == 0 {
+            if slots == 0 {
                 return;
             }
             self.memory.evict_cursor = (self.memory.evict_cursor + 1) % slots;
@@ -325,6 +325,9 @@ impl Store {
                     self.note_removed(job.id, job.end_reason());
                 }
                 self.end(index, EndReason::Evicted);
+                if !self.is_short_of_memory() {
+                    return;
+                }
             }
         }
     }
