@@ -115,7 +115,7 @@ impl<'a> Model<'a> {
         {
             return;
         }
-        let from = job.born().max(self.family(job).finished);
+        let from = job.born().max(self.confirmed_at(job.family));
         let waits = self.history.waits.iter().filter(|wait| from <= wait.began && wait.at < job.gone());
         for wait in waits.filter(|wait| (job.at(wait.at).held & wait.nodes).count_ones() < 2) {
             let holders =
@@ -125,6 +125,16 @@ impl<'a> Model<'a> {
                 return self.report("wait-succeeds-too-early", wait.at, &job.body, text);
             }
         }
+    }
+
+    /// Returns when a family was confirmed. `wait` covers "the jobs that were confirmed before its start", and the job of a
+    /// schedule has no reply: unless it is delayed, it is confirmed when it is queued.
+    fn confirmed_at(&self, index: usize) -> u64 {
+        let family = &self.families[index];
+        let samples = self.members(index).flat_map(|job| &job.samples);
+        let queued_at = samples.filter(|sample| sample.queued != 0).map(|sample| sample.at).min();
+        let has_no_reply = family.source == Source::Schedule && !family.has("DELAY");
+        queued_at.filter(|_| has_no_reply).unwrap_or(0).max(family.finished)
     }
 
     /// "The replicas of each job then span at least two zones", if a member outside the holders' zone can take one.
@@ -311,9 +321,11 @@ impl<'a> Model<'a> {
             if found.insert(index) {
                 let origins = &self.jobs[index].origins;
                 open.extend(origins.iter().filter_map(|entry| entry.source));
-                // The job of a topic is never queued.
+                // The job of a topic is never queued. It fans out, or becomes a dead letter if it matches no binding.
+                let is_fanned_out = origins.iter().any(|entry| entry.fanned_out);
                 let is_parent = |other: &&Tracked<'a>| {
-                    other.index < index && !other.was_queued() && origins.iter().any(|entry| entry.fanned_out)
+                    let is_its_letter = self.jobs[index].dead_from.as_ref() == Some(&other.queue);
+                    other.index < index && !other.was_queued() && (is_fanned_out || is_its_letter)
                 };
                 open.extend(self.members(job.family).filter(is_parent).map(|parent| parent.index));
             }
