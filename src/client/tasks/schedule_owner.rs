@@ -12,8 +12,12 @@ use serde_json::{Value, json};
 use crate::client::{Client, Error, Fields, Reply, Resend, words};
 
 const KEY: &[u8] = b"owner";
-/// The seconds for which a record lasts. It is delayed for all but the last of them, so that no worker gets it.
-const RECORD_TTL: u64 = 7 * 86_400 + 1;
+/// The seconds for which a record lasts.
+const RECORD_TTL: u64 = RECORD_DELAY + 1;
+/// The record's delay in seconds. It expires before a worker could get it.
+const RECORD_DELAY: u64 = 7 * 86_400;
+/// How long the server may take to replicate the record.
+const ADD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The owner writes its record again after this time.
 const RENEW_AFTER: Duration = Duration::from_secs(4);
 /// An owner whose record has not changed for this long is gone.
@@ -123,8 +127,9 @@ impl Ownership {
             self.first_seen.remove(old);
         }
         let body = json!({ "owner": self.version, "first_seen": self.first_seen }).to_string();
-        let (delay, ttl) = ((RECORD_TTL - 1).to_string(), RECORD_TTL.to_string());
-        let mut command = words(&[b"ADDJOB", self.queue.as_bytes(), body.as_bytes(), b"1000"]);
+        let (delay, ttl) = (RECORD_DELAY.to_string(), RECORD_TTL.to_string());
+        let timeout = ADD_TIMEOUT.as_millis().to_string();
+        let mut command = words(&[b"ADDJOB", self.queue.as_bytes(), body.as_bytes(), timeout.as_bytes()]);
         command.extend(words(&[
             b"DEDUP",
             KEY,
@@ -134,7 +139,7 @@ impl Ownership {
             b"TTL",
             ttl.as_bytes(),
         ]));
-        client.run(&command, Resend::Safe, Duration::from_secs(1))?;
+        client.run(&command, Resend::Safe, ADD_TIMEOUT)?;
         self.owner = Some(self.version.clone());
         Ok(())
     }

@@ -108,7 +108,10 @@ impl Connections {
             let client = self.get(slot).filter(|client| client.closing == Closing::No)?;
             let OutputState::Held(hold) = client.output_state else { return None };
             let bytes = client.output.as_slice().filter(|bytes| bytes.len() <= MAX_HANDED_BYTES)?;
-            let socket = hold.awaits_only_records().then(|| client.stream.duplicate())?.ok()?;
+            if !hold.awaits_only_records() {
+                return None;
+            }
+            let socket = client.stream.duplicate().ok()?;
             Some(HeldReply { slot, socket, bytes: bytes.to_vec(), hold, sent: None })
         };
         let slots = &self.awaiting_aof;

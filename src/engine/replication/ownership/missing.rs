@@ -29,27 +29,27 @@ impl Replicator {
         };
         let job = &local.store.jobs[index];
         // The sender refuses the replica of a new job, whose producer still waits.
-        if job.phase == Phase::Replicating
+        let refuses_new_replica = job.phase == Phase::Replicating
             && self.pending.is_waited_for(index)
-            && !job.replicas().confirmed().contains(sender)
-        {
+            && !job.replicas().confirmed().contains(sender);
+        if refuses_new_replica {
             return self.on_replica_refused(local, sender, index, out);
         }
-        let is_owner = job.owner() == Some(sender);
-        if job.is_at_most_once() && is_owner {
+        let sender_is_owner = job.owner() == Some(sender);
+        if job.is_at_most_once() && sender_is_owner {
             // The owner may have delivered the job, so no other node may.
             return local.store.drop_record(index);
         }
         // This node may just have transferred the job without its body, to a node that turns out to lack it.
-        if is_owner && transfer::repeat_with_job(local, index, sender, out) {
+        if sender_is_owner && transfer::repeat_with_job(local, index, sender, out) {
             return;
         }
         local.store.jobs.reset_confirmation(index, NodeSet::only(sender));
         // The owner is still a member, but has lost the job, so another holder must take it over.
-        if is_owner
+        let has_lost_own_job = sender_is_owner
             && local.store.jobs[index].has_announcing_owner()
-            && local.nodes.current_members().contains(sender)
-        {
+            && local.nodes.current_members().contains(sender);
+        if has_lost_own_job {
             local.store.jobs.forget_owner(index);
             self.shortage_scan.request_if_short(local, index);
             self.watch(local, index);

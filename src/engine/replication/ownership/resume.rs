@@ -54,8 +54,8 @@ pub(super) enum NewDue {
 pub(super) fn resume(job: WonJob) -> Resume {
     // A complete record shows every lease that the former owner has given.
     let is_record_complete = job.has_announcing_owner && job.owner_has_yielded;
-    let was_deliverable =
-        job.stage == Stage::Waiting || job.is_due && matches!(job.stage, Stage::Delayed | Stage::BackingOff);
+    let is_overdue = job.is_due && matches!(job.stage, Stage::Delayed | Stage::BackingOff);
+    let was_deliverable = job.stage == Stage::Waiting || is_overdue;
     let may_be_running = was_deliverable && !is_record_complete;
     // These jobs enter their queue through their timer, by way of a backoff that has already ended. The timer checks
     // whether the queue is paused, and whether a deferred fan-out has capacity.
@@ -74,7 +74,8 @@ pub(super) fn resume(job: WonJob) -> Resume {
         _ if may_be_running => (Stage::Waiting, Counts::DELIVERY),
         stage => (stage, Counts::NONE),
     };
-    let due = if counts.delivery || may_be_running && job.has_announcing_owner {
+    let is_due_now = counts.delivery || (may_be_running && job.has_announcing_owner);
+    let due = if is_due_now {
         NewDue::Now
     } else if stage == Stage::HandingOff {
         NewDue::AfterHandOffGrace
