@@ -13,9 +13,9 @@ const LONG_RUN = 300_000;
 
 /**
  * @typedef {import('./client.js').Job} Job
- * @typedef {object} Owner
- * @property {(reason: 'time-limit') => void} abort
- * @property {() => void} onHung
+ * @typedef {object} Owner The job or the chunk that the code runs for.
+ * @property {(reason: 'time-limit') => void} abort Tells the code to stop.
+ * @property {() => void} onHung The code still runs, although it was told to stop.
  */
 
 class Running {
@@ -25,10 +25,12 @@ class Running {
   #limit;
 
   /**
+   * Calls the handler, with its hooks. The `keeper` renews leases meanwhile, and notes which code blocks the event loop.
+   *
    * @param {import('./delivery.js').Attempt} attempt
    * @param {import('./delivery.js').Context} context
    * @param {Owner} owner
-   * @param {object} holder What the lease keeper knows the code by.
+   * @param {object} holder The key under which the keeper tracks this attempt.
    */
   run({ handler, timeLimit }, { keeper }, owner, holder) {
     if (timeLimit === undefined) return keeper.run(holder, timeLimit, () => inOwnContext(handler));
@@ -39,7 +41,7 @@ class Running {
       hasSubprocess: (since) => keeper.hasSubprocess(holder, since),
     });
     this.#limit = limit;
-    /** @type {import('./delivery.js').Guard} */
+    /** @type {import('./delivery.js').Guard} The innermost hook calls the task's own code through this. */
     const guard = (inner) => {
       keeper.markPastHooks(holder);
       return limit.guard(inner);
@@ -52,7 +54,7 @@ class Running {
     this.#limit?.end();
   }
 
-  /** Tasks without a time limit that hang would otherwise use up the worker without a word. @param {Job} job */
+  /** Starts the timer for the warning. Hung tasks without a time limit would otherwise fill all slots silently. @param {Job} job */
   warnIfLong({ id, queue, [STATE]: state }) {
     const warn = () => {
       const text = `job ${id} of ${queue} has run for ${LONG_RUN / 1000} s. If it hangs, it keeps its slot for good: give the task a timeLimit`;
@@ -61,7 +63,7 @@ class Running {
     this.#timer = startTimer(warn, LONG_RUN).unref();
   }
 
-  /** The attempt has an outcome, although its code may still run. */
+  /** Stops the timers once the attempt has an outcome, although its code may still run. */
   cancel() {
     clearTimeout(this.#timer);
     this.#limit?.cancel();

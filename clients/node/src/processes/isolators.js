@@ -1,4 +1,4 @@
-// The extra processes in which suspects run alone, while the other processes keep fetching.
+// Isolators: the extra processes in which suspects run alone, while the other processes keep fetching.
 //
 // A suspect is a job that may have killed a process. The process that has fetched it renews its lease until an isolator is ready.
 
@@ -6,13 +6,13 @@
 
 /**
  * @typedef {import('./worker-process.js').WorkerProcess} WorkerProcess
- * @typedef {{ asker: WorkerProcess, suspect: import('./link.js').Suspect }} Request
+ * @typedef {{ asker: WorkerProcess, suspect: import('./link.js').Suspect }} Request `asker` has fetched the suspect.
  */
 
 /** There may be as many isolators as other processes, and at least so many: one long job must not hold up all suspects. */
-const FEWEST = 2;
+const FEWEST_ISOLATORS = 2;
 /** An isolator without a job is stopped after this time. */
-const IDLE = 10_000;
+const IDLE_TIMEOUT = 10_000;
 
 /** @param {Request} request */
 const refuse = ({ asker, suspect }) => asker.order({ type: 'isolation', id: suspect.id, place: 'nowhere' });
@@ -28,7 +28,7 @@ class Isolators {
    * @param {() => WorkerProcess | undefined} spawn Starts an isolator, if a process may start now.
    */
   constructor(processes, spawn) {
-    this.#limit = Math.max(processes, FEWEST);
+    this.#limit = Math.max(processes, FEWEST_ISOLATORS);
     this.#spawn = spawn;
   }
 
@@ -45,13 +45,18 @@ class Isolators {
   /** Gives an isolator its suspect once it is ready, and stops it when no suspects come. @param {WorkerProcess} isolator */
   assignOrStop(isolator) {
     const state = this.#states.get(isolator);
-    if (!state || !(isolator.isReady || isolator.isRetiring)) return;
+    const isStarting = !isolator.isReady && !isolator.isRetiring;
+    if (!state || isStarting) return;
     const { request } = state;
     state.request = undefined;
     if (request && isolator.isRetiring) refuse(request);
     else request?.asker.handOver(request.suspect, isolator);
-    if (isolator.isBusy) state.idleTimer = void clearTimeout(state.idleTimer);
-    else state.idleTimer ??= setTimeout(() => isolator.retire(), IDLE);
+    if (isolator.isBusy) {
+      clearTimeout(state.idleTimer);
+      state.idleTimer = undefined;
+    } else {
+      state.idleTimer ??= setTimeout(() => isolator.retire(), IDLE_TIMEOUT);
+    }
   }
 
   /** @param {WorkerProcess} isolator One that has ended. */

@@ -35,35 +35,54 @@ const ignoreOutdated = (error) => (isOutdated(error) ? undefined : Promise.rejec
  * @returns {Promise<Returned | undefined>}
  */
 async function giveBack(disque, job, { how, isForShutdown, isIsolator }) {
-  const { id, queue, token, isTask, isAlone, isHung, isOverdue = false, isLikelyCause } = job;
+  const { id, queue, token, isTask, isAlone, isHung, isOverdue = false } = job;
   // A job with retry 0 never runs again. That of a task is dead-lettered, since a caller may wait for its end.
-  const dead = !isAtLeastOnce(id);
-  if (dead && !isTask) return undefined;
-  const isCounted = Boolean(isHung || isOverdue || (isAlone && !isForShutdown));
+  const isAtMostOnce = !isAtLeastOnce(id);
+  if (isAtMostOnce && !isTask) return undefined;
+  const hasExceededLimit = Boolean(isHung) || isOverdue;
+  const hasCrashedAlone = Boolean(isAlone) && !isForShutdown;
+  const isCounted = hasExceededLimit || hasCrashedAlone;
   const message = `the process ${how}`;
-  const mark = isLikelyCause && !isAlone && !dead ? `; ${RUN_ALONE}` : '';
-  const [row, lastError] = queue === '' ? [] : await readRow(disque, job);
-  const crashes = job.isChunked ? countCrashes(lastError ?? '') : 0;
-  const number = crashes > 0 ? `crash ${crashes + 1}: ` : '';
-  const reason = isHung ? String(new JobAborted('time-limit')) : `${PROCESS_DIED} ${number}${message}${mark}`;
-  const failure = { token, reason, count: isCounted, dead };
+  const wasRead = queue !== '';
+  const [row, lastError] = wasRead ? await readRow(disque, job) : [];
+  const reason = isHung ? String(new JobAborted('time-limit')) : describeCrash(job, message, lastError);
+  const failure = { token, reason, count: isCounted, dead: isAtMostOnce };
   // A job that the process has not read has no token, which WITHSTATE needs. No hook has seen it either.
   if (!row) return void (await disque.nack(id, failure).catch(ignoreOutdated));
   const state = await nackWithState(disque[CLUSTER], id, failure).catch(ignoreOutdated);
   if (!state || isUnchanged(state)) return undefined;
   const isDead = state === 'dead';
   if (isDead) logDeadLetter(job, reason);
-  const loss = { row, message, isCounted: isCounted || dead, isOverdue: isOverdue || Boolean(isHung) };
+  const loss = { row, message, isCounted: isCounted || isAtMostOnce, isOverdue: hasExceededLimit };
   /** @type {import('./link.js').Order[]} */
   const orders = [];
-  // The hooks have already seen the error of a hung job, a hook that blocks would do so again, and an isolator may end before its job begins.
-  if (!(isHung || job.isInHook || (isIsolator && !isAlone))) orders.push({ type: 'loss', loss });
+  const haveHooksSeenError = isHung;
+  const wouldHooksBlockAgain = job.isInHook;
+  // An isolator's job counts as alone only once it has begun.
+  const hasNotBegun = isIsolator && !isAlone;
+  const skipsHooks = haveHooksSeenError || wouldHooksBlockAgain || hasNotBegun;
+  if (!skipsHooks) orders.push({ type: 'loss', loss });
   if (isDead && isTask) orders.push({ type: 'dead-letter', loss });
   return {
     queue: job.taskQueue ?? queue,
     orders,
     ending: isDead ? 'dead_lettered' : isCounted ? 'failed' : 'returned',
   };
+}
+
+/**
+ * Returns the error of a job whose process has died. Its next worker reads from it how many crashes in a row a chunk's job
+ * has been in, and whether the job is to run alone.
+ *
+ * @param {Leftover} job
+ * @param {string} message
+ * @param {string} [lastError]
+ */
+function describeCrash({ id, isAlone, isChunked, isLikelyCause }, message, lastError) {
+  const earlierCrashes = isChunked ? countCrashes(lastError ?? '') : 0;
+  const number = earlierCrashes > 0 ? `crash ${earlierCrashes + 1}: ` : '';
+  const becomesSuspect = isLikelyCause && !isAlone && isAtLeastOnce(id);
+  return `${PROCESS_DIED} ${number}${message}${becomesSuspect ? `; ${RUN_ALONE}` : ''}`;
 }
 
 /**

@@ -61,12 +61,10 @@ function* read(schema, json, side) {
   /** @type {Path[]} */
   const guessedDates = [];
   // A transform may change its argument in place, so each validation gets data of its own.
-  const parse = () =>
-    replaceAt(
-      replaceAt(parseData(json), dates, (text) => new Date(text)),
-      nulls,
-      () => null,
-    );
+  const parse = () => {
+    const withDates = replaceAt(parseData(json), dates, (text) => new Date(text));
+    return replaceAt(withDates, nulls, () => null);
+  };
   let firstProblem;
   for (;;) {
     /** @type {Validation} */
@@ -84,7 +82,8 @@ function* read(schema, json, side) {
         findMisread: (changes) => runSteps(findMisread(schema, parse, value, changes)),
       };
     }
-    const [data, known] = [parse(), dates.length + nulls.length];
+    const data = parse();
+    const conversionsBefore = dates.length + nulls.length;
     const problems = [];
     for (const { message, path } of result.issues) {
       const keys = Array.from(path ?? [], (segment) => (typeof segment === 'object' ? segment.key : segment));
@@ -97,7 +96,7 @@ function* read(schema, json, side) {
     }
     if (problems.length > 0) firstProblem ??= problems.slice(0, NAMED_FIELDS).join('; ');
     // A library may report only its first issue, so this repeats until nothing is left to convert.
-    if (dates.length + nulls.length === known) return { problem: firstProblem ?? 'the schema rejects it' };
+    if (dates.length + nulls.length === conversionsBefore) return { problem: firstProblem ?? 'the schema rejects it' };
   }
 }
 
@@ -113,7 +112,9 @@ function* read(schema, json, side) {
  */
 function* coercesNull(schema, parse, nulls, output) {
   const changed = nulls.filter((path) => valueAt(output, path) !== null);
-  for (const path of new Map(changed.map((each) => [each.at(-1), each])).values()) {
+  // A list repeats its fields in every element, so one path for each name of a field is enough.
+  const samples = new Map(changed.map((each) => [each.at(-1), each]));
+  for (const path of samples.values()) {
     const validate = (/** @type {unknown} */ value) =>
       schema['~standard'].validate(replaceAt(parse(), [path], () => value));
     if (!(yield validate(false)).issues && !(yield validate(0)).issues) return true;
@@ -145,7 +146,8 @@ function* findMisreadNull(schema, parse, output, changes) {
     const meant = yield* outputOf(schema, data);
     const parts = new Set();
     readDeeply(meant?.value, parts);
-    const isRejected = !meant || (suspects === times && [...parts].some(isInvalidTime));
+    const passesInvalidTime = suspects === times && [...parts].some(isInvalidTime);
+    const isRejected = !meant || passesInvalidTime;
     const differing = suspects.find(({ path }) => {
       const arrived = valueAt(output, path);
       return (arrived === null || isCoercedNull(arrived)) && !isDeepStrictEqual(arrived, valueAt(meant?.value, path));
@@ -192,12 +194,8 @@ function* findUnrestored(schema, parse, output, changes) {
     !types.isDate(valueAt(parsed, path)) && isDeepStrictEqual(valueAt(output, path), valueAt(parsed, path));
   const suspects = changes.filter(({ path }) => isJson(path));
   if (suspects.length === 0) return undefined;
-  /** @type {Map<string, Change[]>} The elements of a list are tried together, since a union may demand one type of all. */
-  const places = new Map();
-  for (const change of suspects) {
-    const place = describePath(change.path.filter((key) => typeof key !== 'number'));
-    if (!places.get(place)?.push(change)) places.set(place, [change]);
-  }
+  // The elements of a list are tried together, since a union may demand one type of all.
+  const places = Map.groupBy(suspects, ({ path }) => describePath(path.filter((key) => typeof key !== 'number')));
   for (const some of [changes, ...places.values()]) {
     const data = some.reduce((all, { path, flattened }) => replaceAt(all, [path], () => flattened), parse());
     const meant = yield* outputOf(schema, data);

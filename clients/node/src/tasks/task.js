@@ -15,11 +15,12 @@ const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
 const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
-const { describePath, findChanges, refuseLoss } = require('./data.js');
+const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
+const { findMisfit } = require('./misfit.js');
 const { applyCostFunction, mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
 const { declarePartitioned, queueOf } = require('./partitions.js');
-const { applySchema, checkSchema, describeLoss, withoutFields } = require('./schema.js');
+const { applySchema, checkSchema, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
 
 /**
@@ -247,21 +248,8 @@ class Task {
     if (!this.#schema && this.#origin === 'producer') return json;
     /** @type {import('./schema.js').Reading} */
     const reading = this.#schema ? yield applySchema(this.#schema, json, 'producer') : { value: parseExactly(json) };
-    const misfit = (/** @type {string} */ why) => new TypeError(`the data does not fit the task ${this.queue}: ${why}`);
-    if (reading.problem) throw misfit(reading.problem);
-    const misread = changes.length > 0 && (yield reading.findMisread?.(changes));
-    if (misread) refuseLoss({ loss: 'is undefined, and would arrive as a coerced null', ...misread });
-    const shadowed = yield reading.findShadowed?.();
-    if (shadowed) throw misfit(`${describeLoss([shadowed])}. Give each member of the union a literal field`);
-    const sentDates = new Set(changes.map(({ path }) => describePath(path)));
-    const text = reading.guessedDates?.map(describePath).find((path) => !sentDates.has(path));
-    if (text) throw misfit(`${text} is text, and would arrive as a Date. Send a Date, or declare it as a string`);
-    const flattened = changes.filter((change) => change.flattened);
-    const changed = this.#schema && flattened.length > 0 ? yield reading.findUnrestored?.(flattened) : flattened[0];
-    if (changed) {
-      const advice = 'Convert it, as with toJSON(), or give the task a schema that restores it';
-      throw misfit(`${describePath(changed.path)} (${changed.kind}) would arrive as plain JSON. ${advice}`);
-    }
+    const misfit = reading.problem || (yield* findMisfit(reading, changes));
+    if (misfit) throw new TypeError(`the data does not fit the task ${this.queue}: ${misfit}`);
     return withoutFields(json, reading.unknown ?? []);
   }
 

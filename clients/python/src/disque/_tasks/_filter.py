@@ -39,7 +39,7 @@ class Filter:
         return self._filter(value, [self._root])
 
     def _filter(self, value: Any, schemas: Iterable[Schema]) -> Any:
-        """`schemas` has all that the value may be, since a union has several."""
+        """Filter a value that may follow any of `schemas`, as in a union. `kinds` are those without their wrappers."""
         if value is None:
             return None
         kinds = list(self._unwrap(schemas))
@@ -65,10 +65,12 @@ class Filter:
         of_any_key = [each.get("values_schema", _ANY) for each in kinds if each["type"] in _MAPPINGS]
         if not records and not of_any_key:
             of_any_key = _untyped(kinds)
-        declared = [(_fields(each), _ANY if each.get("extra_behavior") == "allow" else None) for each in records]
+        declared = [(_fields(each), _schema_of_extra_keys(each)) for each in records]
         kept = {}
         for key, each in value.items():
-            if schemas := [schema for fields, extra in declared if (schema := fields.get(key, extra))] + of_any_key:
+            of_this_key = [fields.get(key, extra) for fields, extra in declared]
+            schemas = [schema for schema in of_this_key if schema] + of_any_key
+            if schemas:
                 kept[key] = self._filter(each, schemas)
         if value and not kept:
             raise ValueError("it has none of the fields")
@@ -86,14 +88,23 @@ class Filter:
         """Yield the schemas without their unions, references, defaults and validators."""
         for each in schemas:
             schema = each[0] if isinstance(each, tuple) else each  # A member of a union may have a label.
+            inner = self._inner_schemas(schema)
+            if inner and not _is_secret(schema):
+                yield from self._unwrap(inner)
+            else:
+                yield schema
+
+    def _inner_schemas(self, schema: Schema) -> list[Any]:
+        """The schemas that this one refers to, wraps or chooses from. Of a chain of validators, that is the first."""
+        if schema["type"] == "definition-ref":
+            inner = [self._definitions[schema["schema_ref"]]]
+        else:
             choices = schema.get("choices", ())
             inner = [schema[key] for key in _WRAPPED if key in schema] + schema.get("steps", [])[:1]
             inner += choices.values() if isinstance(choices, dict) else choices
-            if schema["type"] == "definition-ref":
-                inner = [self._definitions[schema["schema_ref"]]]
-            if schema.get("config", {}).get("extra_fields_behavior") == "allow":
-                inner = [part | {"extra_behavior": "allow"} for part in inner]
-            yield from self._unwrap(inner) if inner and not _is_secret(schema) else [schema]
+        if schema.get("config", {}).get("extra_fields_behavior") == "allow":
+            return [part | {"extra_behavior": "allow"} for part in inner]
+        return inner
 
 
 def nested_dicts(data: Any) -> Iterator[dict[str, Any]]:
@@ -112,16 +123,34 @@ def _contents(record: Any) -> Any:
 
 def _fields(record: Schema) -> dict[str, Schema | None]:
     """The schema for each key that a field may have. It is `None` if the field is excluded."""
-    fields, found = record["fields"], {}
-    for name, field in fields.items() if isinstance(fields, dict) else ((each["name"], each) for each in fields):
-        alias = field.get("validation_alias") or name
-        paths = [[alias]] if isinstance(alias, str) else alias if isinstance(alias[0], list) else [alias]
-        for key, *below in [*paths, [name], [field.get("serialization_alias") or name]]:
-            found[key] = None if field.get("serialization_exclude") else _ANY if below else field["schema"]
+    fields = record["fields"]
+    by_name = fields if isinstance(fields, dict) else {each["name"]: each for each in fields}
+    found: dict[str, Schema | None] = {}
+    for name, field in by_name.items():
+        for key, *below in _paths_of(name, field):
+            if field.get("serialization_exclude"):
+                found[key] = None
+            else:
+                # If the field is nested below this key, its schema does not describe the key's value.
+                found[key] = _ANY if below else field["schema"]
     return found | {each.get("alias") or each["property_name"]: _ANY for each in record.get("computed_fields", ())}
 
 
+def _paths_of(name: str, field: Schema) -> list[list[Any]]:
+    """The paths at which data may have a field. An alias is a key, a path of keys, or a list of such paths."""
+    alias = field.get("validation_alias") or name
+    if isinstance(alias, str):
+        alias = [alias]
+    aliases = alias if isinstance(alias[0], list) else [alias]
+    return [*aliases, [name], [field.get("serialization_alias") or name]]
+
+
+def _schema_of_extra_keys(record: Schema) -> Schema | None:
+    return _ANY if record.get("extra_behavior") == "allow" else None
+
+
 def _item_schemas(kinds: list[Schema], index: int) -> list[Schema]:
+    """The schemas that an item of a list or tuple may follow."""
     found: list[Schema] = []
     for kind in kinds:
         items = kind.get("items_schema", [])

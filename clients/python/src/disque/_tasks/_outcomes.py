@@ -21,12 +21,14 @@ def read(task: str, returned: object, count: int) -> list[object] | None:
         raise returned
     if returned is None:
         return [None] * count
-    is_list = isinstance(returned, (list, tuple))
-    if isinstance(returned, (list, tuple)) and len(returned) == count:
-        return [_outcome(each) for each in returned]
-    if not is_list and not _has_unfinished_work(returned, DEPTH):
+    if isinstance(returned, (list, tuple)):
+        if len(returned) == count:
+            return [_outcome(each) for each in returned]
+        what = str(len(returned))
+    elif _has_unfinished_work(returned, DEPTH):
+        what = f"a {type(returned).__name__}"
+    else:
         return None
-    what = len(returned) if isinstance(returned, (list, tuple)) else f"a {type(returned).__name__}"
     text = f"the task {task} must return nothing, or {count} outcomes, not {what}, so this job may be done or not"
     return [GiveUp(text) for _ in range(count)]
 
@@ -44,7 +46,8 @@ def _outcome(value: object) -> object:
 
 
 def _has_unfinished_work(value: Any, depth: int) -> bool:
-    """A database cursor is an iterator too, but one that `execute` returns has done its work."""
+    """Whether the value contains an error, a successor, or code that has yet to run."""
+    # A database cursor is an iterator too, but one that `execute` returns has done its work.
     if hasattr(type(value), "rowcount"):
         return False
     if isinstance(value, _UNFINISHED):

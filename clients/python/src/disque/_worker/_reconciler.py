@@ -55,7 +55,8 @@ class Reconciler:
         """If this returns true, run `round`."""
         is_first_attempt = self.is_start and not self._failures
         is_due = not self._is_running and (is_first_attempt or time.monotonic() >= self._due)
-        self._is_running |= is_due
+        if is_due:
+            self._is_running = True
         return is_due
 
     def round(self, core: Core, queues: Collection[str]) -> Call[bool]:
@@ -74,7 +75,8 @@ class Reconciler:
             for ownership in filter(None, self._ownerships.values()):
                 ownership.note_outage()
             pause = next_pause(self._failures)
-        if has_started := is_start and not self._failures:
+        has_started = is_start and not self._failures
+        if has_started:
             self.is_start = False
         self._due, self._is_running = time.monotonic() + pause, False
         return has_started
@@ -103,34 +105,45 @@ class Reconciler:
     def _reconcile_queue(
         self, core: Core, queue: str, declared: Sequence[Periodic], listed: Mapping[str, Schedule], is_start: bool
     ) -> Call[float]:
-        version = _version(declared)
-        ownership = self._ownerships.setdefault(queue, Ownership(queue, version))
-        if ownership and ownership.version != version:  # The running application has declared more.
-            ownership = self._ownerships[queue] = Ownership(queue, version)
+        """Correct one queue's schedules as far as this version may, and return the seconds until the next round."""
+        ownership = self._ownership_of(queue, _version(declared))
         is_owner, pause = False, INTERVAL
         try:
             if ownership:
                 yield from ownership.read(core)
                 if not ownership.may_lead():
                     return INTERVAL
-                if ownership.owner not in (None, version):
-                    pause = CONFIRM_AFTER
-                    self._applied.clear()
-                if is_owner := version != EMPTY or ownership.owner is not None:
-                    yield from ownership.claim(core)
-        except OUTAGES:
+                is_owner, pause = yield from self._lead(core, ownership)
+        except OUTAGES:  # Some of these are refusals too.
             raise
         except Refused as error:
-            is_owner, pause = False, INTERVAL
             ownership = self._after_refusal(queue, ownership, error)
         if is_owner or is_start:
             yield from self._set(core, declared, listed, is_start)
             yield from _delete(core, listed.keys() - {each.full_name for each in declared})
         elif ownership and not ownership.has_newer_owner():
-            yield from self._set(core, [each for each in declared if each.full_name not in listed], listed, is_start)
-        if ownership and is_owner and version == EMPTY:
+            missing = [each for each in declared if each.full_name not in listed]
+            yield from self._set(core, missing, listed, is_start)
+        if ownership and is_owner and ownership.version == EMPTY:
             yield from ownership.release(core)
         return pause
+
+    def _ownership_of(self, queue: str, version: str) -> Ownership | None:
+        ownership = self._ownerships.setdefault(queue, Ownership(queue, version))
+        if ownership and ownership.version != version:  # The running application has declared more.
+            ownership = self._ownerships[queue] = Ownership(queue, version)
+        return ownership
+
+    def _lead(self, core: Core, ownership: Ownership) -> Call[tuple[bool, float]]:
+        """Claim the queue's record. Return whether this version now owns it, and the seconds until the next round."""
+        replaces_other_version = ownership.owner not in (None, ownership.version)
+        if replaces_other_version:
+            self._applied.clear()
+        # A version that declares nothing claims the record only to delete the schedules of a former owner.
+        if ownership.version == EMPTY and ownership.owner is None:
+            return False, INTERVAL
+        yield from ownership.claim(core)
+        return True, CONFIRM_AFTER if replaces_other_version else INTERVAL
 
     def _after_refusal(self, queue: str, ownership: Ownership | None, error: Refused) -> Ownership | None:
         """Give up the queue's record if the refusal is permanent.
@@ -149,10 +162,13 @@ class Reconciler:
     ) -> Call[None]:
         for schedule in declared:
             name, options = schedule.full_name, schedule.job_options
-            if (found := listed.get(name)) is None and name in self._paused:
+            found = listed.get(name)
+            if found is None and name in self._paused:
                 self._to_pause.add(name)
-            if found is None or self._applied.get(name) != (options, _definition(found)):
-                self._applied[name] = options, _definition((yield from _set_one(core, schedule, is_start)))
+            is_up_to_date = found is not None and self._applied.get(name) == (options, _definition(found))
+            if not is_up_to_date:
+                stored = yield from _set_one(core, schedule, is_start)
+                self._applied[name] = options, _definition(stored)
             if name in self._to_pause:
                 yield from core.command(["CRON", "PAUSE", name], repeatable=True)
                 self._to_pause.remove(name)
@@ -177,6 +193,7 @@ def _set_one(core: Core, schedule: Periodic, is_start: bool) -> Call[Schedule | 
 
 
 def _definition(found: Schedule | None) -> Schedule | None:
+    """The schedule without the fields that change while it runs."""
     return found and replace(found, paused=False, next_run=None, last_run=None, last_job=None)
 
 

@@ -15,10 +15,15 @@ from .._core import Core
 #: The version of a worker that declares nothing for the queue. It is the oldest, since it leaves no record of itself.
 EMPTY = ""
 KEY = "owner"
-#: Seconds for which a record lasts, after which it is renewed, and after which its owner counts as gone.
-RECORD_TTL = 7 * 86_400 + 1
+#: Seconds for which a record is delayed, so that no worker gets it. It expires just after that.
+RECORD_DELAY = 7 * 86_400
+RECORD_TTL = RECORD_DELAY + 1
+#: Seconds after which the owner writes its record again.
 RENEW_AFTER = 4
+#: Seconds without a new record after which its owner counts as gone.
 TAKE_OVER_AFTER = 30.0
+#: Seconds that the server gets to replicate a record.
+ADD_TIMEOUT = 1
 #: How many versions a record remembers.
 VERSIONS = 20
 
@@ -48,9 +53,11 @@ class Ownership:
 
     def read(self, core: Core) -> Call[None]:
         record = _parse((yield from core.command(["SHOW", "KEY", self._queue, KEY], repeatable=True)))
+        new_id = record.id if record else None
+        old_id = self._record.id if self._record else None
         if self._unchanged_since is None:
             self._unchanged_since = time.monotonic() - (record.age if record else 0)
-        elif (record and record.id) != (self._record and self._record.id):
+        elif new_id != old_id:
             self._unchanged_since = time.monotonic()
         self._record = record
         if record:
@@ -80,8 +87,9 @@ class Ownership:
         newest = sorted(self._first_seen, key=self._rank)[-VERSIONS:]
         self._first_seen = {name: at for name, at in self._first_seen.items() if name in (*newest, self.version)}
         body = json.dumps({"owner": self.version, "first_seen": self._first_seen})
-        options: list[Word] = ["DEDUP", KEY, "REPLACE", "DELAY", RECORD_TTL - 1, "TTL", RECORD_TTL]
-        yield from core.command(["ADDJOB", self._queue, body, 1000, *options], patience=1, repeatable=True)
+        options: list[Word] = ["DEDUP", KEY, "REPLACE", "DELAY", RECORD_DELAY, "TTL", RECORD_TTL]
+        command: list[Word] = ["ADDJOB", self._queue, body, ADD_TIMEOUT * 1000, *options]
+        yield from core.command(command, patience=ADD_TIMEOUT, repeatable=True)
         self.owner = self.version
 
     def release(self, core: Core) -> Call[None]:
