@@ -20,6 +20,7 @@ use crate::engine::runtime::{QueueId, WaitsFor};
 use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Queue, Store};
+use crate::engine::timeouts::LAG_TIMEOUT;
 use crate::types::{Millis, UnixMillis};
 
 /// How long a fetch that finds no job may wait beyond its deadline while a wildcard policy is applied to its queues.
@@ -215,6 +216,11 @@ impl Delivery {
             && rules::unclaimed(facts) > 0
             || queue.next_to_vote_on(1, 0).is_some() && Some(key) != in_line
             || peers.may_pull_from_late(queue);
+        // A late node that owes an answer gets no pull, and that answer need not mention this queue.
+        if !has_chance && peers.may_pull_from_late_soon(queue) {
+            let at = local.store.now + LAG_TIMEOUT;
+            self.review_queue_by(&mut local.store, queue_id, at);
+        }
         has_chance.then_some(Service::Wake(key))
     }
 

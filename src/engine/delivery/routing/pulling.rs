@@ -47,10 +47,18 @@ impl Peers {
 
     /// Whether a fetch would pull from a late node because a queue has no job here.
     pub(in crate::engine::delivery) fn may_pull_from_late(self, queue: &Queue) -> bool {
-        queue.candidate_count() == 0
-            && !queue.is_parked()
-            && suppliers_among(queue, self.idle_late).next().is_some()
+        can_refill_from(queue, self.idle_late)
     }
+
+    /// Whether it would once the late nodes have answered what they owe.
+    pub(in crate::engine::delivery) fn may_pull_from_late_soon(self, queue: &Queue) -> bool {
+        can_refill_from(queue, self.all.without(self.prompt))
+    }
+}
+
+/// Whether a queue has no job here, and one of `nodes` has one.
+fn can_refill_from(queue: &Queue, nodes: NodeSet) -> bool {
+    queue.candidate_count() == 0 && !queue.is_parked() && suppliers_among(queue, nodes).next().is_some()
 }
 
 impl Routing {
