@@ -236,8 +236,13 @@ impl<'a> Model<'a> {
         let is_outlasting = || {
             let follows =
                 |next: &Tracked<'_>| next.origins.iter().any(|entry| entry.source == Some(job.index));
+            // An at-most-once job needs no replica after its delivery.
+            let is_over = |next: &Tracked<'a>| {
+                is_ended(next)
+                    || (next.retry == 0 && next.deliveries.iter().any(|delivery| delivery.at <= at))
+            };
             matches!(self.end_of(job, at), Some("moved" | "dead-lettered"))
-                && self.members(job.family).any(|next| follows(next) && next.born() <= at && is_ended(next))
+                && self.members(job.family).any(|next| follows(next) && next.born() <= at && is_over(next))
         };
         let is_ending = is_ended(job)
             || is_restored
