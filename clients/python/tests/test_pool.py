@@ -160,6 +160,11 @@ class Replies(ServerTest):
         for word in (True, None):
             self.assertRaises(redis.DataError, client.command, "ECHO", word)
 
+    def test_a_number_that_cannot_be_formatted_raises_instead_of_crashing(self):
+        client = self.client(self.server())
+        self.assertRaises(ValueError, client.command, "ECHO", 10**5000)
+        self.assertEqual(client.command("ECHO", 1), b"1")
+
 
 class MutualTls(ServerTest):
     def test_ca_and_client_certificate(self):

@@ -27,7 +27,7 @@ CODES = frozenset({
     "MAXLEN", "MISCONF", "NOAUTH", "NOJOB", "NOPERM", "NOPROTO", "NOREPL", "OOM", "PARTIAL", "PAUSED", "STALE",
     "TOOLATE", "WRONGPASS",
 })  # fmt: skip
-_PLAIN_TYPES = frozenset({str, bytes, int, float})
+_PLAIN_TYPES = frozenset({str, bytes})
 
 
 class ConnectionFailed(Exception):
@@ -98,17 +98,17 @@ def encode(words: Sequence[Word]) -> bytes:
     # As in redis-py, the name may include a subcommand.
     if isinstance(name := words[0], (str, bytes)) and not name.isalpha():
         words = [*name.split(), *words[1:]]
-    plain: Any = tuple(words if _PLAIN_TYPES.issuperset(map(type, words)) else map(plain_word, words))
+    plain: Any = tuple([word if type(word) in _PLAIN_TYPES else plain_word(word) for word in words])
     payload: bytes = hiredis.pack_command(plain)
     return payload
 
 
 def plain_word(word: object) -> Word:
-    """Convert a word to a type that hiredis packs. It takes no subclass of a number."""
+    """Convert a word to text or bytes. hiredis crashes if it cannot format a number, as when a signal handler raises."""
     if isinstance(word, str):
         return word
     if isinstance(word, (int, float)) and not isinstance(word, bool):
-        return float(word) if isinstance(word, float) else int(word)
+        return repr(float(word) if isinstance(word, float) else int(word))
     if isinstance(word, (bytes, bytearray, memoryview)):
         return bytes(word)
     raise redis.DataError(f"cannot send a value of type {type(word).__name__}: use bytes, text or a number")
