@@ -104,7 +104,7 @@ def encode(words: Sequence[Word]) -> bytes:
 
 
 def plain_word(word: object) -> Word:
-    """Convert a word to text or bytes. hiredis crashes if it cannot format a number, as when a signal handler raises."""
+    """Convert a word to text or bytes. hiredis crashes if it fails to format a number, as on a signal."""
     if isinstance(word, str):
         return word
     if isinstance(word, (int, float)) and not isinstance(word, bool):
