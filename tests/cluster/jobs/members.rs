@@ -168,3 +168,19 @@ fn cancelling_a_batch_beside_a_silent_node_is_partial_and_reaches_it_later() {
     net.run(Millis(60_000));
     assert_eq!(net.jobs(), 0);
 }
+
+#[test]
+fn the_job_that_a_replacement_follows_is_no_member_of_it() {
+    each(0..5, |place| {
+        let mut net = cluster(5);
+        let running = net.add_job(0, "ADDJOB q first 1000 DEDUP k REPLACE");
+        net.fetch(1, "FROM q");
+        let follower = net.add_job(2, "ADDJOB q second 1000 DEDUP k REPLACE");
+        assert_eq!(net.field_of(place, &format!("SHOW {follower} GLOBAL BRIEF"), "members-open"), None);
+        assert_eq!(net.call(place, &format!("CANCEL BATCH {follower}")), ":1");
+        assert_eq!(
+            net.field_of(place, &format!("SHOW {running} GLOBAL"), "status").as_deref(),
+            Some("running")
+        );
+    });
+}

@@ -25,7 +25,7 @@ use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::WaitsFor;
-use crate::types::extras::{AFTER, HISTORY, MEMBERS};
+use crate::types::extras::{AFTER, FOLLOWS, HISTORY, MEMBERS};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
 use findings::{Finding, may_have_been_missed, may_know};
@@ -214,7 +214,8 @@ impl StatusQueries {
         }
         let job = request.id.expect("an inquiry begins with an ID");
         let extras = &report.letter.as_ref().unwrap_or(&report.job).extras;
-        let has_members = after::list(extras).is_some();
+        // A job with REPLACE waits for the key's running job as if by AFTER, but no client has made that its member.
+        let has_members = after::list(extras).is_some() && extras.get(FOLLOWS).is_none();
         if has_members && !self.tallies.has(&job) {
             // The tally was dropped during the inquiry.
             if detail == Detail::Brief && local.rt.blocked.remove(client).is_some() {

@@ -37,7 +37,8 @@ impl<'a> Model<'a> {
 
     /// Returns when the last replica of the job's members and their successors was removed: 0 without members, and `None` if one remains.
     pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
-        let last = self.batch_of(job).iter().map(|member| member.gone()).max();
+        let last =
+            self.batch_of(job).into_iter().chain(self.may_follow(job)).map(|member| member.gone()).max();
         Some(last.unwrap_or(0)).filter(|at| *at != u64::MAX)
     }
 
@@ -60,7 +61,6 @@ impl<'a> Model<'a> {
             members.extend(successors);
             next += 1;
         }
-        members.extend(self.may_follow(job));
         members
     }
 
