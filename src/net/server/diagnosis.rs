@@ -52,12 +52,11 @@ pub(super) fn diagnose(
 
 /// The queues with the most job data. Finding them takes about 100 µs, so the refusals of one iteration share them.
 #[derive(Default)]
-pub(super) struct LargeQueues(Option<(UnixMillis, Vec<Vec<u8>>)>);
+pub(super) struct LargeQueues(Option<Vec<Vec<u8>>>);
 
 impl LargeQueues {
-    fn at(&mut self, engine: &Engine, now: UnixMillis) -> &[Vec<u8>] {
-        self.0.take_if(|(found_at, _)| *found_at != now);
-        &self.0.get_or_insert_with(|| (now, engine.monitoring().large_queues())).1
+    fn of(&mut self, engine: &Engine) -> &[Vec<u8>] {
+        self.0.get_or_insert_with(|| engine.monitoring().large_queues())
     }
 }
 
@@ -70,7 +69,7 @@ pub(super) fn explain(
     storage: &Storage,
     config: &Configuration,
     user: &User,
-    (large_queues, now): (&mut LargeQueues, UnixMillis),
+    large_queues: &mut LargeQueues,
 ) -> Option<String> {
     let usual = || String::from_utf8_lossy(&refusal_text(refusal)).into_owned();
     let is_for_memory =
@@ -89,7 +88,7 @@ pub(super) fn explain(
     };
     let is_for_space = is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::DiskLow);
     if is_for_space {
-        return Some(with_large_queues(text.unwrap_or_else(usual), large_queues.at(engine, now), user));
+        return Some(with_large_queues(text.unwrap_or_else(usual), large_queues.of(engine), user));
     }
     text
 }
@@ -102,7 +101,7 @@ impl Server {
             return CommandError::AofBroken(why);
         }
         let user = self.connections.client_mut(slot).user().unwrap_or(self.security.users().default_user());
-        let queues = self.large_queues.at(&self.engine, self.reactor.now());
+        let queues = self.large_queues.of(&self.engine);
         CommandError::AofBroken(with_large_queues(why, queues, user))
     }
 }

@@ -162,6 +162,7 @@ impl Server {
             }
             self.follow_calendar();
             self.telemetry.traffic().turn(self.reactor.now());
+            self.large_queues = Default::default();
             self.run_iteration(&events);
             self.continue_loading().map_err(RunError::Aof)?;
             self.telemetry.record_iteration(self.reactor.clock().since_tick());

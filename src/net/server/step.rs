@@ -98,8 +98,7 @@ impl Server {
     fn perform_each(&mut self, cause: Cause, listing: Option<Right>) {
         let Self { reactor, engine, effects, config, connections, peers, storage, security, http, .. } = self;
         let (now, port, hold) = (reactor.now(), config.client_port(), cause.hold);
-        let (mut header, mut table) = (None, OutputHold::NONE);
-        let cx = LinkContext::new(reactor, config);
+        let (mut header, mut table, cx) = (None, OutputHold::NONE, LinkContext::new(reactor, config));
         for effect in effects.iter() {
             match effect {
                 // Delay OK until the node table is saved, so that a restart cannot lose a confirmed change.
@@ -125,14 +124,8 @@ impl Server {
                 }
                 Effect::Reply { client, reply: Reply::Refused(refusal) }
                     if let user = connections.user(*client).unwrap_or(security.users().default_user())
-                        && let Some(text) = explain(
-                            *refusal,
-                            engine,
-                            storage,
-                            config,
-                            user,
-                            (&mut self.large_queues, now),
-                        ) =>
+                        && let Some(text) =
+                            explain(*refusal, engine, storage, config, user, &mut self.large_queues) =>
                 {
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }
