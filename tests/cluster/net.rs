@@ -127,6 +127,8 @@ pub struct Net {
     pub slow_link: Option<(NodeNumber, NodeNumber)>,
     /// A node whose frames take this long, in both directions.
     pub distant: Option<(NodeNumber, Millis)>,
+    /// A node whose own frames take this long, as behind a saturated link.
+    pub congested: Option<(NodeNumber, Millis)>,
     pub lose: Option<Box<Loses>>,
     /// Whether a message may be lost, as in a server, since its receiver has not said on a new link that it knows such messages.
     pub drops_unknown: bool,
@@ -583,6 +585,7 @@ impl Net {
             let (frame, behind) = rest.split_at(len);
             let latency = match self.distant {
                 Some((place, latency)) if [sender, receiver].contains(&place) => latency,
+                _ if let Some((_, latency)) = self.congested.filter(|(place, _)| *place == sender) => latency,
                 _ if self.slow_link == Some((sender, receiver)) => SLOW_LATENCY,
                 _ => LATENCY,
             };

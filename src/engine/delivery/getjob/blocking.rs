@@ -215,8 +215,8 @@ impl Delivery {
         let has_chance = if Some(key) == in_line { facts.remote > 0 } else { true }
             && rules::unclaimed(facts) > 0
             || queue.next_to_vote_on(1, 0).is_some() && Some(key) != in_line
-            || peers.may_pull_from_late(queue);
-        // A late node that owes an answer gets no pull, and that answer need not mention this queue.
+            || peers.may_pull_from_late(queue, local.store.now);
+        // A late node that owes many answers gets no pull, and those answers need not mention this queue.
         if !has_chance && peers.may_pull_from_late_soon(queue) {
             let at = local.store.now + LAG_TIMEOUT;
             self.review_queue_by(&mut local.store, queue_id, at);

@@ -73,8 +73,8 @@ pub(super) struct Peers {
     all: NodeSet,
     /// Those that answer quickly enough for a worker to wait for them. The others are *late*.
     prompt: NodeSet,
-    /// The late ones that owe this node no answer. Each may be sent one pull, for which no worker waits.
-    idle_late: NodeSet,
+    /// The late ones that may be sent another pull, for which no worker waits.
+    pullable_late: NodeSet,
     /// For how long the jobs of one pull should keep the workers busy.
     pull_period: Millis,
 }
@@ -113,8 +113,8 @@ impl Routing {
         let round_trip = local.nodes.longest_distance().0;
         let longest = MAX_PULL_PERIOD.max(Millis(round_trip * 5 / 2));
         let pull_period = Millis(ROUND_TRIPS_PER_PULL * round_trip).clamp(reporting::HEAD_START, longest);
-        let idle_late = all.without(prompt).without(self.outbox.with_open_request(u64::MAX));
-        Peers { all, prompt, idle_late, pull_period }
+        let pullable_late = all.without(prompt).filter(|node| self.outbox.allows_late_pull(node));
+        Peers { all, prompt, pullable_late, pull_period }
     }
 
     /// Begins all watches anew, and has the peers do so that may have missed reports of this node.

@@ -16,6 +16,8 @@ use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// The most rows in one message.
 pub(super) const ROWS_PER_MESSAGE: usize = 1000;
+/// The most pulls that a late node may leave unanswered. It serves them all when it catches up, even if the workers have left.
+const MAX_LATE_PULLS: usize = 32;
 
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
@@ -29,6 +31,8 @@ pub(super) struct Outbox {
     last_request_id: u64,
     /// The unanswered requests of each node that has any, oldest first, and when they were sent.
     open: BTreeMap<NodeIndex, VecDeque<(u64, UnixMillis)>>,
+    /// The request ID of each unanswered pull from a late node, oldest first.
+    late_pulls: BTreeMap<NodeIndex, VecDeque<u64>>,
 }
 
 #[derive(Debug, Default)]
@@ -55,9 +59,16 @@ impl Outbox {
         self.requests.entry(node).or_default().push(request);
     }
 
-    /// Has a node answer the requests of this step.
-    pub(super) fn expect_answer(&mut self, node: NodeIndex) {
+    /// Counts a pull of this step from a late node, and has that node answer.
+    pub(super) fn note_late_pull(&mut self, node: NodeIndex) {
+        let request_id = self.next_request_id();
         self.to_answer.insert(node);
+        self.late_pulls.entry(node).or_default().push_back(request_id);
+    }
+
+    /// Whether a late node may be sent another pull.
+    pub(super) fn allows_late_pull(&self, node: NodeIndex) -> bool {
+        self.late_pulls.get(&node).is_none_or(|pulls| pulls.len() < MAX_LATE_PULLS)
     }
 
     pub(super) fn report(&mut self, node: NodeIndex, report: Report) {
@@ -70,6 +81,9 @@ impl Outbox {
     }
 
     pub(super) fn note_answer(&mut self, node: NodeIndex, request_id: u64) {
+        if let Some(pulls) = self.late_pulls.get_mut(&node) {
+            pulls.retain(|id| *id > request_id);
+        }
         let Some(open) = self.open.get_mut(&node) else { return };
         while open.pop_front_if(|(id, _)| *id <= request_id).is_some() {}
         if open.is_empty() {
@@ -78,7 +92,7 @@ impl Outbox {
     }
 
     /// Returns the nodes that have yet to answer a request with at most this ID.
-    pub(super) fn with_open_request(&self, request_id: u64) -> NodeSet {
+    fn with_open_request(&self, request_id: u64) -> NodeSet {
         self.with_first_request(|id, _| id <= request_id)
             .union(self.to_answer.filter(|_| request_id > self.last_request_id))
     }
@@ -98,6 +112,7 @@ impl Outbox {
 
     pub(super) fn forget_requests(&mut self) {
         self.open.clear();
+        self.late_pulls.clear();
     }
 
     #[inline]
@@ -219,6 +234,8 @@ impl Routing {
         }
         for (node, rows) in requests.into_iter().filter(|(node, _)| peers.contains(*node)) {
             if local.coordinators.earlier_peers().contains(node) {
+                // Such a node answers no request ID.
+                self.outbox.late_pulls.remove(&node);
                 self.send_earlier_requests(local, node, rows, out);
                 continue;
             }

@@ -12,10 +12,12 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME};
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
-use crate::types::{NodeIndex, NodeSet};
+use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How many jobs are pulled from a late node. They must last until its next answer.
 const JOBS_FROM_LATE_NODE: u32 = 16;
+/// After this time a queue is pulled again from a late node that has not answered.
+const LATE_PULL_INTERVAL: Millis = Millis(5000);
 
 /// The pulls that a fetch waits for.
 #[derive(Clone, Copy, Debug)]
@@ -46,19 +48,22 @@ impl Peers {
     }
 
     /// Whether a fetch would pull from a late node because a queue has no job here.
-    pub(in crate::engine::delivery) fn may_pull_from_late(self, queue: &Queue) -> bool {
-        can_refill_from(queue, self.idle_late)
+    pub(in crate::engine::delivery) fn may_pull_from_late(self, queue: &Queue, now: UnixMillis) -> bool {
+        needs_refill(queue) && self.pullable_late_suppliers(queue, now).next().is_some()
     }
 
     /// Whether it would once the late nodes have answered what they owe.
     pub(in crate::engine::delivery) fn may_pull_from_late_soon(self, queue: &Queue) -> bool {
-        can_refill_from(queue, self.all.without(self.prompt))
+        needs_refill(queue) && suppliers_among(queue, self.all.without(self.prompt)).next().is_some()
+    }
+
+    fn pullable_late_suppliers(self, queue: &Queue, now: UnixMillis) -> impl Iterator<Item = &Supplier> {
+        suppliers_among(queue, self.pullable_late).filter(move |supplier| supplier.next_late_pull <= now)
     }
 }
 
-/// Whether a queue has no job here, and one of `nodes` has one.
-fn can_refill_from(queue: &Queue, nodes: NodeSet) -> bool {
-    queue.candidate_count() == 0 && !queue.is_parked() && suppliers_among(queue, nodes).next().is_some()
+fn needs_refill(queue: &Queue) -> bool {
+    queue.candidate_count() == 0 && !queue.is_parked()
 }
 
 impl Routing {
@@ -84,13 +89,15 @@ impl Routing {
         let is_wanted = |supplier: &&Supplier| {
             !queue.is_parked() && precedence_of(&local.store, queue, supplier, 1) != Precedence::Later
         };
-        let node = suppliers_among(queue, peers.idle_late).find(is_wanted).map(|supplier| supplier.node);
+        let node = peers.pullable_late_suppliers(queue, now).find(is_wanted).map(|supplier| supplier.node);
         if let Some(node) = node {
             let extra = max_prefetch(&local.store, queue).min(JOBS_FROM_LATE_NODE - 1);
             self.pull(&mut local.store, queue_id, node, Pull { needed: 1, extra, ..Pull::default() }, *peers);
-            local.store.queues.open(queue_id, now).traffic_mut(now).suppliers.settle(node, 1 + extra);
-            self.outbox.expect_answer(node);
-            peers.idle_late.remove(node);
+            let suppliers = &mut local.store.queues.open(queue_id, now).traffic_mut(now).suppliers;
+            suppliers.settle(node, 1 + extra);
+            suppliers.postpone_late_pull(node, now + LATE_PULL_INTERVAL);
+            self.outbox.note_late_pull(node);
+            peers.pullable_late.set(node, self.outbox.allows_late_pull(node));
         }
     }
 

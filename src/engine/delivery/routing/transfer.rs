@@ -12,6 +12,7 @@ use crate::engine::local::Local;
 use crate::engine::replication::ownership::transfer;
 use crate::engine::runtime::{Bulk, QueueId};
 use crate::engine::store::{Queue, Store};
+use crate::engine::timeouts::LAG_TIMEOUT;
 use crate::types::{JobId, NodeIndex, UnixMillis};
 
 /// How many bytes an answer may have although the send window is full.
@@ -52,8 +53,10 @@ impl Delivery {
         let sent = self.send_pulled_jobs(local, queue_id, to, pull, out);
         let (mut supply, missing) = (supply_of(local, queue_id), pull.jobs() - sent);
         if sent == 0 && pull.needed > 0 && (pull.min_priority, pull.created_before) == (None, None) {
-            // Otherwise the other node would pull again at once.
+            // Otherwise the other node would pull again at once. The review reports the true supply.
             supply = Supply { availability: supply.availability.min(Availability::Held), jobs: 0, ..supply };
+            let at = local.store.now + LAG_TIMEOUT;
+            self.review_queue_by(&mut local.store, queue_id, at);
         }
         watchers_mut(&mut local.store, queue_id).offered_to.remove(to);
         if pull.is_last && missing == 0 && supply.availability == Availability::NoJobs {

@@ -31,6 +31,8 @@ pub(crate) struct Supplier {
     pub(crate) reported_at: UnixMillis,
     /// Until this time its jobs do not overtake local ones, so that quick workers do not wait for a pull in each fetch.
     pub(crate) yields_until: UnixMillis,
+    /// Until this time, or its next report, it is not pulled from again while it is late.
+    pub(crate) next_late_pull: UnixMillis,
     /// How many jobs had left the queue here when this node last pulled from it, if it has.
     pub(crate) pulled_at_job: Option<u64>,
     /// How many jobs of the queue had been acknowledged here when it last reported or was pulled from.
@@ -94,6 +96,7 @@ impl Suppliers {
             supply,
             reported_at: now,
             yields_until: UnixMillis(0),
+            next_late_pull: UnixMillis(0),
             pulled_at_job,
             acknowledged,
         };
@@ -114,6 +117,12 @@ impl Suppliers {
         self.offers.remove(node);
         self.pulled_from.insert(node);
         (self.pulled, self.pulled_at) = (self.pulled + u64::from(pull.jobs()), now);
+    }
+
+    pub(crate) fn postpone_late_pull(&mut self, node: NodeIndex, until: UnixMillis) {
+        if let Some(supplier) = self.known.iter_mut().find(|supplier| supplier.node == node) {
+            supplier.next_late_pull = until;
+        }
     }
 
     /// Records that so many jobs of `node` have arrived, or will not.
