@@ -364,7 +364,8 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             (options.first_body, options.is_keyed) = (first, true);
         },
     )
-    .optional(),
+    .optional()
+    .in_upper_case_after_pairs(),
 ];
 
 /// How many options ADDJOB has.
