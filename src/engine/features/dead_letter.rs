@@ -23,7 +23,7 @@ use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::derived::is_result_queue;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
 use crate::types::extras::{
-    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, HAD_NO_FAN_OUT, KEY, NO_FAN_OUT,
+    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, FOLLOWS, HAD_NO_FAN_OUT, KEY, NO_FAN_OUT,
     ORIGINAL_QUEUE, ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
 };
 use crate::types::ownership::Stage;
@@ -303,6 +303,10 @@ fn admit_dead_letter(
     }
     let mut extras = store.jobs.extras(job).borrowed();
     after::end_wait(&mut extras);
+    if extras.get(FOLLOWS).is_some() {
+        // A dead letter has no key, so the job that its source followed would count as its member.
+        after::set_members(&mut extras, &[]);
+    }
     let mut extras = extras.for_another_job();
     extras.set(DEAD_LETTER, &metadata);
     [ORIGINAL_QUEUE, ORIGINAL_TTL, HAD_NO_FAN_OUT].into_iter().for_each(|tag| extras.remove(tag));

@@ -184,3 +184,15 @@ fn the_job_that_a_replacement_follows_is_no_member_of_it() {
         );
     });
 }
+
+#[test]
+fn the_job_that_a_replacement_follows_is_no_member_of_its_dead_letter() {
+    let mut net = cluster(3);
+    let running = net.add_job(0, "ADDJOB q first 1000 DEDUP k REPLACE");
+    net.fetch(1, "FROM q");
+    net.add_job(2, "ADDJOB q second 1000 DEDUP k REPLACE TTL 1");
+    net.run(Millis(2000));
+    let letter = net.only_job("q.dead").id;
+    assert_eq!(net.call(0, &format!("CANCEL BATCH {letter}")), ":1");
+    assert_eq!(net.field_of(0, &format!("SHOW {running} GLOBAL"), "status").as_deref(), Some("running"));
+}
