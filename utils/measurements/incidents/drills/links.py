@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from resp import ServerError
 
-from ..bystanders.clients import LargeJobs
+from ..bystanders.clients import BlockedWorker, LargeJobs
 from ..bystanders.excuses import DEMOTED
 from ..network_run import QUEUES, NetworkRun
 from ..node import DisqueNode, fields
@@ -24,6 +24,8 @@ CUT_SECONDS = 10
 BODY_BYTES = 50_000
 # Headers, acknowledgements and TCP's own retransmissions may add so much to the bodies.
 OVERHEAD_MAX = 1.2
+# A small job crosses a saturated link up to three times, each time behind the large ones.
+BYSTANDER_PAUSE_SECONDS = 4
 REJECT = "meta l4proto tcp reject with tcp reset"
 
 
@@ -160,6 +162,9 @@ def narrow_links(run: NetworkRun, round_trip_ms: int) -> None:
         run.result.fail(Symptom.RESENT, summary)
     else:
         run.result.notes.append(summary)
+    for worker in run.bystanders.of(BlockedWorker):
+        if (pause := worker.longest_pause or 0) > BYSTANDER_PAUSE_SECONDS:
+            run.result.fail(Symptom.DELAYED, f"the bystander '{worker.name}' waited {pause:.1f} s for its jobs")
     run.consume(run.nodes[0], "large")
 
 
