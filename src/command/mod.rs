@@ -26,8 +26,8 @@ mod defaults;
 mod error;
 mod introspection;
 mod job;
-#[cfg(feature = "internals")]
 mod limit;
+#[cfg(feature = "internals")]
 mod manual;
 mod options;
 mod pause;
