@@ -40,6 +40,7 @@ impl Client {
 
     /// Runs a command that is safe to repeat. Inserts an option at the position `at`, unless a server of 0.12.0 is
     /// known, which lacks it.
+    #[cfg(feature = "tasks")]
     pub(super) fn run_with_option(
         &mut self,
         command: &[Vec<u8>],
