@@ -37,7 +37,7 @@ pub(in crate::engine) enum Pace {
     Overdue,
     /// It is overdue, and as many replicas wait for it as this node will buffer.
     Backlogged,
-    /// It lags, keeps stalling, is in a crash loop, or was recently too slow to confirm a replica.
+    /// It lags, keeps stalling, or was recently too slow to confirm a replica.
     Slow,
     /// It has let a ping or another request time out, and has not answered in time since.
     Lagging,

@@ -108,6 +108,7 @@ pub(super) struct Lag {
     pub(super) avoided: NodeSet,
     pub(super) overdue: NodeSet,
     pub(super) backlogged: NodeSet,
+    pub(super) in_crash_loop: NodeSet,
     /// The members that have not confirmed their last trial replica.
     pub(super) on_trial: NodeSet,
     /// The members that have left a ping unanswered for [`LAG_TIMEOUT`].
@@ -145,6 +146,7 @@ impl Default for Lag {
             avoided: NodeSet::EMPTY,
             overdue: NodeSet::EMPTY,
             backlogged: NodeSet::EMPTY,
+            in_crash_loop: NodeSet::EMPTY,
             on_trial: NodeSet::EMPTY,
             unheard: NodeSet::EMPTY,
             full: NodeSet::EMPTY,
@@ -456,7 +458,8 @@ impl Cluster {
         self.review_trials(now);
         self.review_overdue(now);
         let slow = members.filter(|node| now < self.table[node].lag.avoided_until);
-        self.lag.avoided = slow.union(self.lag.lagging).union(self.with(Process::InCrashLoop));
+        self.lag.avoided = slow.union(self.lag.lagging);
+        self.lag.in_crash_loop = self.with(Process::InCrashLoop);
         self.lag.full = self.members_with(Features::FULL);
         self.lag.all_support_silence = !self.has_rc1_member();
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
@@ -484,7 +487,7 @@ impl Cluster {
         };
         troubled.iter().all(|nodes| nodes.is_empty())
             && self.members().iter().all(|node| is_prompt(&self.table[node].lag))
-            && self.with(Process::InCrashLoop).is_empty()
+            && self.with(Process::InCrashLoop).union(lag.in_crash_loop).is_empty()
             && lag.partial_partition.is_ruled_out()
             && lag.to_ping.is_empty()
             && lag.unanswered_ends.is_none()

@@ -22,6 +22,7 @@ impl Replicator {
     /// Acts on what a tick of the cluster has found out about the other nodes.
     pub(crate) fn nodes_were_checked(&mut self, local: &mut Local) {
         self.takeovers.follow_tick(&mut local.store);
+        self.repairs.follow_refusals(local);
     }
 
     /// Passes a change of the cluster, or of this node, to the parts of replication that it concerns.

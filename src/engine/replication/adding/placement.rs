@@ -80,8 +80,8 @@ pub(crate) fn candidates(local: &Local, replication: Replication) -> NodeSet {
     }
 }
 
-/// Narrows `nodes` to those from which `wanted` new holders of `jobs` are chosen. If too few are healthy, full and overdue
-/// nodes fill the gap, since they are not waited for. Avoided nodes are used only for the `needed` replicas that the jobs
+/// Narrows `nodes` to those from which `wanted` new holders of `jobs` are chosen. If too few are healthy, nodes that are
+/// full, overdue or in a crash loop fill the gap. Avoided nodes are used only for the `needed` replicas that the jobs
 /// cannot do without.
 #[inline]
 pub(in crate::engine::replication) fn prefer_healthy(
@@ -95,17 +95,17 @@ pub(in crate::engine::replication) fn prefer_healthy(
         Phase::Replicating => NodeSet::EMPTY,
         _ => local.nodes.with_background_backlog(nodes, max_backlog(&local.store), local.store.now),
     };
-    if nodes.intersection(local.nodes.unawaited_targets()).union(backlogged).is_empty() {
+    if nodes.intersection(local.nodes.unhealthy_targets()).union(backlogged).is_empty() {
         return nodes;
     }
     add_backlog(local, jobs, nodes);
     let avoided = nodes.intersection(local.nodes.avoided_targets()).union(backlogged);
-    let unawaited = nodes.intersection(local.nodes.unawaited_targets()).without(avoided);
-    let healthy = nodes.without(avoided).without(unawaited);
+    let unhealthy = nodes.intersection(local.nodes.unhealthy_targets()).without(avoided);
+    let healthy = nodes.without(avoided).without(unhealthy);
     let chosen_avoided = choose(local, avoided, needed.saturating_sub(healthy.len()));
-    let chosen_unawaited =
-        choose(local, unawaited, wanted.saturating_sub(healthy.len() + chosen_avoided.len()));
-    healthy.union(chosen_avoided).union(chosen_unawaited)
+    let chosen_unhealthy =
+        choose(local, unhealthy, wanted.saturating_sub(healthy.len() + chosen_avoided.len()));
+    healthy.union(chosen_avoided).union(chosen_unhealthy)
 }
 
 /// Counts `jobs` against what may wait for each overdue one of `nodes`. No producer waits for such a node, so nothing else

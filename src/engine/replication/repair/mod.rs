@@ -36,7 +36,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{Bulk, Event, JobIndex};
 use crate::engine::store::{Job, Phase, Store, Todo};
 use crate::engine::timeouts::VERIFY_AFTER;
-use crate::types::{ExpBackoff, JobId, Millis, UnixMillis};
+use crate::types::{ExpBackoff, JobId, Millis, NodeSet, UnixMillis};
 use pace::Pace;
 
 /// The delay before the first attempt, since a confirmation may be on its way.
@@ -59,6 +59,11 @@ const CONFIRMATION_TIMEOUT: Millis = Millis(2000);
 #[derive(Debug, Default)]
 pub(crate) struct Repairs {
     due: BinaryHeap<Reverse<Attempt>>,
+    /// By how much the times in `due` are later than the real ones. Raising it brings all attempts forward.
+    lead: Millis,
+    brought_forward_at: UnixMillis,
+    /// The members that were full or leaving at the last tick.
+    refusing: NodeSet,
     paused_until: UnixMillis,
     pace: Pace,
     /// The last job of the last batch, and that of the batch before. A link keeps the order, so such a job's confirmation
@@ -87,7 +92,19 @@ struct UnconfirmedRun {
 
 impl Repairs {
     pub(super) fn next_deadline(&self) -> Option<UnixMillis> {
-        self.due.peek().map(|Reverse(attempt)| self.paused_until.max(attempt.at))
+        self.due.peek().map(|Reverse(attempt)| self.paused_until.max(attempt.at - self.lead))
+    }
+
+    /// Brings the attempts forward if a member has begun or ceased to refuse replicas, since new jobs would otherwise lack
+    /// theirs until they are verified. However often that happens, it at most halves a backoff.
+    pub(super) fn follow_refusals(&mut self, local: &mut Local) {
+        let (refusing, now) =
+            (local.nodes.refusing_targets().union(local.nodes.departing_holders()), local.store.now);
+        if std::mem::replace(&mut self.refusing, refusing) != refusing && !self.due.is_empty() {
+            self.lead.0 += now.since(self.brought_forward_at).min(VERIFY_AFTER).0;
+            self.brought_forward_at = now;
+            local.store.agenda.work_by(now);
+        }
     }
 
     /// Whether the replicas in transit fill the transfer window. They take memory until a link has sent them.
@@ -120,7 +137,7 @@ impl Repairs {
 
     fn schedule(&mut self, local: &mut Local, index: JobIndex, delay: Millis) {
         local.store.jobs.marks(index).set_todo(Todo::Repair, true);
-        self.due.push(Reverse(Attempt { at: local.store.now + delay, index }));
+        self.due.push(Reverse(Attempt { at: local.store.now + delay + self.lead, index }));
         local.store.agenda.work_by(local.store.now + delay);
     }
 }
@@ -226,7 +243,8 @@ impl Replicator {
         self.repairs.pace = Pace::after(sent, now);
         if self.repairs.due.is_empty() {
             // Free the lists' memory.
-            self.repairs = Repairs { paused_until: self.repairs.paused_until, ..Repairs::default() };
+            let Repairs { paused_until, refusing, .. } = self.repairs;
+            self.repairs = Repairs { paused_until, refusing, ..Repairs::default() };
         }
     }
 
