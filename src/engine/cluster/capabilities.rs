@@ -10,7 +10,7 @@ use super::Cluster;
 use super::health::{Connection, Pace};
 use crate::bus::{Audience, Features, Message};
 use crate::engine::api::Effects;
-use crate::types::NodeSet;
+use crate::types::{NodeIndex, NodeSet};
 
 impl Cluster {
     #[inline]
@@ -30,6 +30,15 @@ impl Cluster {
     #[inline]
     pub(crate) fn current_or_unknown_members(&self) -> NodeSet {
         self.members().without(self.rc1_members())
+    }
+
+    /// Whether a node is a current member, or was when it last answered.
+    #[inline]
+    pub(crate) fn was_last_current(&self, node: NodeIndex) -> bool {
+        self.current_members().contains(node)
+            || self.unknown_members().contains(node)
+                && self.table[node].last_features.is_some()
+                && !self.table[node].speaks_rc1()
     }
 
     /// Returns the members that are RC1, or were when they last answered.

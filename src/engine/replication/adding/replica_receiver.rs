@@ -134,7 +134,8 @@ impl Replicator {
         }
         let report = report_in(&local.store, &image);
         let index = local.store.insert_replica(image, name, others, sender);
-        let knows_ownership = report.is_some() || local.nodes.current_members().contains(sender);
+        // This node's own link to the sender may be down. Taken for RC1, the sender could not pass the job on or withdraw it.
+        let knows_ownership = report.is_some() || local.nodes.was_last_current(sender);
         local.store.begin_as_replica(index, Some(sender), knows_ownership);
         match report {
             None => self.watch(local, index),
