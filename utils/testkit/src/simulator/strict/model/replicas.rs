@@ -239,6 +239,7 @@ impl<'a> Model<'a> {
             // An at-most-once job needs no replica after its delivery.
             let is_over = |next: &Tracked<'a>| {
                 is_ended(next)
+                    || next.expires <= at
                     || (next.retry == 0 && next.deliveries.iter().any(|delivery| delivery.at <= at))
             };
             matches!(self.end_of(job, at), Some("moved" | "dead-lettered"))
