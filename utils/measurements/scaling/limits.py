@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 
+from . import pauses
 from .frame import Client, Run, scenario, wait_until
 
 BACKLOG = 10
@@ -88,7 +89,7 @@ def held_and_named(run: Run) -> None:
 def first_jobs(run: Run) -> None:
     """Workers that take the first job of each queue by a pattern."""
     _fill(run)
-    with run.measure(run.n) as sample, _workers(run, PATTERN) as finished:
+    with run.measure(run.n, pause_ms=pauses.LONG_MS) as sample, _workers(run, PATTERN) as finished:
         _wait_for_first_jobs(run, finished)
     run.expect_cost(
         sample.messages <= MAX_MESSAGES_PER_FIRST_JOB * run.n, f"over {MAX_MESSAGES_PER_FIRST_JOB} messages per job"

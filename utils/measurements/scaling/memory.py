@@ -15,6 +15,8 @@ MAX_RESIDENT_SHARE = 1.3
 #: The container limit that the manual advises.
 CONTAINER_SHARE = 1.5
 LIMIT_KB = 10_000
+# docs/performance.md states this bound, under "Pauses".
+LARGE_TABLE_GROWTH = 2
 BINDINGS = 100
 
 Command = Sequence[Word]
@@ -122,10 +124,11 @@ def groups_and_keys(run: Run) -> None:
 def table_growth(run: Run) -> None:
     """Jobs with an attribute, a group, a key and an outcome each: no table grows in one long step."""
     options = ("ATTR", "a", 1, "KEEP", 600, "WINDOW", 600)
-    with run.measure(run.n, "add"):
+    with run.measure(run.n, "add") as adding:
         ids = run.client.pipeline(("ADDJOB", "q", "x", 0, *options, "GROUP", n, "DEDUP", n) for n in range(run.n))
-    with run.measure(run.n, "acknowledge"):
+    with run.measure(run.n, "acknowledge") as acknowledging:
         run.client.pipeline((("ACKJOB", job) for job in ids), depth=100)
+    adding.max_growth = acknowledging.max_growth = LARGE_TABLE_GROWTH
 
 
 @scenario(n=10 * LIMIT_KB)
