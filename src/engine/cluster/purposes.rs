@@ -45,13 +45,6 @@ impl Cluster {
     pub(crate) fn unawaited_targets(&self) -> NodeSet {
         self.avoided_targets().union(self.refusing_targets()).union(self.with(Pace::Overdue))
     }
-
-    /// Returns the members that are asked for a replica only if there are too few others. Those in a crash loop are then
-    /// waited for as usual.
-    #[inline]
-    pub(crate) fn unhealthy_targets(&self) -> NodeSet {
-        self.unawaited_targets().union(self.lag.in_crash_loop)
-    }
 }
 
 // Which replicas count.

@@ -9,6 +9,13 @@ use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 
 // Adding jobs.
 impl Cluster {
+    /// Returns the members that are asked for a replica only if there are too few others. Those in a crash loop are then
+    /// waited for as usual.
+    #[inline]
+    pub(crate) fn unhealthy_targets(&self) -> NodeSet {
+        self.unawaited_targets().union(self.lag.in_crash_loop)
+    }
+
     /// Whether silent members leave fewer than `count` nodes for a job's replicas, including this one. A producer that
     /// can resend its job should then try another node, long before the node timeout.
     #[inline]
