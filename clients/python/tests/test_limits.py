@@ -161,8 +161,11 @@ class Costs(WorkerTest):
             self.disque.command("LIMIT", "TAKE", "llm")
         self.assertEqual(refusal.exception.code, "LIMITED")
         relay = self.enter(Relay(self.node.port))
+        client = self.client(relay)
+        # The handshake of some versions of redis-py gets OK too.
+        client.command("PING")
         relay.replacements = {rb"^\+OK\r\n$": b"?"}
-        self.assertRaises(disque.ReplyLost, self.client(relay).command, "LIMIT", "CHARGE", "llm", -300)
+        self.assertRaises(disque.ReplyLost, client.command, "LIMIT", "CHARGE", "llm", -300)
         info = self.disque.command("INFO", "commandstats").decode().splitlines()
         self.assertEqual(sum(int(line.split("=")[1].split(",")[0]) for line in info if "cmdstat_limit" in line), 3)
 
