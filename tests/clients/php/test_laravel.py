@@ -224,7 +224,9 @@ def test_a_job_waits_for_the_commit_by_default(laravel):
     laravel.php("DB::beginTransaction(); Job::dispatch('b'); Bus::batch([new Job('c')])->dispatch()")
     assert laravel.php("Job::dispatch('a')->beforeCommit(); return Queue::size()") == 1
     laravel.php("DB::commit()")
-    assert laravel.finish(laravel.work()) == ["a", "b", "c"]
+    first, *committed = laravel.finish(laravel.work())
+    # A batch has a nested transaction, whose callbacks newer versions of Laravel run first.
+    assert (first, sorted(committed)) == ("a", ["b", "c"])
 
 
 def test_after_commit_can_be_turned_off(laravel):
