@@ -88,10 +88,16 @@ fn a_poll_asks_for_the_queues_in_the_order_in_which_they_are_named() {
 fn jobs_move_at_most_once_and_finding_workers_costs_the_same_in_any_cluster() {
     for nodes in [3, 10, sized(15, 40)] {
         let mut net = Net::cluster(nodes);
-        let before = matching(&net);
+        let idle = matching(&net);
         let mut waiting: Vec<(NodeNumber, _)> =
             (0..nodes).step_by(2).map(|place| (place, net.send(place, "GETJOB FROM q"))).collect();
         net.run(Millis(50));
+        let before = matching(&net);
+        assert_eq!(
+            before.0 - idle.0,
+            (waiting.len() * (nodes - 1) * 2) as u64,
+            "a watch and its answer per peer"
+        );
         let (mut added, mut done) = (0, 0);
         for turn in 0..1000 {
             if turn < 800 {

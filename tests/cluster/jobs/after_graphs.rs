@@ -162,8 +162,10 @@ impl Run {
     /// Skips past the next end of a delay or TTL, and past those that follow it closely.
     fn skip_to_next_deadline(&mut self) {
         let unfinished = self.steps.iter().filter(|step| step.is_unfinished());
+        // A job without a TTL shows one of decades, which dead letters share.
+        let near = self.net.now + Millis(1)..self.net.now + Millis::from_secs(3650 * DAY);
         let deadlines: BTreeSet<_> =
-            unfinished.flat_map(|step| [step.due, step.expires]).filter(|at| *at > self.net.now).collect();
+            unfinished.flat_map(|step| [step.due, step.expires]).filter(|at| near.contains(at)).collect();
         let last = deadlines.into_iter().reduce(|last, next| if next < last + MARGIN { next } else { last });
         let Some(last) = last else { return };
         println!("skip {:?}", last.since(self.net.now));
