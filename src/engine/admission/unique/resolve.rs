@@ -25,7 +25,6 @@ use crate::engine::api::{
 use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::replication::adding::create;
 use crate::engine::replication::adding::create::WaitOptions;
 use crate::engine::replication::adding::pending::Requester;
 use crate::engine::runtime::event::Suspension;
@@ -343,7 +342,11 @@ impl KeyLookups {
     ) {
         match admit::admit(local, replicator, Spec::of(job), Origin::Client) {
             Ok(draft) => {
-                debug_assert!(!create::needs_others(local, &draft), "admission refuses what needs a peer");
+                // The job may still want more replicas, but has none to wait for.
+                debug_assert!(
+                    draft.replicate_min <= 1 && draft.is_stored_locally,
+                    "admission refuses what needs a peer"
+                );
                 let id = replicator.create(local, draft, Requester::Nobody, out);
                 self.totals.added += 1;
                 once_added(local, replicator, &unique, id, out);
