@@ -52,3 +52,10 @@ fn random_scripts_keep_the_invariants() {
     let reports: Vec<String> = reports.take(10).collect();
     assert!(reports.is_empty(), "\n{}", reports.join("\n"));
 }
+
+#[test]
+fn a_lone_node_adds_a_keyed_job_that_wants_more_replicas_than_it_needs() {
+    runner::play(
+        "2 nodes; 1 CLUSTER RESET SOFT; 1 one-copy; 1 restart; 0 wait 20000; 1 ADDJOB a body1 3000 DEDUP k1 WINDOW 5s",
+    );
+}

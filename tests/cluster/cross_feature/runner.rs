@@ -28,6 +28,8 @@ struct Stage {
     has_faults: bool,
     /// From when on no worker may get these jobs.
     over: BTreeMap<String, UnixMillis>,
+    /// The jobs that DEQUEUE or WORKING has named.
+    taken_out: BTreeSet<String>,
     /// Bodies.
     confirmed: BTreeSet<String>,
     delivered: BTreeSet<String>,
@@ -139,6 +141,9 @@ impl Stage {
         });
         let Some(words) = words.collect::<Option<Vec<&str>>>() else { return };
         let line = words.join(" ");
+        if line.starts_with("DEQUEUE") || line.starts_with("WORKING") {
+            self.taken_out.extend(words_with("D-", &line));
+        }
         match self.net.try_send(place, &line) {
             Ok(client) => self.waiting.push((place, client, line, self.net.now)),
             Err(error) => log(&self.net, place, &line, &error),
@@ -231,17 +236,21 @@ impl Stage {
                         pause = 10;
                     }
                 }
-                self.commit_prepared(node);
+                self.queue_waiting_for_enqueue(node);
             }
             self.step(0, &format!("wait {pause}"));
             pause = (pause * 2).min(20_000);
         }
     }
 
-    fn commit_prepared(&mut self, node: usize) {
+    /// Queues the jobs that only ENQUEUE can: prepared ones, and at-most-once jobs that DEQUEUE or WORKING has taken out.
+    fn queue_waiting_for_enqueue(&mut self, node: usize) {
         let jobs = self.net.call(self.places[node], "JSCAN 0 BUSYLOOP STATE active REPLY all");
-        for job in jobs.split("$2 id ").filter(|job| job.contains(" prepared ")) {
-            self.step(node, &format!("ENQUEUE {}", words_with("D-", job)[0]));
+        for job in jobs.split("$2 id ").skip(1) {
+            let id = &words_with("D-", job)[0];
+            if job.contains(" prepared ") || job.contains(" retry :0 ") && self.taken_out.contains(id) {
+                self.step(node, &format!("ENQUEUE {id}"));
+            }
         }
     }
 }
