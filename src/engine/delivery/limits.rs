@@ -6,7 +6,7 @@
 //!
 //! Read the files in this order:
 //!
-//! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses.
+//! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses. `limits/ahead.rs` does so for later fetches.
 //! 2. `limits/grants.rs`: the coordinator grants them.
 //! 3. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
 //! 4. `limits/pace.rs`: keeps the rates across restarts and changes of coordinator.
@@ -20,6 +20,7 @@
 //! * A node grants permits for a queue only while no other node is the queue's coordinator in its view.
 //! * Requests and grants carry cumulative totals, so repeating one is harmless and repairs the loss of an earlier one.
 
+mod ahead;
 mod allowance;
 mod commands;
 mod grants;
@@ -67,6 +68,7 @@ impl Delivery {
     #[inline(never)]
     fn review_permits(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
         let permits = |local: &Local| local.store.queues.queue(queue_id)?.limiter().map(Limiter::permits);
+        self.keep_permit_for_quick_workers(local, queue_id);
         let permits_before = permits(local);
         self.grant_permits(local, queue_id, out);
         if permits(local) > permits_before {

@@ -104,6 +104,29 @@ fn thousands_of_queues_reach_their_rates() {
 }
 
 #[test]
+fn quick_workers_wait_no_round_trip_for_each_permit_of_a_slow_rate() {
+    each([&[0, 1, 2][..], &[2]], |places| {
+        let mut net = cluster(3, "rate 1/h");
+        fill(&mut net, 600, 6, places);
+        let time =
+            Crew::at(&[0, 1], PATTERN).run_until(&mut net, Millis(300), |crew| crew.deliveries.len() == 600);
+        assert!(time.is_some());
+    });
+}
+
+#[test]
+fn a_permit_that_waits_for_a_worker_who_has_left_goes_to_another_node() {
+    let mut net = cluster(3, "rate 1/h");
+    fill(&mut net, 200, 2, &[2]);
+    let mut crew = Crew::at(&[0], PATTERN);
+    crew.run_until(&mut net, Millis(1000), |crew| crew.deliveries.len() >= 100).expect("half of the queues");
+    crew.dismiss(&mut net);
+    crew.hire(1, PATTERN, Millis(0));
+    crew.run(&mut net, Millis(1000));
+    assert_eq!((crew.deliveries.len(), crew.jobs_by_queue().len()), (200, 200));
+}
+
+#[test]
 fn many_queues_with_a_fast_rate_reach_it() {
     each(pairs(&[1, 3], &[0, 5]), |(nodes, job_time)| {
         let mut net = cluster(nodes, "rate 20/s");

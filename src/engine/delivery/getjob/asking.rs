@@ -179,6 +179,10 @@ impl Delivery {
                     prefixes.for_each(|prefix| self.prefetch_by_pattern(&mut local.store, prefix, peers));
                     self.prefetch_by_name(&mut local.store, (queues, fetch.wanted), peers);
                 }
+                if requests.iter().any(|request| request.requested_permits > 0) {
+                    let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
+                    prefixes.for_each(|prefix| self.request_permits_ahead(local, prefix, out));
+                }
                 return Some(Awaited::Claims(requests));
             }
             release(local, &requests);

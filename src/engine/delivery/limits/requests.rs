@@ -48,8 +48,11 @@ impl Delivery {
         let Some(limiter) = queue.limiter_mut() else { return };
         let jobs_per_call = in_line.unwrap_or(limiter.jobs_per_call.max(1));
         limiter.jobs_per_call = jobs_per_call;
-        let clients =
-            (queue.line.len() + extra_clients).saturating_mul(jobs_per_call).saturating_add(queue.claimed());
+        let expects_until = limiter.expects_worker_until(now);
+        let clients = (queue.line.len() + extra_clients)
+            .saturating_mul(jobs_per_call)
+            .saturating_add(queue.claimed())
+            .max(expects_until.is_some().into());
         let (jobs, cost_per_job) =
             (queue.obtainable_count(), estimate_cost(queue, clients, &local.store.jobs));
         let Some(limiter) = queue.limiter_mut() else { return };
@@ -69,7 +72,8 @@ impl Delivery {
             .filter(|_| coordinator != me)
             .map(|at| if at > now { at } else { now + ASK_AGAIN });
         let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
-        if let Some(at) = [rests_until, repeat_at, lease_check_at].into_iter().flatten().min() {
+        if let Some(at) = [rests_until, repeat_at, lease_check_at, expects_until].into_iter().flatten().min()
+        {
             self.review_queue_by(&mut local.store, queue_id, at);
         }
         if let Some(request) = request {

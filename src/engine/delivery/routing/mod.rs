@@ -84,6 +84,10 @@ impl Peers {
         self.prompt.contains(node)
     }
 
+    pub(super) fn pull_period(self) -> Millis {
+        self.pull_period
+    }
+
     pub(super) fn are_all_prompt(self) -> bool {
         self.prompt == self.all
     }

@@ -81,7 +81,9 @@ impl Routing {
         let is_contested = |limiter: &Limiter| limiter.prospect(0, store.now) == Prospect::Contested;
         let is_usable = |queue: &&Queue| !queue.limiter().is_some_and(is_contested);
         let Some(queue) = store.queues.queue(queue_id).filter(is_usable) else { return 0 };
-        let stock = stock_of(queue);
+        // The workers go on to other queues after one job of a slow rate.
+        let usable = if queue.limiter().is_some_and(Limiter::is_paced_alone) { 1 } else { u32::MAX };
+        let (target, stock) = (target.min(usable), stock_of(queue).min(usable));
         // The next job of a queue is taken soon, so it may come even if the queue has no room to spare.
         let room =
             max_prefetch(store, queue).max((queue.incoming() == 0 && !store.is_short_of_memory()).into());

@@ -44,6 +44,8 @@ pub(crate) struct Limiter {
     freed_at: UnixMillis,
     /// Until this time the rate allows no permit, because this node has used one.
     rests_until: UnixMillis,
+    /// Until this time one permit is wanted for a worker that has yet to fetch.
+    expects_worker_until: UnixMillis,
     parking: Parking,
     /// How many permits were finished according to the last request that was refused.
     finished_at_refusal: u64,
@@ -157,7 +159,7 @@ impl Limiter {
 
     /// Consumes a permit for a delivery.
     pub(super) fn use_permit(&mut self, cost: u32, now: UnixMillis) {
-        self.permits -= 1;
+        (self.permits, self.expects_worker_until) = (self.permits - 1, UnixMillis(0));
         self.spent = self.spent + Amount::call(1, cost);
         self.rests_until = now + self.draws.rest().map_or(Millis(0), |(rest, _)| rest);
         if let Some(requested) = self.unmet_request(now) {
@@ -221,6 +223,23 @@ impl Limiter {
         } else {
             u32::MAX
         }
+    }
+
+    /// Whether the only limit is a rate that allows one job at a time. A permit that waits here then keeps no other queue back.
+    pub(crate) fn is_paced_alone(&self) -> bool {
+        self.draws.list.len() == 1
+            && self.draws.own.interval() > self.draws.own.burst
+            && !self.limits_in_flight()
+            && !self.draws.need_spending()
+    }
+
+    /// Makes the queue want a permit until `until`, or until it has delivered a job.
+    pub(crate) fn expect_worker(&mut self, until: UnixMillis) {
+        self.expects_worker_until = until;
+    }
+
+    pub(crate) fn expects_worker_until(&self, now: UnixMillis) -> Option<UnixMillis> {
+        Some(self.expects_worker_until).filter(|until| *until > now)
     }
 
     /// Whether the queue is parked (`parking.rs`).
