@@ -177,7 +177,9 @@ impl Run {
         for (task, customer) in
             (0..tasks).flat_map(|task| (0..customers).map(move |customer| (task, customer)))
         {
-            for part in [jobs / 2, jobs - jobs / 2] {
+            // ADDJOBS takes at most 10,000 jobs.
+            let parts = jobs.div_ceil(10_000).max(2);
+            for part in (0..parts).map(|number| (jobs + number) / parts) {
                 let costs =
                     String::from_iter((0..part).map(|_| format!(" {}", self.rng.between(1, max_cost))));
                 let (node, bodies) = (self.rng.below(nodes as u64) as usize, " x".repeat(part as usize));
