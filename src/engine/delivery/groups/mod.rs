@@ -68,13 +68,10 @@ impl Grouping {
         self.last_motion
     }
 
-    /// Whether a voter has yet to answer the motion with this token. Each answers in the order of the motions.
+    /// Whether a voter has yet to answer the motion with this token, where 0 stands for none. Each answers in the order of
+    /// the motions.
     pub(super) fn awaits_ballots(&self, local: &Local, token: u64) -> bool {
-        local
-            .nodes
-            .voters()
-            .iter()
-            .any(|voter| self.last_ballots.get(&voter).is_none_or(|last| *last < token))
+        local.nodes.voters().iter().any(|voter| self.last_ballots.get(&voter).copied().unwrap_or(0) < token)
     }
 
     /// Lifts the rate limit on the next retry of each blocked vote, because an ASKAGAIN may have been lost.

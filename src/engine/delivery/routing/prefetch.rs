@@ -46,8 +46,12 @@ impl Delivery {
         let meters = queues.clone().filter_map(|(_, queue)| Some(&queue.traffic.as_ref()?.taken));
         let ahead =
             meters.map(|meter| meter.during_last(peers.pull_period, store.now)).fold(0, u32::saturating_add);
-        let with_jobs = queues.filter(|(_, queue)| queue.obtainable_count() > 0).map(|(id, _)| id);
-        let queues = Vec::from_iter(with_jobs.take(1 + ahead.min(MAX_QUEUES) as usize));
+        let mut with_jobs = queues.filter(|(_, queue)| queue.obtainable_count() > 0).peekable();
+        // `pull_for` stocks a queue that outlasts the prefetch, by what the workers take from that one. They may rotate the list.
+        if count == 1 && with_jobs.peek().is_some_and(|(_, first)| first.obtainable_count() > ahead) {
+            return;
+        }
+        let queues = Vec::from_iter(with_jobs.map(|(id, _)| id).take(1 + ahead.min(MAX_QUEUES) as usize));
         if queues.len() > 1 {
             self.routing.stock_in_order(store, &queues, (ahead, queues.len().min(count as usize)), peers);
         }
