@@ -280,22 +280,23 @@ pub(super) fn is_kept_for_another(
     index: JobIndex,
     why: Option<EndReason>,
 ) -> bool {
-    why.is_some_and(has_successor) && {
-        let job = &local.store.jobs[index];
-        // An owner normally announces its changes to the holders. `keep_until_replaced` records the instructing
-        // node as the owner without that flag, which tells a kept source from one whose owner has only announced the
-        // hand-off. The instruction counts while that node is not RC1, connected and not suspected.
-        let is_other = |node| {
-            node != sender
-                && local.nodes.current_members().contains(node)
-                && local.nodes.reliable_owners().contains(node)
-        };
+    why.is_some_and(has_successor) && kept_for(local, index).is_some_and(|node| node != sender)
+}
+
+/// Returns the node on whose instruction this one keeps a source. The instruction counts while that node is not RC1, is
+/// connected and is not suspected.
+fn kept_for(local: &Local, index: JobIndex) -> Option<NodeIndex> {
+    let job = &local.store.jobs[index];
+    // An owner normally announces its changes to the holders. `keep_until_replaced` records the instructing node as the
+    // owner without that flag, which tells a kept source from one whose owner has only announced the hand-off.
+    job.owner().filter(|&node| {
         job.stage() == Stage::HandingOff
             && !job.has_announcing_owner()
-            && job.owner().is_some_and(is_other)
+            && local.nodes.current_members().contains(node)
+            && local.nodes.reliable_owners().contains(node)
             && !local.nodes.is_leaving()
             && lacks_successor(local, job)
-    }
+    })
 }
 
 /// Whether a source is live, and this node does not know its successor.
@@ -317,7 +318,11 @@ fn knows_successor(store: &Store, source: &JobId) -> bool {
 /// have no capacity for the successor, and would deliver the source as well.
 pub(super) fn end_if_replaced(local: &mut Local, index: JobIndex, out: &mut Effects) -> bool {
     let job = &local.store.jobs[index];
-    job.stage() == Stage::HandingOff && !job.is_at_most_once() && follow_successor(local, index, out)
+    job.stage() == Stage::HandingOff
+        && !job.is_at_most_once()
+        // This node may know that the successor has fanned out, and still lack the bound jobs.
+        && kept_for(local, index).is_none()
+        && follow_successor(local, index, out)
 }
 
 /// Ends a job if its successor exists here, or was removed recently. Returns whether it did.
