@@ -327,10 +327,14 @@ impl<'a> Model<'a> {
             if found.insert(index) {
                 let origins = &self.jobs[index].origins;
                 open.extend(origins.iter().filter_map(|entry| entry.source));
-                // The job of a topic is never queued. It fans out, or becomes a dead letter if it matches no binding.
+                // The job of a topic is never queued. It fans out, or becomes a dead letter if it matches no binding or a
+                // bound queue overflows.
                 let is_fanned_out = origins.iter().any(|entry| entry.fanned_out);
                 let is_parent = |other: &&Tracked<'a>| {
-                    let is_its_letter = self.jobs[index].dead_from.as_ref() == Some(&other.queue);
+                    let is_its_letter = self.jobs[index].dead_from.as_deref().is_some_and(|from| {
+                        let mut bindings = self.effective("QBIND").map(|call| (call.word(1), call.word(2)));
+                        from == other.queue || bindings.any(|binding| binding == (&other.queue, from))
+                    });
                     other.index < index && !other.was_queued() && (is_fanned_out || is_its_letter)
                 };
                 open.extend(self.members(job.family).filter(is_parent).map(|parent| parent.index));
