@@ -6,7 +6,8 @@ use crate::simulator::shared_limits::check;
 
 #[test]
 fn tasks_that_share_a_limit_stay_within_it_and_reach_it() {
-    let failures =
-        Vec::from_iter(seeds("DISQUE_LIMIT_SEEDS", sized(6, 300)).filter_map(|seed| check(seed).err()));
+    // In 286, the jobs of most chunks are at another node, where the limit holds them.
+    let seeds = seeds("DISQUE_LIMIT_SEEDS", sized(6, 300)).chain([286]);
+    let failures = Vec::from_iter(seeds.filter_map(|seed| check(seed).err()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

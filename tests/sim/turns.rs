@@ -14,6 +14,12 @@ fn check(workload: Workload) -> u64 {
     comparison.cluster.waits[0].longest
 }
 
+fn check_with_shared_limit(seed: u64) {
+    let mut workload = Workload::draw_small(seed);
+    workload.share_a_limit(&mut testkit::rng::Rng::new(seed));
+    check(workload);
+}
+
 /// Returns a workload whose workers fetch from `urgent`, and from a backlog of `bulk` at their nodes.
 fn beside_bulk(workers: &[usize], job_time: u64, urgent: Source) -> Workload {
     let sources = vec![urgent, Source::new("bulk", Supply::Backlog, workers)];
@@ -22,7 +28,8 @@ fn beside_bulk(workers: &[usize], job_time: u64, urgent: Source) -> Workload {
 
 #[test]
 fn drawn_workloads_get_what_one_node_gives_them() {
-    for seed in seeds("DISQUE_TURNS_SEEDS", sized(5, 100)) {
+    // In 17, quick workers rotate a long list of backlogs. In 94, the first fetches of a node need votes at the same time.
+    for seed in seeds("DISQUE_TURNS_SEEDS", sized(5, 100)).chain([17, 94]) {
         check(Workload::draw(seed));
     }
 }
@@ -31,11 +38,16 @@ fn drawn_workloads_get_what_one_node_gives_them() {
 fn queues_that_share_a_limit_get_what_one_node_gives_them() {
     // In 16, the node with a fair queue's rare group has no worker. In 129 and 143, only one of two queues has `in-flight`.
     // In 80, a fetch plans hundreds of times. In 180, a node wakes while another has an earlier job. In 245, permits return unused.
-    for seed in seeds("DISQUE_TURNS_SEEDS", sized(2, 100)).chain([16, 80, 129, 143, 180, 245]) {
-        let mut workload = Workload::draw_small(seed);
-        workload.share_a_limit(&mut testkit::rng::Rng::new(seed));
-        check(workload);
-    }
+    seeds("DISQUE_TURNS_SEEDS", sized(2, 100))
+        .chain([16, 80, 129, 143, 180, 245])
+        .for_each(check_with_shared_limit);
+}
+
+#[test]
+fn a_shared_limit_goes_to_the_jobs_that_one_node_would_choose() {
+    // In 96, a worker has just finished a job of its second queue. In 239, a refused request is granted in part. In 338, the
+    // limit allows fewer jobs than COUNT. In 396, workers block at the coordinator, and other nodes have the urgent jobs.
+    [96, 239, 338, 396].into_iter().for_each(check_with_shared_limit);
 }
 
 #[test]

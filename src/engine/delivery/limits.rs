@@ -260,18 +260,43 @@ pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
 
 /// Records that a worker which has waited for a permit of this queue has taken other jobs.
 pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
+    let matches_pattern = matches_pattern(local, queue_id);
     if may_withdraw(local, queue_id)
         && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
     {
-        limiter.note_worker_left();
+        limiter.note_worker_left(matches_pattern);
+    }
+}
+
+/// Lets a fetch ask all its queues for the permit of a shared `in-flight` that one of them has just freed. Otherwise a worker
+/// would stay with the queue of its last job, whichever it prefers.
+pub(super) fn reopen_sharing_queues(store: &mut Store, queues: &[Option<QueueId>]) {
+    let now = store.now;
+    let has_freed = |limiter: &&Limiter| limiter.has_just_freed(now) && limiter.draws.share_in_flight();
+    let mut limiters = queues.iter().flatten().filter_map(|id| store.queues.queue(*id)?.limiter());
+    let Some(freed) = limiters.find(has_freed).map(|limiter| Arc::clone(&limiter.draws)) else { return };
+    for &queue_id in queues.iter().flatten() {
+        let Some(queue) = store.queues.queue_mut(queue_id) else { continue };
+        if let Some(limiter) = queue.limiter_mut().filter(|limiter| limiter.draws.root() == freed.root()) {
+            let was_parked = limiter.is_parked();
+            limiter.note_shared_limit_freed();
+            queue.traffic_mut(now).suppliers.reconsider_held_jobs();
+            if was_parked {
+                store.agenda.mark_ready(queue_id);
+            }
+        }
     }
 }
 
 /// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). Under a rate, the requests of
 /// a pattern stand, since its workers take whichever of many queues gets a permit.
 fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
+    local.store.queues.policy(queue_id).in_flight > 0 || !matches_pattern(local, queue_id)
+}
+
+fn matches_pattern(local: &Local, queue_id: QueueId) -> bool {
     let queues = &local.store.queues;
-    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queues.name(queue_id)).next().is_none()
+    queues.prefixes_of(queues.name(queue_id)).next().is_some()
 }
 
 impl From<Ask> for PermitRequest {

@@ -17,7 +17,7 @@ use super::{Fetch, Sources};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::limits::{expect_calls_of, note_worker_left};
+use crate::engine::delivery::limits::{expect_calls_of, note_worker_left, reopen_sharing_queues};
 use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
@@ -107,6 +107,9 @@ impl Delivery {
     ) -> bool {
         if self.needs_no_plan(local, fetch, queues) {
             return false;
+        }
+        if fetch.rounds == 0 {
+            reopen_sharing_queues(&mut local.store, queues);
         }
         let mut plan = std::mem::take(&mut self.asking.plan);
         let awaited = self.request_round(local, fetch, (sources, queues), &mut plan, out);
@@ -200,6 +203,7 @@ impl Delivery {
         peers: Peers,
         out: &mut Effects,
     ) -> Box<[Request]> {
+        self.request_first_permits(local, plan, peers, out);
         let (now, mut unfilled) = (local.store.now, plan.unfilled);
         let request = |&claim: &Claim| {
             let queue_id = claim.queue_id;
@@ -226,6 +230,28 @@ impl Delivery {
             }
         };
         plan.claims.iter().map(request).collect()
+    }
+
+    /// Requests one permit for each queue under a shared limit, before any gets a second. So they take turns as on one node, if
+    /// the limit allows fewer jobs than the fetch wants.
+    fn request_first_permits(&mut self, local: &mut Local, plan: &Plan, peers: Peers, out: &mut Effects) {
+        let Some((_, earlier)) = plan.claims.split_last() else { return };
+        let shares_limit = |local: &Local, claim: &Claim| {
+            let limiter = local.store.queues.queue(claim.queue_id).and_then(Queue::limiter);
+            claim.chunk_size.is_none() && limiter.is_some_and(|limiter| limiter.draws.list.len() > 1)
+        };
+        if !earlier.iter().any(|claim| claim.jobs > 1 && shares_limit(local, claim)) {
+            return;
+        }
+        let now = local.store.now;
+        for claim @ &Claim { queue_id, .. } in plan.claims.iter().filter(|claim| !claim.is_fallback) {
+            if shares_limit(local, claim) {
+                local.store.queues.open(queue_id, now).traffic_mut(now).claimed += 1;
+                expect_calls_of(&mut local.store, queue_id, 1);
+                self.request_claimed_permits(local, queue_id, peers, out);
+                local.store.queues.open(queue_id, now).traffic_mut(now).claimed -= 1;
+            }
+        }
     }
 
     /// Whether a client may wait for the votes of the other nodes.

@@ -17,7 +17,6 @@ use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::{QueueId, WaitsFor};
-use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
@@ -195,9 +194,9 @@ impl Delivery {
         if queue.has_unclaimed_job() {
             let is_paused =
                 queue.traffic.as_ref().is_some_and(|traffic| local.store.now < traffic.wakes_none_until);
-            // Nothing was pulled while the queue was parked, so the permit may belong to a job of another node.
+            // Nothing is pulled for clients that wait for a permit, so it may belong to a job of another node.
             let plans_again = !is_paused
-                && queue.limiter().is_some_and(Limiter::is_woken)
+                && queue.limiter().is_some()
                 && self.asking.could_resume()
                 && self.routing.peers(local).have_earlier_job(&local.store, queue);
             return in_line

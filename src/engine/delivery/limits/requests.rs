@@ -171,10 +171,13 @@ fn estimate_cost(queue: &Queue, clients: u32, jobs: &JobTable) -> Option<u32> {
 
 /// Takes the permits of a grant, and has the queue's blocked clients served at the end of the step.
 pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
-    if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
-        limiter.take(grant, store.now);
-        store.agenda.mark_ready(queue_id);
+    let Some(queue) = store.queues.queue_mut(queue_id) else { return };
+    let Some(limiter) = queue.limiter_mut() else { return };
+    limiter.take(grant, store.now);
+    if limiter.permits() > 0 {
+        queue.traffic.iter_mut().for_each(|traffic| traffic.suppliers.reconsider_held_jobs());
     }
+    store.agenda.mark_ready(queue_id);
 }
 
 /// Reports a dropped permit to the coordinator, so that it does not count against the rate.

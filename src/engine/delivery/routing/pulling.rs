@@ -6,7 +6,7 @@
 use super::prefetch::{max_prefetch, next_suppliers};
 use super::rules::{self, Head, Precedence};
 use super::{Peers, Routing, suppliers_among};
-use crate::bus::routing::{Availability, Pull, Request, Want};
+use crate::bus::routing::{Pull, Request, Want};
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::queue::suppliers::{Supplier, WATCH_LIFETIME};
@@ -135,12 +135,9 @@ impl Routing {
             while lacking > 0
                 && let Some(supplier) = best_supplier(store, queue_id, peers)
             {
-                // Nobody knows which of the held jobs an acknowledgement has released, so all their nodes are asked.
-                let needed = if supplier.supply.availability == Availability::Ready {
-                    lacking.min(supplier.supply.jobs)
-                } else {
-                    0
-                };
+                // Jobs that their groups hold are not counted. Nobody knows which of them an acknowledgement has released, so
+                // all their nodes are asked.
+                let needed = lacking.min(supplier.supply.jobs);
                 lacking -= needed;
                 let beyond = if lacking == 0 { std::mem::take(unfilled) } else { 0 };
                 let pull = Pull {

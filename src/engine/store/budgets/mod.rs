@@ -176,9 +176,11 @@ impl Budgets {
     ) -> Result<u32, Hold> {
         let place = self.place_for(terms, seat, waiting);
         let mut jobs = call.jobs;
-        // A notice concerns only the queue's own limits. If another budget then refuses, the request stands.
-        let draws = terms.draws.list.iter().take(if waiting == Waiting::Passively { 1 } else { usize::MAX });
-        for (at, draw) in draws.enumerate() {
+        // A notice does not concern the rates that other queues draw on. If one of those then refuses, the request stands.
+        let matters = |(at, draw): &(usize, &Draw)| {
+            waiting != Waiting::Passively || *at == 0 || draw.limits.in_flight.is_some()
+        };
+        for (at, draw) in terms.draws.list.iter().enumerate().filter(matters) {
             let budget = self.open(draw, terms.now);
             let turn = budget.line.turn_of(place, seat.is_waiting(), terms.now);
             let (meter, until) = match allowed_jobs(budget, draw, terms, Call { jobs, ..call }) {

@@ -135,16 +135,14 @@ impl Limiter {
         self.draws.have(Meter::InFlight)
     }
 
-    /// Whether the queue's own limits free a permit so often that a busy worker's request must not stand (`parking.rs`).
-    fn withdraws_requests(&self) -> bool {
-        let own = self.draws.own;
-        own.in_flight.is_some() || own.rate.is_some_and(|rate| rate.jobs >= rate.per)
-    }
-
-    /// Whether a refusal for this limit ends such a request. It stands in the line of a budget that other queues draw on, since
-    /// their requests would take each permit before a notice could arrive.
+    /// Whether a refusal for this limit ends a busy worker's request (`parking.rs`). It stands in the line of a rate that other
+    /// queues draw on, since their requests would take each permit before a notice could arrive.
     fn is_withdrawn_after(&self, limit: Option<HeldBy>) -> bool {
-        self.withdraws_requests() && limit.is_none_or(|limit| limit.draw == 0)
+        let own = self.draws.own;
+        match limit {
+            Some(HeldBy { draw: 1.., meter, .. }) => meter == Meter::InFlight,
+            _ => own.in_flight.is_some() || own.rate.is_some_and(|rate| rate.jobs >= rate.per),
+        }
     }
 
     /// How many permits are granted and not used yet.
@@ -216,7 +214,9 @@ impl Limiter {
 
     /// Returns how many jobs the limits may allow now, counting the permits that this node has.
     pub(crate) fn likely_permits(&self, now: UnixMillis) -> u32 {
-        if self.is_parked() || self.rests_until(now).is_some() || self.parking == Parking::Short {
+        // The coordinator does not refuse the rest of a standing request again when it grants a part.
+        let is_short = self.parking == Parking::Short || self.is_woken() && self.received < self.requested();
+        if self.is_parked() || self.rests_until(now).is_some() || is_short {
             self.permits
         } else if self.draws.own.interval() > self.draws.own.burst {
             1
@@ -335,11 +335,19 @@ impl Limiter {
         self.parking == Parking::Withdrawn
     }
 
-    /// Withdraws the standing request, because the refused worker has taken jobs of another queue.
-    pub(crate) fn note_worker_left(&mut self) {
-        if self.is_withdrawn_after(self.refused_for.map(|(limit, _)| limit)) {
+    /// Withdraws the standing request, because the refused worker has taken jobs of another queue. The queues of a pattern
+    /// keep their places in the line of a shared budget, since only that makes them take turns.
+    pub(crate) fn note_worker_left(&mut self, matches_pattern: bool) {
+        let limit = self.refused_for.map(|(limit, _)| limit);
+        let keeps_place = matches_pattern && limit.is_some_and(|limit| limit.draw > 0);
+        if self.is_withdrawn_after(limit) && !keeps_place {
             self.handle(Event::WorkerLeft);
         }
+    }
+
+    /// Lets workers ask again, because a job of another queue has freed a limit that both share.
+    pub(crate) fn note_shared_limit_freed(&mut self) {
+        self.handle(Event::Notified);
     }
 
     /// Parks the queue until the coordinator answers.
@@ -418,7 +426,7 @@ impl Limiter {
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
-        let is_try = may_try && wanted > 0 && self.withdraws_requests();
+        let is_try = may_try && wanted > 0 && (self.limits_in_flight() || self.is_withdrawn_after(None));
         self.cost_per_job = load.cost_per_job.or(self.cost_per_job);
         let spending = self.draws.need_spending().then(|| self.spending(in_flight));
         let ask = Ask { round: self.last_request.round, received, used, wanted, is_try, spending };

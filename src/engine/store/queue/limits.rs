@@ -110,6 +110,11 @@ impl Draws {
         self.list.iter().any(|draw| draw.limits.meters().any(|known| known == meter))
     }
 
+    /// Whether other queues count against one of its `in-flight` limits.
+    pub(crate) fn share_in_flight(&self) -> bool {
+        self.list.iter().skip(1).any(|draw| draw.limits.in_flight.is_some())
+    }
+
     pub(crate) fn count_calls(&self) -> bool {
         self.list.iter().any(|draw| draw.unit == Unit::Calls)
     }

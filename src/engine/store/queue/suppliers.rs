@@ -35,18 +35,20 @@ pub(crate) struct Supplier {
     pub(crate) next_late_pull: UnixMillis,
     /// How many jobs had left the queue here when this node last pulled from it, if it has.
     pub(crate) pulled_at_job: Option<u64>,
-    /// How many jobs of the queue had been acknowledged here when it last reported or was pulled from.
-    acknowledged: u64,
+    /// How many jobs of the queue had been acknowledged here when it last reported or was pulled from. `None` after
+    /// [`Suppliers::reconsider_held_jobs`].
+    acknowledged: Option<u64>,
 }
 
 impl Supplier {
     /// Returns how many jobs a pull may bring. `acknowledged` is the queue's current count on this node.
     ///
-    /// Held jobs are worth a pull after an acknowledgement. It may have released one, and that report would come too late
-    /// for the worker's next fetch.
+    /// Held jobs are worth a pull after an acknowledgement. It may have released the next job of a group, or a permit for a
+    /// whole chunk, and that report would come too late for the worker's next fetch.
     pub(crate) fn jobs(&self, acknowledged: u64) -> u32 {
         match self.supply.availability {
-            Availability::Held => (self.acknowledged != acknowledged).into(),
+            Availability::Held if self.acknowledged == Some(acknowledged) => 0,
+            Availability::Held => self.supply.jobs.max(1),
             _ => self.supply.jobs,
         }
     }
@@ -98,7 +100,7 @@ impl Suppliers {
             yields_until: UnixMillis(0),
             next_late_pull: UnixMillis(0),
             pulled_at_job,
-            acknowledged,
+            acknowledged: Some(acknowledged),
         };
         (supply.availability != Availability::NoJobs).then(|| self.known.push_mut(supplier))
     }
@@ -109,7 +111,7 @@ impl Suppliers {
         for supplier in self.known.iter_mut().filter(|supplier| supplier.node == node) {
             self.expected = self.expected.saturating_add(supplier.supply.jobs.min(pull.likely_jobs()));
             supplier.supply.jobs = supplier.supply.jobs.saturating_sub(pull.likely_jobs());
-            (supplier.acknowledged, supplier.pulled_at_job) = (counts.0, Some(counts.1));
+            (supplier.acknowledged, supplier.pulled_at_job) = (Some(counts.0), Some(counts.1));
         }
         self.known.retain(|supplier| {
             supplier.supply.jobs > 0 || supplier.supply.availability == Availability::Held
@@ -117,6 +119,12 @@ impl Suppliers {
         self.offers.remove(node);
         self.pulled_from.insert(node);
         (self.pulled, self.pulled_at) = (self.pulled + u64::from(pull.jobs()), now);
+    }
+
+    /// Makes the jobs that a limit holds worth a pull, because this node has a permit or may get one.
+    pub(crate) fn reconsider_held_jobs(&mut self) {
+        let with_jobs = self.known.iter_mut().filter(|supplier| supplier.supply.jobs > 0);
+        with_jobs.for_each(|supplier| supplier.acknowledged = None);
     }
 
     pub(crate) fn postpone_late_pull(&mut self, node: NodeIndex, until: UnixMillis) {
