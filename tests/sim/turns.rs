@@ -45,9 +45,10 @@ fn queues_that_share_a_limit_get_what_one_node_gives_them() {
 
 #[test]
 fn a_shared_limit_goes_to_the_jobs_that_one_node_would_choose() {
-    // In 96, a worker has just finished a job of its second queue. In 239, a refused request is granted in part. In 338, the
-    // limit allows fewer jobs than COUNT. In 396, workers block at the coordinator, and other nodes have the urgent jobs.
-    [96, 239, 338, 396].into_iter().for_each(check_with_shared_limit);
+    // In 15, a distant worker polls. In 96, a worker has just finished a job of its second queue. In 239, a refused request is
+    // granted in part. In 338, the limit allows fewer jobs than COUNT. In 396, workers block at the coordinator, and other
+    // nodes have the urgent jobs.
+    [15, 96, 239, 338, 396].into_iter().for_each(check_with_shared_limit);
 }
 
 #[test]

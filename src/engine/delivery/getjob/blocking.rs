@@ -17,6 +17,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::{QueueId, WaitsFor};
+use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
@@ -231,6 +232,20 @@ impl Delivery {
     ) -> Option<u32> {
         let key = store.queues.queue_mut(queue_id)?.line.first(|key| self.waiters.is_live(key))?;
         Some(self.chunk_of(store, key, queue_id).map_or(1, |chunk| chunk.size.get()))
+    }
+
+    /// Returns for how many clients in its line a queue requests permits. A withdrawn request is not renewed for `NOHANG`, since
+    /// it would stand after that client has left.
+    pub(in crate::engine::delivery) fn clients_needing_permits(
+        &self,
+        store: &mut Store,
+        queue_id: QueueId,
+    ) -> u32 {
+        let Some(queue) = store.queues.queue_mut(queue_id) else { return 0 };
+        let first =
+            queue.line.first(|key| self.waiters.is_live(key)).and_then(|key| self.waiters.in_slot(key.slot));
+        let is_poll = first.is_some_and(|waiter| waiter.fetch.wait == Wait::Moment);
+        if is_poll && queue.limiter().is_some_and(Limiter::awaits_notice) { 0 } else { queue.line.len() }
     }
 
     /// Returns the CHUNK with which a client in a queue's line has named it.

@@ -44,12 +44,13 @@ impl Delivery {
             && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
             && may_withdraw(local, queue_id);
         let in_line = self.jobs_per_call_in_line(&mut local.store, queue_id);
+        let blocked = self.clients_needing_permits(&mut local.store, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         let Some(limiter) = queue.limiter_mut() else { return };
         let jobs_per_call = in_line.unwrap_or(limiter.jobs_per_call.max(1));
         limiter.jobs_per_call = jobs_per_call;
         let expects_until = limiter.expects_worker_until(now);
-        let clients = (queue.line.len() + extra_clients)
+        let clients = (blocked + extra_clients)
             .saturating_mul(jobs_per_call)
             .saturating_add(queue.claimed())
             .max(expects_until.is_some().into());
