@@ -231,7 +231,7 @@ impl Delivery {
             }
             limiter.reset_backoff();
             let (has_granted, draws) = (limiter.allocator.has_given(), Arc::clone(&limiter.draws));
-            for grant in limiter.allocator.unconfirmed() {
+            for grant in limiter.allocator.grants_in_use() {
                 self.send_permits(local, queue_id, grant, out);
             }
             if has_granted || local.coordinator(queue_id) == Some(local.nodes.me()) {

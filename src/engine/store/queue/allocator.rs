@@ -168,9 +168,14 @@ impl Allocator {
         Some(Given { node, round: account.request.round, total: account.given })
     }
 
-    /// Returns all grants that their nodes have not fully confirmed.
-    pub(crate) fn unconfirmed(&self) -> Vec<Given> {
-        self.accounts.keys().filter_map(|node| self.unconfirmed_for(*node)).collect()
+    /// Returns the last grant of each node that has leases or permits. Repeating it repairs its loss, and makes a node that has
+    /// restarted report which leases it still has.
+    pub(crate) fn grants_in_use(&self) -> Vec<Given> {
+        let grant = |node: &NodeId| {
+            let account = &self.accounts[node];
+            Given { node: *node, round: account.request.round, total: account.given }
+        };
+        self.users().map(grant).collect()
     }
 
     /// Whether any node wants permits that it has not been given, or awaits the notice of one.
