@@ -111,6 +111,19 @@ fn a_limit_is_reached_although_busy_workers_at_all_nodes_compete_over_slow_links
 }
 
 #[test]
+fn many_queues_that_share_a_few_slots_cost_busy_workers_few_messages() {
+    let nodes = [0, 1, 2];
+    let mut workload = Workload { latency: 500, ..Workload::new(&nodes.repeat(4), 50 * MS) };
+    for number in 0..20 {
+        workload.sources.push(Source::new(&format!("c{number}"), Supply::PartOfBacklog(20), &nodes));
+    }
+    workload.sources.push(Source::new("low", Supply::Backlog, &nodes));
+    workload.policies = vec!["shared in-flight 4".to_owned(), "w.c* limit shared".to_owned()];
+    let cluster = compare(workload, None).cluster;
+    assert!(cluster.messages < 30 * cluster.delivered(), "{} for {}", cluster.messages, cluster.delivered());
+}
+
+#[test]
 fn many_queues_with_one_slot_each_keep_busy_workers_at_distant_nodes_busy() {
     let nodes = [0, 1, 2, 3, 4];
     let mut workload =

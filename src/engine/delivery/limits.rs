@@ -6,7 +6,8 @@
 //!
 //! Read the files in this order:
 //!
-//! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses. `limits/ahead.rs` does so for later fetches.
+//! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses. `limits/ahead.rs` does so for later fetches,
+//!    and `limits/rivals.rs` decides between the queues of a fetch that share an `in-flight`.
 //! 2. `limits/grants.rs`: the coordinator grants them.
 //! 3. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
 //! 4. `limits/pace.rs`: keeps the rates across restarts and changes of coordinator.
@@ -26,10 +27,12 @@ mod commands;
 mod grants;
 mod pace;
 mod requests;
+mod rivals;
 
 use std::sync::Arc;
 
 pub(super) use self::pace::is_slow_rate_free;
+pub(super) use self::rivals::review_rivals;
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::Peers;
@@ -260,43 +263,18 @@ pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
 
 /// Records that a worker which has waited for a permit of this queue has taken other jobs.
 pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
-    let matches_pattern = matches_pattern(local, queue_id);
     if may_withdraw(local, queue_id)
         && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
     {
-        limiter.note_worker_left(matches_pattern);
-    }
-}
-
-/// Lets a fetch ask all its queues for the permit of a shared `in-flight` that one of them has just freed. Otherwise a worker
-/// would stay with the queue of its last job, whichever it prefers.
-pub(super) fn reopen_sharing_queues(store: &mut Store, queues: &[Option<QueueId>]) {
-    let now = store.now;
-    let has_freed = |limiter: &&Limiter| limiter.has_just_freed(now) && limiter.draws.share_in_flight();
-    let mut limiters = queues.iter().flatten().filter_map(|id| store.queues.queue(*id)?.limiter());
-    let Some(freed) = limiters.find(has_freed).map(|limiter| Arc::clone(&limiter.draws)) else { return };
-    for &queue_id in queues.iter().flatten() {
-        let Some(queue) = store.queues.queue_mut(queue_id) else { continue };
-        if let Some(limiter) = queue.limiter_mut().filter(|limiter| limiter.draws.root() == freed.root()) {
-            let was_parked = limiter.is_parked();
-            limiter.note_shared_limit_freed();
-            queue.traffic_mut(now).suppliers.reconsider_held_jobs();
-            if was_parked {
-                store.agenda.mark_ready(queue_id);
-            }
-        }
+        limiter.note_worker_left();
     }
 }
 
 /// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). Under a rate, the requests of
 /// a pattern stand, since its workers take whichever of many queues gets a permit.
 fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
-    local.store.queues.policy(queue_id).in_flight > 0 || !matches_pattern(local, queue_id)
-}
-
-fn matches_pattern(local: &Local, queue_id: QueueId) -> bool {
     let queues = &local.store.queues;
-    queues.prefixes_of(queues.name(queue_id)).next().is_some()
+    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queues.name(queue_id)).next().is_none()
 }
 
 impl From<Ask> for PermitRequest {

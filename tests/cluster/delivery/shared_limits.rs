@@ -58,6 +58,30 @@ fn a_customer_with_one_job_is_not_behind_the_backlog_of_another() {
 }
 
 #[test]
+fn a_queue_whose_request_was_withdrawn_gets_its_turn_beside_one_that_takes_each_permit() {
+    each(0..3, |place| {
+        let (mut net, [second, third]) = (cluster("in-flight 2"), [1, 2].map(|step| (place + step) % 3));
+        for queue in ["greedy", "modest"] {
+            net.call_ok(0, &format!("QCONF SET {queue} limit api"));
+        }
+        net.run(Millis(1000));
+        [(second, "greedy"), (place, "modest"), (place, "bulk")]
+            .into_iter()
+            .for_each(|(place, queue)| add(&mut net, place, queue, 500));
+        let mut crew = Crew::default();
+        (0..5).for_each(|_| crew.hire(second, "GETJOB FROM greedy", Millis(50)));
+        crew.run(&mut net, Millis(200));
+        // This worker is refused, and then stays busy with the other job.
+        crew.hire(place, "GETJOB FROM modest bulk", Millis(60_000));
+        crew.run(&mut net, Millis(200));
+        assert_eq!(crew.jobs_by_queue().get("bulk"), Some(&1));
+        crew.hire(third, "GETJOB FROM modest", Millis(50));
+        crew.run(&mut net, Millis(2000));
+        assert!(crew.jobs_by_queue().get("modest") >= Some(&10), "{:?}", crew.jobs_by_queue());
+    });
+}
+
+#[test]
 fn many_partitions_under_one_limit_cause_few_messages() {
     let customers = sized(600, 10_000);
     each([Millis(0), Millis(190)], |job_time| {

@@ -17,7 +17,7 @@ use super::{Fetch, Sources};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::limits::{expect_calls_of, note_worker_left, reopen_sharing_queues};
+use crate::engine::delivery::limits::{expect_calls_of, note_worker_left, review_rivals};
 use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
@@ -109,7 +109,7 @@ impl Delivery {
             return false;
         }
         if fetch.rounds == 0 {
-            reopen_sharing_queues(&mut local.store, queues);
+            review_rivals(&mut local.store, queues);
         }
         let mut plan = std::mem::take(&mut self.asking.plan);
         let awaited = self.request_round(local, fetch, (sources, queues), &mut plan, out);

@@ -49,8 +49,9 @@ impl Delivery {
         let store = &mut local.store;
         store.queues.watch_idle(queue_id, store.now);
         let limiter = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut);
-        let limit = limiter
-            .and_then(|limiter| limiter.refuse_unmet_request(from).then(|| limiter.held_by(store.now)));
+        let limit = limiter.and_then(|limiter| {
+            limiter.refuse_unmet_request(from, store.now).then(|| limiter.held_by(store.now))
+        });
         // Report an unmet request, so that the sender's workers can go on to their other queues at once.
         // A name that is too long for the message is not reported.
         if let Some(limit) = limit

@@ -86,7 +86,7 @@ impl Delivery {
         let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
             return;
         };
-        if coordinator == me && limiter.refuse_unmet_request(me) {
+        if coordinator == me && limiter.refuse_unmet_request(me, now) {
             limiter.note_refusal(None, limiter.held_by(now), now);
         }
         if limiter.is_parked() != was_parked {

@@ -16,6 +16,9 @@ use crate::types::{Millis, NodeId, UnixMillis};
 
 /// How long a permit must be free before refused nodes are notified. The worker that has freed it often asks for it at once.
 pub(super) const NOTICE_DELAY: Millis = Millis(2);
+/// After this time they are notified even if other queues take each permit of a shared limit. Their jobs count as held until
+/// then, so the workers of other nodes request no permit for them.
+const SHARED_NOTICE_DELAY: Millis = Millis(500);
 /// The maximum number of permits that one request can ask for. A node asks again when it has received them.
 const MAX_WANTED: u32 = 10_000;
 /// No node receives this many permits in one round. A larger number is an error, and could overflow the counters.
@@ -299,25 +302,26 @@ impl Allocator {
         given.into_values().collect()
     }
 
-    /// Returns the notices for the refused nodes, if a permit has been free for a while.
+    /// Returns the notices for the refused nodes, if they are due. A notice is a grant without permits.
     fn notify(&mut self, budgets: &mut Budgets, terms: Terms<'_>) -> Vec<Given> {
         let call = Call { jobs: 1, cost_per_job: 1 };
-        if self.has_demand()
-            && let Err(hold) = budgets.check(terms, &mut self.seat, call, Waiting::Passively)
-        {
-            (self.hold, self.notice_at) = (Some(hold), None);
-            return Vec::new();
+        if self.has_demand() {
+            self.hold = budgets.check(terms, &mut self.seat, call, Waiting::Passively).err();
         }
-        budgets.leave_lines(terms, &mut self.seat);
-        self.take_notices(terms.now)
+        let delay = match self.hold {
+            None => self.has_demand().then_some(NOTICE_DELAY),
+            Some(hold) => (hold.draw > 0).then_some(SHARED_NOTICE_DELAY),
+        };
+        self.notice_at =
+            delay.map(|delay| self.notice_at.unwrap_or(UnixMillis::NEVER).min(terms.now + delay));
+        let is_due = self.notice_at.take_if(|at| *at <= terms.now).is_some();
+        if is_due || self.hold.is_none() {
+            self.stand_back(budgets, terms);
+        }
+        if is_due { self.take_notices() } else { Vec::new() }
     }
 
-    /// Returns the notices that are due while a permit is free. A notice is a grant without permits.
-    fn take_notices(&mut self, now: UnixMillis) -> Vec<Given> {
-        if !self.has_demand() || now < *self.notice_at.get_or_insert(now + NOTICE_DELAY) {
-            return Vec::new();
-        }
-        self.notice_at = None;
+    fn take_notices(&mut self) -> Vec<Given> {
         let notice = |(&node, account): (&NodeId, &mut Account)| {
             std::mem::take(&mut account.is_refused).then_some(Given {
                 node,
@@ -330,10 +334,8 @@ impl Allocator {
 
     /// Returns when the next permit or notice is due, unless an event will tell.
     pub(crate) fn next_at(&self) -> Option<UnixMillis> {
-        match self.hold {
-            Some(hold) => hold.until.filter(|_| !hold.is_behind),
-            None => self.notice_at.filter(|_| self.has_demand()),
-        }
+        let permit_at = self.hold.filter(|hold| !hold.is_behind).and_then(|hold| hold.until);
+        permit_at.into_iter().chain(self.notice_at).min()
     }
 
     /// Returns the next node after `last` that wants a permit, wrapping around.

@@ -58,6 +58,8 @@ pub(crate) struct Limiter {
     /// How many jobs the last worker that asked takes in one call, and the last known mean cost of the next jobs.
     pub(crate) jobs_per_call: u32,
     cost_per_job: Option<u32>,
+    /// Whether a busy worker's request ends when a shared `in-flight` refuses it (`delivery/limits/rivals.rs`).
+    pub(crate) has_few_rivals: bool,
     /// Only kept if a shared limit has `in-flight`.
     chunks: Option<Box<RunningChunks>>,
     pub(crate) allocator: Allocator,
@@ -135,7 +137,7 @@ impl Limiter {
         self.draws.have(Meter::InFlight)
     }
 
-    /// Whether a refusal for this limit ends a busy worker's request (`parking.rs`). It stands in the line of a rate that other
+    /// Whether a refusal for this limit may end a busy worker's request (`parking.rs`). It stands in the line of a rate that other
     /// queues draw on, since their requests would take each permit before a notice could arrive.
     fn is_withdrawn_after(&self, limit: Option<HeldBy>) -> bool {
         let own = self.draws.own;
@@ -320,11 +322,9 @@ impl Limiter {
 
     /// As the coordinator, returns true if a node wants permits that it has not been given. It may withdraw
     /// that request, and then relies on a notice.
-    pub(crate) fn refuse_unmet_request(&mut self, node: NodeId) -> bool {
+    pub(crate) fn refuse_unmet_request(&mut self, node: NodeId, now: UnixMillis) -> bool {
         let is_unmet = self.allocator.has_demand_from(node);
-        let limit =
-            self.allocator.hold().map(|hold| HeldBy { debt: 0, draw: hold.draw as u8, meter: hold.meter });
-        if is_unmet && self.is_withdrawn_after(limit) {
+        if is_unmet && self.is_withdrawn_after(self.held_by(now)) {
             self.allocator.note_refused(node);
         }
         is_unmet
@@ -335,12 +335,12 @@ impl Limiter {
         self.parking == Parking::Withdrawn
     }
 
-    /// Withdraws the standing request, because the refused worker has taken jobs of another queue. The queues of a pattern
-    /// keep their places in the line of a shared budget, since only that makes them take turns.
-    pub(crate) fn note_worker_left(&mut self, matches_pattern: bool) {
+    /// Withdraws the standing request, because the refused worker has taken jobs of another queue.
+    pub(crate) fn note_worker_left(&mut self) {
         let limit = self.refused_for.map(|(limit, _)| limit);
-        let keeps_place = matches_pattern && limit.is_some_and(|limit| limit.draw > 0);
-        if self.is_withdrawn_after(limit) && !keeps_place {
+        if self.is_withdrawn_after(limit)
+            && (self.has_few_rivals || limit.is_none_or(|limit| limit.draw == 0))
+        {
             self.handle(Event::WorkerLeft);
         }
     }
@@ -426,7 +426,7 @@ impl Limiter {
         // If the limit is new, workers may have jobs that never had a permit.
         self.received = self.received.max(u64::from(used));
         let (received, wanted) = (self.received, usable - self.permits);
-        let is_try = may_try && wanted > 0 && (self.limits_in_flight() || self.is_withdrawn_after(None));
+        let is_try = may_try && wanted > 0 && (self.has_few_rivals || self.is_withdrawn_after(None));
         self.cost_per_job = load.cost_per_job.or(self.cost_per_job);
         let spending = self.draws.need_spending().then(|| self.spending(in_flight));
         let ask = Ask { round: self.last_request.round, received, used, wanted, is_try, spending };

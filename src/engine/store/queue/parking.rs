@@ -7,7 +7,7 @@
 //!
 //! Under `in-flight`, or a rate of at least one job per second, the request of a worker that has taken another job does not stand. It
 //! would take the next permit to a node whose workers are busy, while a worker of another node asks for it. The coordinator only
-//! notifies the node instead. This holds for the queue's own limits, and for a shared `in-flight` unless a pattern covers the queue.
+//! notifies the node instead. This holds for the queue's own limits, and for an `in-flight` that few queues of a fetch share.
 
 /// The state of a limited queue. `standing` permits stay requested without a worker. That number does not fall, so that workers
 /// that come and go cause no messages.
