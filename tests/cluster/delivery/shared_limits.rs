@@ -69,14 +69,19 @@ fn a_queue_whose_request_was_withdrawn_gets_its_turn_beside_one_that_takes_each_
             .into_iter()
             .for_each(|(place, queue)| add(&mut net, place, queue, 500));
         let mut crew = Crew::default();
-        (0..5).for_each(|_| crew.hire(second, "GETJOB FROM greedy", Millis(50)));
+        crew.keeps_jobs = true;
+        (0..5).for_each(|_| crew.hire(second, "GETJOB FROM greedy", Millis(0)));
         crew.run(&mut net, Millis(200));
         // This worker is refused, and then stays busy with the other job.
         crew.hire(place, "GETJOB FROM modest bulk", Millis(60_000));
         crew.run(&mut net, Millis(200));
         assert_eq!(crew.jobs_by_queue().get("bulk"), Some(&1));
-        crew.hire(third, "GETJOB FROM modest", Millis(50));
-        crew.run(&mut net, Millis(2000));
+        crew.hire(third, "GETJOB FROM modest", Millis(0));
+        for number in 0..40 {
+            let job = &crew.deliveries[number];
+            net.send(job.place, &format!("ACKJOB {}", job.id));
+            crew.run(&mut net, Millis(50));
+        }
         assert!(crew.jobs_by_queue().get("modest") >= Some(&10), "{:?}", crew.jobs_by_queue());
     });
 }
