@@ -3,7 +3,8 @@
 import time
 
 from . import pauses
-from .frame import Run, scenario, wait_until
+from .frame import Run, Sample, scenario, wait_until
+from .memory import LARGE_TABLE_GROWTH
 
 
 def _wait_for_all(run: Run, waiter_node: int) -> None:
@@ -40,7 +41,8 @@ def waitjob_idle(run: Run) -> None:
         time.sleep(2)
 
 
-def _search_retained(run: Run) -> None:
+def _search_retained(run: Run) -> Sample:
+    """Returns the sample of REPLAY."""
     client, reader = run.client, run.clients[-1]
     client.call("QCONF", "SET", "q", "keep", "1h", "keep-body", "yes")
     for count, kind in [(run.n - 1, "common"), (1, "rare")]:
@@ -48,16 +50,17 @@ def _search_retained(run: Run) -> None:
     with run.measure(run.n, "QREAD"):
         rows = reader.call("QREAD", "q", "WHERE", "kind = rare")
     run.expect(len(rows) == 1, "wrong rows")
-    with run.measure(run.n, "REPLAY"):
+    with run.measure(run.n, "REPLAY") as replaying:
         reader.call("REPLAY", "q", "WHERE", "kind = rare", "INTO", "again")
         wait_until(lambda: reader.call("REPLAY", "q", "STATE")[0][1] != b"running", "the replay")
     run.expect(reader.call("REPLAY", "q", "STATE")[2][1] == b"1", "wrong count")
+    return replaying
 
 
 @scenario(n=100_000)
 def retained(run: Run) -> None:
     """QREAD and REPLAY with a filter that only the last retained job passes."""
-    _search_retained(run)
+    _search_retained(run).max_growth = LARGE_TABLE_GROWTH
 
 
 @scenario(n=20_000, cluster=True)
