@@ -2,6 +2,6 @@ apiVersion: v2
 name: disque
 description: A distributed job queue server that speaks the Redis protocol
 type: application
-version: 0.13.0
-appVersion: 0.13.0
+version: 0.14.0
+appVersion: 0.14.0
 keywords: [queue, jobs, redis]

@@ -40,7 +40,7 @@ from .tasks import Task, current_batch
 from ._tasks._chunked_task import ChunkedTask
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
-__version__ = "0.13.0"
+__version__ = "0.14.0"
 
 __all__ = [
     "AccessDenied",
