@@ -79,7 +79,6 @@ fn row_of(message: &Message<'_>) -> Option<(JobId, Vec<u8>)> {
         Message::Forgotten { node } => (NO_JOB, with(0, NODE, node.bytes())),
         Message::Silent { ref nodes } => (NO_JOB, with(0, NODE, &node_bytes(nodes))),
         Message::DeletionsStored { until, digest } => (NO_JOB, with(until.0, DIGEST, &digest.to_le_bytes())),
-        Message::PollMany { ref queue, jobs } => (NO_JOB, with(jobs.into(), ENDED_IN, queue)),
         Message::AskReplicas { round, has_lost_jobs } => {
             (NO_JOB, plain(u64::from(has_lost_jobs) << 32 | u64::from(round)))
         }
@@ -155,7 +154,6 @@ fn parse(job: JobId, row: &[u8]) -> Option<Message<'_>> {
         extensions::DELETIONSSTORED => {
             Message::DeletionsStored { until: HybridClock(number), digest: extras.number(DIGEST)? }
         }
-        extensions::POLLMANY => Message::PollMany { queue: queue()?, jobs: number.try_into().ok()? },
         extensions::ASKREPLICAS => ask_replicas(number),
         extensions::REPLICAS => Message::Replicas { status: replica_status(number, &extras)? },
         extensions::BANS => Message::Bans { bans: bans(&extras)? },
@@ -268,7 +266,6 @@ mod tests {
                 limit: HeldBy::from_number(0x50_0201),
             },
             Message::PermitUnused { queue: b"q".into() },
-            Message::PollMany { queue: b"q".into(), jobs: 10 },
             Message::DeletionsStored { until: HybridClock(u64::MAX >> 1), digest: 7 },
         ]
     }
@@ -295,7 +292,7 @@ mod tests {
                 panic!("{message:?} has no carrier")
             };
             for row in jobs {
-                // An unknown kind, the retired LEASE of 0.12.0, and a short row.
+                // An unknown kind, a retired one, and a short row.
                 let skipped =
                     [vec![200, 0, 0, 0, 0, 0, 0, 0, 0], vec![2, 9, 0, 0, 0, 0, 0, 0, 0], vec![4, 0]];
                 rows.push(row);

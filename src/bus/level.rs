@@ -6,8 +6,8 @@
 pub struct Level(pub(crate) u8);
 
 impl Level {
-    /// The level of 0.12.0. A peer with a lower one is refused.
-    pub const OLDEST: Level = Level(2);
+    /// The level of 0.13.0. A peer with a lower one is refused.
+    pub const OLDEST: Level = Level(3);
     /// The level of this version.
     pub const OURS: Level = Level(3);
 }

@@ -1,6 +1,6 @@
 //! Converts searches and pages (`types/pages.rs`) from and to the fields of ASKPIECE, PIECE and ORDER.
 //!
-//! Those messages have only a cursor, a [`JobSearch`] and a [`Piece`], as in the wire format of 0.12.0. Everything else
+//! Those messages have only a cursor, a [`JobSearch`] and a [`Piece`]. Everything else
 //! is packed into their fields:
 //!
 //! | Data | On the wire |
@@ -124,7 +124,7 @@ impl Answer {
                 let rows = queues
                     .into_iter()
                     .flat_map(|(row, activity)| [row, activity_row((Box::default(), activity))]);
-                (Matches::default(), sum.map(|sum| *sum).into_iter().chain(rows).collect())
+                (Matches::default(), std::iter::once(*sum).chain(rows).collect())
             }
             Page::Report(text) => (Matches::default(), text.into_iter().map(named).collect()),
         };
@@ -151,7 +151,7 @@ impl Answer {
             PageRequest::Activity { .. } => Page::Activity(rows.into_iter().map(parse_activity).collect()),
             PageRequest::Changes { .. } => {
                 let mut rows = rows.into_iter();
-                let sum = rows.next().map(Box::new);
+                let sum = Box::new(rows.next().unwrap_or_default());
                 Page::Changes(
                     std::iter::from_fn(|| Some((rows.next()?, parse_activity(rows.next()?).1))).collect(),
                     sum,
@@ -318,7 +318,7 @@ mod tests {
             (
                 PageRequest::Changes { slot: 7, seconds: 4 },
                 (4 << 40) + (4 << 32) + 7,
-                Page::Changes(vec![(QueueFigures::default(), activity)], Some(Box::default())),
+                Page::Changes(vec![(QueueFigures::default(), activity)], Box::default()),
             ),
             (PageRequest::Report(Report::Node), u64::MAX, Page::Report(Some(b"{}"[..].into()))),
             (PageRequest::Report(Report::Workers(0)), u64::MAX - 1, Page::Report(None)),

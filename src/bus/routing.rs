@@ -71,7 +71,7 @@ pub(crate) enum Availability {
     Ready = 2,
 }
 
-/// What a node has in one queue. The SUPPLY of 0.12.0 has only the first three fields.
+/// What a node has in one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Supply {
     pub(crate) availability: Availability,
@@ -90,16 +90,4 @@ impl Supply {
     pub(crate) fn ready_jobs(self) -> u32 {
         if self.availability == Availability::Ready { self.jobs } else { 0 }
     }
-}
-
-/// The fields of PULL, with which 0.12.0 requests jobs of one queue and subscribes to its supply.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct EarlierPull {
-    pub(crate) needed: u32,
-    pub(crate) extra: u32,
-    pub(crate) min_priority: i64,
-    /// Whether the sender awaits an answer.
-    pub(crate) is_awaited: bool,
-    /// Whether the sender knows nothing of the receiver's supply.
-    pub(crate) is_first: bool,
 }

@@ -6,7 +6,7 @@
 
 use std::borrow::Cow;
 
-use crate::types::{BodyArg, Ctime, JobId, JobImage, Millis, NodeId};
+use crate::types::{BodyArg, Ctime, JobId, JobImage, Millis};
 
 /// A job that was added in one batch with another job, and differs from that job only in these fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,50 +136,9 @@ impl Verdict {
     pub const ALL: [Verdict; 4] = [Verdict::Open, Verdict::Taken, Verdict::LowToken, Verdict::Overtaken];
 }
 
-/// A message between a queue's coordinator and another node. The coordinator matches waiting jobs with
-/// waiting workers, and grants the permits of a rate-limited queue.
+/// The content of MATCH.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Matching {
-    /// The sender's workers want jobs.
-    Seek {
-        /// How many.
-        jobs: u32,
-        /// True if `jobs` is the sender's total demand, false if it is an increase.
-        in_all: bool,
-    },
-    /// The sender's workers want this many jobs fewer.
-    Withdraw {
-        /// How many.
-        jobs: u32,
-    },
-    /// The sender has waiting jobs that no worker takes.
-    Offer {
-        /// How many in all; 0 if there are none any more.
-        jobs: u32,
-    },
-    /// A client of the sender wants a job without blocking. Answered with a job, or with
-    /// [`Matching::Nothing`].
-    Poll,
-    /// From the coordinator: the receiver should send jobs to `node`.
-    Call {
-        /// The node whose workers want the jobs.
-        node: NodeId,
-        /// How many.
-        jobs: u32,
-        /// Whether the call serves a [`Matching::Poll`], whose client only waits for an answer.
-        is_poll: bool,
-    },
-    /// Answers a [`Matching::Call`] that the sender could not serve in full.
-    Missing {
-        /// The node whose workers want the jobs.
-        node: NodeId,
-        /// How many jobs are missing.
-        jobs: u32,
-        /// As in the call.
-        is_poll: bool,
-    },
-    /// From the coordinator: no node has a job for the receiver's oldest [`Matching::Poll`].
-    Nothing,
     /// To all nodes: the sender's workers use this queue, so it must not be removed as idle.
     InUse,
     /// Requests permits to deliver jobs of a limited queue.
@@ -200,20 +159,4 @@ pub enum Matching {
         /// The total number of permits granted in that round.
         total: u64,
     },
-}
-
-/// A node's whole demand and supply in one queue.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct QueueReport {
-    pub(crate) queue: Box<[u8]>,
-    pub(crate) sought: u32,
-    pub(crate) offered: u32,
-}
-
-impl QueueReport {
-    /// Returns the MATCH messages that the report stands for.
-    pub(crate) fn messages(&self) -> impl Iterator<Item = Matching> {
-        let seek = (self.sought > 0).then_some(Matching::Seek { jobs: self.sought, in_all: true });
-        seek.into_iter().chain((self.offered > 0).then_some(Matching::Offer { jobs: self.offered }))
-    }
 }

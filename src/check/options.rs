@@ -31,7 +31,6 @@ pub(super) enum Action {
     Help(String),
 }
 
-const NO_INLINE: &str = "--inline is gone; to downgrade to 0.4.0 or earlier, go to 0.12.0 first";
 const HELP: &str = "\
 disque-check-aof: verifies, repairs and converts append-only files; makes and restores backups.
 
@@ -85,7 +84,6 @@ pub(super) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Opt
             Some("--version" | "-V") => {
                 options.action = Action::Help(format!("disque-check-aof {}", env!("CARGO_PKG_VERSION")));
             }
-            Some("--inline") => return Err(NO_INLINE.to_owned()),
             Some(unknown) if unknown.starts_with("--") => return Err(format!("Invalid argument: {unknown}")),
             _ => files.push(PathBuf::from(argument)),
         }

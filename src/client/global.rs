@@ -27,8 +27,8 @@ impl Client {
             Follow::Nothing => self.run(&command, Resend::Safe, SERVER_WAIT)?,
             #[cfg(feature = "tasks")]
             Follow::Redrives => {
-                let command = [command.as_slice(), &words(&[b"FOLLOW"])].concat();
-                self.run_with_option(&command, (command.len(), "BRIEF"), SERVER_WAIT)?
+                let command = [command.as_slice(), &words(&[b"FOLLOW", b"BRIEF"])].concat();
+                self.run(&command, Resend::Safe, SERVER_WAIT)?
             }
         };
         match Fields::from_reply(&reply) {
@@ -36,27 +36,6 @@ impl Client {
             // GLOBAL hides a job that this user may not read. A plain SHOW fails with the reason.
             None => self.run(&command[..2], Resend::Safe, Duration::ZERO).map(|_| Answer::Unknown),
         }
-    }
-
-    /// Runs a command that is safe to repeat. Inserts an option at the position `at`, unless a server of 0.12.0 is
-    /// known, which lacks it.
-    #[cfg(feature = "tasks")]
-    pub(super) fn run_with_option(
-        &mut self,
-        command: &[Vec<u8>],
-        (at, option): (usize, &str),
-        wait: Duration,
-    ) -> Result<Reply, Error> {
-        if !self.config.topology.needs_ttl() {
-            let mut newer = command.to_vec();
-            newer.insert(at, option.into());
-            match self.run(&newer, Resend::Safe, wait) {
-                // The command has opened the first connection to that server.
-                Err(Error::Refused { .. }) if self.config.topology.needs_ttl() => {}
-                outcome => return outcome,
-            }
-        }
-        self.run(command, Resend::Safe, wait)
     }
 }
 

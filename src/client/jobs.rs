@@ -11,9 +11,6 @@ use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend
 use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
 
-const NOT_REPLACED: &str = "ERR the job with this key has started, and no other can follow it; nothing was replaced. \
-    Add it again after that job or its window has ended, or use rerun";
-
 /// A job that was fetched or peeked at.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
@@ -104,29 +101,10 @@ impl Client {
         }
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
-        words.extend(options.replaces().then(|| b"WITHSTATE".to_vec()));
         words.extend(options.words.iter().cloned());
         let resend = if options.has_key { Resend::Safe } else { Resend::Unsafe };
         let reply = self.run(&words, resend, options.timeout)?;
-        self.added_job(&words, &reply, options)
-    }
-
-    /// Reads the reply to ADDJOB, with or without WITHSTATE.
-    pub(super) fn added_job(
-        &self,
-        words: &[Vec<u8>],
-        reply: &Reply,
-        options: &AddOptions,
-    ) -> Result<JobId, Error> {
-        let id = match reply.elements() {
-            Some([_, state]) if options.replaces() && state.bytes() != Some(b"new") => {
-                let (node, text) = (self.node().unwrap_or_default(), NOT_REPLACED.to_owned());
-                return Err(Error::Refused { node, code: "ERR".to_owned(), text });
-            }
-            Some([id, _]) => id,
-            _ => reply,
-        };
-        job_id(id).ok_or_else(|| unexpected(words, reply))
+        added_job(&words, &reply)
     }
 
     /// ADDJOBS: adds up to 10,000 jobs, all or none. Returns their IDs in the order of the bodies.
@@ -316,8 +294,9 @@ impl Client {
         ids: &[JobId],
         timeout: Duration,
     ) -> Result<Vec<(End, Option<JobId>)>, Error> {
-        let words = wait_command(ids, timeout);
-        let reply = self.run_with_option(&words, (1, "WITHSUCCESSOR"), timeout)?;
+        let mut words = wait_command(ids, timeout);
+        words.insert(1, b"WITHSUCCESSOR".to_vec());
+        let reply = self.run(&words, Resend::Safe, timeout)?;
         let row = |row: &Reply| Some((end(row)?, row.elements()?.get(4).and_then(job_id)));
         reply
             .elements()
@@ -487,6 +466,12 @@ pub(super) fn jobs(reply: &Reply) -> Option<Vec<Job>> {
 
 pub(super) fn job_id(reply: &Reply) -> Option<JobId> {
     JobId::parse(reply.bytes()?).ok()
+}
+
+/// Reads the reply to ADDJOB, with or without WITHSTATE.
+pub(super) fn added_job(words: &[Vec<u8>], reply: &Reply) -> Result<JobId, Error> {
+    let id = reply.elements().and_then(<[Reply]>::first).unwrap_or(reply);
+    job_id(id).ok_or_else(|| unexpected(words, reply))
 }
 
 fn wait_command(ids: &[JobId], timeout: Duration) -> Vec<Vec<u8>> {

@@ -162,14 +162,6 @@ impl Client {
         self.run(&words, Resend::Unsafe, Duration::ZERO)
     }
 
-    /// Converts an error reply into an `Error`, which names the likely cause of a syntax error at a server of 0.12.0.
-    fn refusal(&self, node: String, text: &[u8]) -> Error {
-        let lacks_option = text == b"ERR syntax error" && self.config.topology.needs_ttl();
-        let cause: &[u8] =
-            if lacks_option { b"; costs and keys for several jobs need a server of 0.13.0" } else { b"" };
-        refusal(node, &[text, cause].concat())
-    }
-
     /// Sends a command that may block on the server for up to `timeout`.
     ///
     /// Retries on another node if this one is leaving, is loading or cannot write to disk. After a lost connection,
@@ -181,7 +173,7 @@ impl Client {
             let node = address.to_string();
             match self.request(words, resend, timeout) {
                 Ok(Reply::Error(text)) => {
-                    let refused = self.refusal(node, &text);
+                    let refused = refusal(node, &text);
                     if refused.code() == Some("NOREPL")
                         && self.move_to_better_node()
                         && !may_exist(&text)
@@ -354,7 +346,6 @@ fn open(config: &Config, address: Address) -> Result<Current, AttemptError> {
     match session.request_many(&requests, config.connect_timeout) {
         Ok(replies) => {
             version::warn_if_old(session.address(), &replies[0]);
-            config.topology.record_version(session.address(), &replies[0]);
         }
         Err(lost) => return Err(attempt_failed(config, session.address(), lost.to_string())),
     }

@@ -192,7 +192,7 @@ impl AddOptions {
         Some(self.entries().filter(|entry| entry[0] == name.as_bytes()).last()?.get(1)?)
     }
 
-    /// Whether the job is to replace another. Only WITHSTATE shows that a server of 0.12.0 has dropped it.
+    /// Whether the job is to replace another.
     pub(super) fn replaces(&self) -> bool {
         self.has_key && self.entries().any(|entry| entry[0] == b"REPLACE")
     }

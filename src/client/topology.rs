@@ -33,8 +33,6 @@ struct State {
     balancers: HashSet<Address>,
     /// Addresses at which repeated probes did not find the wanted node.
     probed: HashSet<Address>,
-    /// For each address that has answered, whether its server lets a job without a TTL expire, as 0.12.0 does.
-    needs_ttl: HashMap<Address, bool>,
 }
 
 impl State {
@@ -57,15 +55,6 @@ impl State {
 }
 
 impl Topology {
-    /// Records the reply to `HELLO 2` of the node at `address`.
-    pub(super) fn record_version(&self, address: &Address, hello: &super::Reply) {
-        self.lock().needs_ttl.insert(address.clone(), super::version::needs_ttl(hello));
-    }
-
-    pub(super) fn needs_ttl(&self) -> bool {
-        self.lock().needs_ttl.values().any(|needs_ttl| *needs_ttl)
-    }
-
     /// Records the reply to HELLO of the node at `address`, which is therefore healthy.
     pub(super) fn learn(&self, address: &Address, greeting: &HelloReply) {
         let mut nodes: Vec<_> = greeting.nodes.iter().filter(|node| !node.host.is_empty()).collect();

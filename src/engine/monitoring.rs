@@ -35,7 +35,7 @@ pub enum PeerTrouble {
     Failed,
     /// Another node has its address now.
     Replaced,
-    /// It runs a release before 0.12.0, and is refused.
+    /// It runs a release before 0.13.0, and is refused.
     TooOld,
     /// It answers too late, or confirms replicas too late.
     Lagging,

@@ -61,9 +61,8 @@ pub(crate) enum Page {
     Failures(Vec<(FailureKey, FailureGroup)>),
     /// Each queue's name with its counters.
     Activity(Vec<(Box<[u8]>, Activity)>),
-    /// The changed queues, and the waiting and leased jobs of all queues in the page's slots. A node of 0.12.0 sends no
-    /// such sum.
-    Changes(Vec<(QueueFigures, Activity)>, Option<Box<QueueFigures>>),
+    /// The changed queues, and the waiting and leased jobs of all queues in the page's slots.
+    Changes(Vec<(QueueFigures, Activity)>, Box<QueueFigures>),
     /// JSON text. It is `None` from the engine.
     Report(Option<Box<[u8]>>),
 }

@@ -129,10 +129,6 @@ pub fn rich_message(now: UnixMillis) -> impl Strategy<Value = Message<'static>> 
         1 => key_is,
         2 => group_word().prop_map(|word| Message::Group(Box::new(word))),
         1 => (bytes(), bytes()).prop_map(|(queue, filter)| Message::NeedMatches { queue: queue.into(), filter: filter.into() }),
-        1 => bytes().prop_map(|prefix| Message::AskNames { prefix: prefix.into() }),
-        1 => (bytes(), vec(bytes(), 0..4)).prop_map(|(prefix, names)| {
-            Message::Names { prefix: prefix.into(), names: names.into_iter().map(Into::into).collect() }
-        }),
         1 => (any::<(u64, u64, u64, u32)>(), bytes(), bytes()).prop_map(|((request_id, from, to, count), queue, filter)| {
             let (from, to) = (Ctime(from), Ctime(to));
             Message::AskKept { request_id, queue: queue.into(), from, to, count, filter: filter.into() }
@@ -206,15 +202,8 @@ fn policy() -> impl Strategy<Value = PolicyRow> {
 }
 
 fn matching() -> impl Strategy<Value = Matching> {
-    let call = || (node_id(), any::<u32>(), any::<bool>());
     prop_oneof![
-        (any::<u32>(), any::<bool>()).prop_map(|(jobs, in_all)| Matching::Seek { jobs, in_all }),
-        any::<u32>().prop_map(|jobs| Matching::Withdraw { jobs }),
-        any::<u32>().prop_map(|jobs| Matching::Offer { jobs }),
-        Just(Matching::Poll),
-        call().prop_map(|(node, jobs, is_poll)| Matching::Call { node, jobs, is_poll }),
-        call().prop_map(|(node, jobs, is_poll)| Matching::Missing { node, jobs, is_poll }),
-        Just(Matching::Nothing),
+        Just(Matching::InUse),
         any::<(u64, u64, u32, u32)>().prop_map(|(round, received, used, wanted)| {
             Matching::AskPermits { round, received, used, wanted }
         }),

@@ -10,9 +10,7 @@ use super::super::error::BatchFault;
 use super::super::message::{
     Counts, MAX_JOBS, Message, Notice, PAUSE_INPUT, PAUSE_OUTPUT, Totals, flag as frame_flag, kind,
 };
-use super::super::words::{
-    Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion, QueueReport, Sibling, Verdict,
-};
+use super::super::words::{Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion, Sibling, Verdict};
 use super::{HAS_EXTRAS, JOB_MIN_LEN, flag};
 use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
 use crate::types::limits::MAX_BULK_LEN;
@@ -92,11 +90,6 @@ impl<'a> Input<'a> {
                 let (request_id, [whole]) = (self.number(u64::MAX)?, self.array()?);
                 Message::Kept { request_id, whole: whole != 0, jobs: self.retained_jobs()? }
             }
-            kind::ASKNAMES => Message::AskNames { prefix: self.name("beginning of names")?.into() },
-            kind::NAMES => self.names()?,
-            kind::REPORTS => self.queue_reports()?,
-            kind::PULL => self.pull()?,
-            kind::SUPPLY => self.supply()?,
             kind::WANTJOBS => self.want_jobs()?,
             kind::HAVEJOBS => self.have_jobs()?,
             kind::TRYPERMITS => self.try_permits()?,
@@ -220,15 +213,6 @@ impl<'a> Input<'a> {
         Ok(Message::AskKept { request_id, queue, from, to, count, filter })
     }
 
-    /// Decodes NAMES, the reply with the names of the queues that have a prefix.
-    fn names(&mut self) -> Decoded<Message<'a>> {
-        let (prefix, mut names) = (self.name("beginning of names")?.into(), Vec::new());
-        while !self.rest.is_empty() {
-            names.push(self.name("queue name")?.into());
-        }
-        Ok(Message::Names { prefix, names })
-    }
-
     /// Decodes SHOWN.
     fn shown(&mut self) -> Decoded<Message<'a>> {
         let (request_id, mut views) = (self.number(u64::MAX)?, Vec::new());
@@ -255,19 +239,6 @@ impl<'a> Input<'a> {
         let since = UnixMillis(self.number(u64::MAX)?);
         let address = String::from_utf8_lossy(self.name("address of a worker")?).into_owned();
         Ok(WorkerFacts { address, name: self.name("name of a worker")?.into(), since })
-    }
-
-    /// Decodes REPORTS.
-    fn queue_reports(&mut self) -> Decoded<Message<'a>> {
-        let mut reports = Vec::new();
-        while !self.rest.is_empty() {
-            reports.push(QueueReport {
-                queue: self.name("queue name")?.into(),
-                sought: self.number(u64::from(u32::MAX))? as u32,
-                offered: self.number(u64::from(u32::MAX))? as u32,
-            });
-        }
-        Ok(Message::Reports { reports })
     }
 
     /// Decodes the rest of the message as a list of job IDs.
@@ -362,18 +333,10 @@ impl<'a> Input<'a> {
     /// Decodes the payload of MATCH, a message to or from a queue's coordinator. Returns `None` for an
     /// unknown subtype.
     fn matching(&mut self) -> Decoded<Option<Message<'a>>> {
-        let [number, flags] = self.array()?;
+        let [number, _unused_flag] = self.array()?;
         let jobs = self.number(u64::from(u32::MAX))? as u32;
-        let (queue, node) = (Cow::Borrowed(self.name("queue name")?), self.node()?);
-        let flag = flags & 1 != 0;
+        let (queue, _unused_node) = (Cow::Borrowed(self.name("queue name")?), self.node()?);
         let word = match number {
-            0 => Matching::Seek { jobs, in_all: flag },
-            1 => Matching::Withdraw { jobs },
-            2 => Matching::Offer { jobs },
-            3 => Matching::Poll,
-            4 => Matching::Call { node, jobs, is_poll: flag },
-            5 => Matching::Missing { node, jobs, is_poll: flag },
-            6 => Matching::Nothing,
             9 => Matching::InUse,
             7 => Matching::AskPermits {
                 round: self.number(u64::MAX)?,

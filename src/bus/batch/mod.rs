@@ -41,8 +41,6 @@
 //! | 44 REPLJOBS  |                              | job; for each sibling job: ID, 8 bytes creation time, body: name |
 //! | 45 GOTJOBS   |                              | job IDs                                               |
 //! | 46 ASKKEPT   |                              | request ID, first and last creation time, count: numbers; queue and filter: names |
-//! | 48 ASKNAMES  |                              | prefix: name                                          |
-//! | 49 NAMES     |                              | prefix: name, then the queue names                    |
 //! | 47 KEPT      |                              | request ID: number, 1 byte: 1 if there are no more; for each job its ID, and a name with the retained data |
 //! | 50 GROUP     |                              | 1 byte: subtype, then the fields in the table below   |
 //! | 51 NEEDMATCHES |                            | queue and filter: names                               |
@@ -54,11 +52,8 @@
 //! | 67 ORDERDONE |                              | ID of the bulk operation, jobs: numbers               |
 //! | 68 ASKUNWRITTEN |                           | request ID, age in milliseconds: numbers; queue: name |
 //! | 69 UNWRITTEN |                              | request ID: number, 1 byte: 1 while writing, 1 byte: 1 while failing |
-//! | 80 REPORTS   |                              | for each queue its name, and the jobs sought and offered: numbers |
 //! | 81 ASKENDS   |                              | job IDs                                               |
 //! | 82 OPENJOBS  |                              | job IDs                                               |
-//! | 83 PULL      |                              | needed, extra, lowest priority: numbers; 2 bytes: 1 if awaited, 1 if first; queue: name |
-//! | 84 SUPPLY    |                              | priority, oldest, following: numbers; 2 bytes: availability, 1 if an answer; queue: name |
 //! | 85 ASKSHOW   |                              | request ID: number; job ID; 1 byte: 1 to follow redrives; optionally 1 byte: the detail |
 //! | 96 ASKSHOWS  |                              | request ID: number; job IDs                           |
 //! | 86 SHOWN     |                              | request ID; for each job: the job; term, and time to its requeue plus one or 0: numbers; 4 bytes: status, 1 if the body is left out, 1 if an owner follows, 1 if a worker follows; the owner's node ID; the worker's time of delivery, address and name |
@@ -70,15 +65,9 @@
 //! The answer codes of KEYIS: 0 the key is free; 1 it is free, but the job ID was used; 2 ask again; 3 a
 //! waiting job has the key; 4 a worker has that job; 5 that job has ended.
 //!
-//! Kind 38 is MATCH. Its fields are a subtype byte, a flag byte (1 for `in_all` or `is_poll`), the number of
-//! jobs, the queue's name and a node ID. Fields that a subtype does not use are zero.
-//!
-//! | type | 0    | 1        | 2     | 3    | 4    | 5       | 6       | 7          | 8       |
-//! |------|------|----------|-------|------|------|---------|---------|------------|---------|
-//! |      | SEEK | WITHDRAW | OFFER | POLL | CALL | MISSING | NOTHING | ASKPERMITS | PERMITS |
-//!
-//! ASKPERMITS has three more numbers: round, permits received and permits used. PERMITS has two: round and
-//! permits granted. Subtype 9 is INUSE.
+//! Kind 38 is MATCH. Its fields are a subtype byte, a zero byte, the number of permits wanted, the queue's name and
+//! 20 zero bytes. Subtype 7, ASKPERMITS, has three more numbers: round, permits received and permits used. Subtype 8,
+//! PERMITS, has two: round and permits granted. Subtype 9 is INUSE. The subtypes 0 to 6 are retired.
 //!
 //! | GROUP subtype | what follows |
 //! |---------------|--------------|

@@ -42,18 +42,13 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         Message::Kept { request_id, whole, jobs } => {
             to.numbers(&[*request_id]).flag(*whole).each(jobs, |to, (id, retained)| to.id(id).name(retained))
         }
-        Message::Reports { .. }
-        | Message::Pull { .. }
-        | Message::Supply { .. }
-        | Message::TryPermits { .. }
-        | Message::WantJobs { .. }
-        | Message::HaveJobs { .. } => put_routing(message, to),
+        Message::TryPermits { .. } | Message::WantJobs { .. } | Message::HaveJobs { .. } => {
+            put_routing(message, to)
+        }
         Message::AskShow { .. } | Message::AskShows { .. } | Message::Shown { .. } => put_status(message, to),
         Message::AskBudgets { .. } | Message::AskLimit { .. } | Message::Limited { .. } => {
             put_budgets(message, to)
         }
-        Message::AskNames { prefix } => to.name(prefix),
-        Message::Names { prefix, names } => to.name(prefix).each(names, |to, name| to.name(name)),
         Message::Group(word) => to.with(&**word, put_group_message),
         Message::NeedMatches { queue, filter } => to.name(queue).name(filter),
         Message::State { jobs } => to.each(jobs, Payload::report),
@@ -107,17 +102,6 @@ fn put_status<'a>(message: &Message<'_>, to: Payload<'a>) -> Payload<'a> {
 /// Appends the payload of a message about the supply, the demand or the permits of queues.
 fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
     match message {
-        Message::Reports { reports } => to.each(reports, |to, report| {
-            to.name(&report.queue).numbers(&[report.sought.into(), report.offered.into()])
-        }),
-        Message::Pull { queue, pull } => to
-            .numbers(&[pull.needed.into(), pull.extra.into(), pull.min_priority.cast_unsigned()])
-            .bytes(&[pull.is_awaited.into(), pull.is_first.into()])
-            .name(queue),
-        Message::Supply { queue, supply, is_answer, following } => to
-            .numbers(&[supply.priority.cast_unsigned(), supply.oldest.0, (*following).into()])
-            .bytes(&[supply.availability as u8, (*is_answer).into()])
-            .name(queue),
         Message::TryPermits { queue, round, received, used, wanted } => {
             to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
         }
@@ -291,23 +275,17 @@ fn put_policy(row: &PolicyRow, out: &mut Vec<u8>) {
 /// Appends the payload of MATCH, a message to or from a queue's coordinator. All subtypes have the same
 /// leading fields, which are zero where they are unused.
 fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
-    const NO_NODE: NodeId = NodeId::from_bytes([0; 20]);
-    let (number, jobs, flag, node) = match word {
-        Matching::Seek { jobs, in_all } => (0, jobs, in_all, NO_NODE),
-        Matching::Withdraw { jobs } => (1, jobs, false, NO_NODE),
-        Matching::Offer { jobs } => (2, jobs, false, NO_NODE),
-        Matching::Poll => (3, 0, false, NO_NODE),
-        Matching::InUse => (9, 0, false, NO_NODE),
-        Matching::Call { node, jobs, is_poll } => (4, jobs, is_poll, node),
-        Matching::Missing { node, jobs, is_poll } => (5, jobs, is_poll, node),
-        Matching::Nothing => (6, 0, false, NO_NODE),
-        Matching::AskPermits { wanted, .. } => (7, wanted, false, NO_NODE),
-        Matching::Permits { .. } => (8, 0, false, NO_NODE),
+    const UNUSED_FLAG: u8 = 0;
+    const UNUSED_NODE: NodeId = NodeId::from_bytes([0; 20]);
+    let (number, jobs) = match word {
+        Matching::AskPermits { wanted, .. } => (7, wanted),
+        Matching::Permits { .. } => (8, 0),
+        Matching::InUse => (9, 0),
     };
-    out.extend_from_slice(&[number, u8::from(flag)]);
+    out.extend_from_slice(&[number, UNUSED_FLAG]);
     put_number(u64::from(jobs), out);
     put_name(queue, out);
-    out.extend_from_slice(node.bytes());
+    out.extend_from_slice(UNUSED_NODE.bytes());
     match word {
         Matching::AskPermits { round, received, used, .. } => {
             [round, received, u64::from(used)].into_iter().for_each(|number| put_number(number, out));
@@ -315,7 +293,7 @@ fn encode_match(queue: &[u8], word: Matching, out: &mut Vec<u8>) {
         Matching::Permits { round, total } => {
             [round, total].into_iter().for_each(|number| put_number(number, out));
         }
-        _ => {}
+        Matching::InUse => {}
     }
 }
 

@@ -13,7 +13,7 @@
 //! next created, jobs and missing; and 3 bytes: availability, 1 if the sender has workers, 1 if it is an offer.
 
 use super::super::message::Message;
-use super::super::routing::{Availability, EarlierPull, Pull, Report, Request, Supply, Want};
+use super::super::routing::{Availability, Pull, Report, Request, Supply, Want};
 use super::decode::{Decoded, Input};
 use super::encode::{put_name, put_number};
 use crate::types::Ctime;
@@ -81,28 +81,6 @@ impl<'a> Input<'a> {
             rows.push(Report { queue, supply, missing, is_offer: is_offer != 0 });
         }
         Ok(Message::HaveJobs { request_id, follows_loss: follows_loss != 0, rows })
-    }
-
-    /// Decodes PULL.
-    pub(super) fn pull(&mut self) -> Decoded<Message<'a>> {
-        let (needed, extra, min_priority) = (self.job_count()?, self.job_count()?, self.priority()?);
-        let [is_awaited, is_first] = self.array()?.map(|flag| flag != 0);
-        let pull = EarlierPull { needed, extra, min_priority, is_awaited, is_first };
-        Ok(Message::Pull { queue: self.name("queue name")?.into(), pull })
-    }
-
-    /// Decodes SUPPLY.
-    pub(super) fn supply(&mut self) -> Decoded<Message<'a>> {
-        let (priority, oldest, following) = (self.priority()?, self.creation_time()?, self.job_count()?);
-        let [availability, is_answer] = self.array()?;
-        let supply =
-            Supply { availability: availability_of(availability), priority, oldest, ..Supply::default() };
-        Ok(Message::Supply {
-            queue: self.name("queue name")?.into(),
-            supply,
-            is_answer: is_answer != 0,
-            following,
-        })
     }
 
     fn job_count(&mut self) -> Decoded<u32> {

@@ -49,7 +49,7 @@ macro_rules! with_carried_rows {
                 queue: Cow<'a, [u8]>,
                 /// How many permits were finished according to the refused request, plus one.
                 request: u64,
-                /// The limit that is reached. Nodes of 0.12.0 name none.
+                /// The limit that is reached.
                 limit: Option<HeldBy>,
             } = PERMITSEXHAUSTED(8), Current, Immediate;
             /// No worker has used the sender's last permit.
@@ -119,13 +119,6 @@ macro_rules! with_carried_rows {
                 /// Their digest.
                 digest: u64,
             } = DELETIONSSTORED(40), Current, AfterLogAndNodeTable;
-            /// Like [`Matching::Poll`], for a client that takes several jobs.
-            PollMany {
-                /// The queue.
-                queue: Cow<'a, [u8]>,
-                /// How many jobs the client takes at most.
-                jobs: u32,
-            } = POLLMANY(50), Current, Immediate;
             /// Asks for REPLICAS.
             AskReplicas {
                 /// The request ID if the sender is bootstrapping, or else 0.
@@ -187,7 +180,7 @@ macro_rules! with_carried_rows {
                 unfinished: Vec<JobId>,
                 /// The jobs that the sender knows to have ended.
                 ended: Vec<JobId>,
-                /// Those of them that have a successor, each with its ID. Nodes of 0.12.0 send none.
+                /// Those of them that have a successor, each with its ID.
                 successors: Vec<(JobId, JobId)>,
             } = JOBSTATES(59), Current, Immediate;
             /// The sender no longer holds a subscribed job, which may not have ended.

@@ -18,11 +18,10 @@ pub(in crate::bus) const UNCONFIRMED: u16 = 123;
 pub(in crate::bus) const UNINVITED: u16 = 124;
 const LINK_NOTES: &[u16] = &[HOSTNAME, DUPLICATEID, TLSPORT, UNCONFIRMED, UNINVITED];
 
-// The numbers of messages that releases up to 0.12.0 had. 0.12.0 can still send the extensions 1, 2 and 30, which
-// are skipped.
+// The numbers of messages that earlier releases had. A new message must not take one.
 const RETIRED_SHORT_ENTRIES: &[u16] = &[18];
-const RETIRED_LONG_ENTRIES: &[u16] = &[36, 53];
-const RETIRED_EXTENSIONS: &[u16] = &[1, 2, 3, 9, 22, 23, 30, 35, 51, 52];
+const RETIRED_LONG_ENTRIES: &[u16] = &[36, 48, 49, 53, 80, 83, 84];
+const RETIRED_EXTENSIONS: &[u16] = &[1, 2, 3, 9, 22, 23, 30, 35, 50, 51, 52];
 
 const _: () = {
     check(&[frames::NUMBERS], 0, BATCH - 1);

@@ -8,7 +8,6 @@ use crate::bus::level::Level;
 use crate::bus::ownership::{End, EndRange};
 use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
-use crate::bus::routing::{EarlierPull, Supply};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching};
 use crate::types::job_view::Detail;
 use crate::types::{
@@ -35,7 +34,7 @@ macro_rules! samples {
 }
 
 samples! {
-    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, PermitRequest, Piece<'static>, EarlierPull, ReplicaStatus, Supply, UnixMillis;
+    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, PermitRequest, Piece<'static>, ReplicaStatus, UnixMillis;
     Detail = Detail::Brief;
     End = End { reason: None, digest: 1, number: None, has_successor: false, is_uncounted: false, age: 0, sent_at: None };
     EndRange = EndRange { first: 0, len: 1 };
@@ -47,7 +46,7 @@ samples! {
     KeyMark = KeyMark([3; 16]);
     LimitAct = LimitAct::Charge { cost: -1 };
     LimitAnswer = LimitAnswer::RetryIn(Millis(1));
-    Matching = Matching::Poll;
+    Matching = Matching::InUse;
     NodeId = NodeId::from_bytes([4; 20]);
     Notice = Notice::GotJob;
     Totals = Totals { nacks: 0, additional_deliveries: 0 };

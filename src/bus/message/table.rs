@@ -18,8 +18,8 @@ use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
 use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
-use crate::bus::routing::{EarlierPull, Report, Request, Supply};
-use crate::bus::words::{GroupMessage, KeyAnswer, Matching, QueueReport, Sibling};
+use crate::bus::routing::{Report, Request};
+use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::{
     Ctime, Extras, HeldBy, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis, NodeId, Piece,
@@ -150,7 +150,7 @@ with_carried_rows! {
         /// The queues, in order.
         queues: Vec<QueueFigures>,
     } = FIGURES(37), Current, Immediate;
-    /// A message between a queue's coordinator and another node, about supply, demand or permits.
+    /// A message between a queue's coordinator and another node about permits, or the notice that a queue is in use.
     Match {
         /// The queue.
         queue: Cow<'a, [u8]>,
@@ -230,19 +230,6 @@ with_carried_rows! {
         /// The jobs in order of creation, each with its retained data.
         jobs: Vec<(JobId, Vec<u8>)>,
     } = KEPT(47), Current, Immediate;
-    /// Requests the names of the queues with this prefix that have waiting jobs. There is no reply if none
-    /// has.
-    AskNames {
-        /// The prefix of the names.
-        prefix: Cow<'a, [u8]>,
-    } = ASKNAMES(48), Current, Immediate;
-    /// Answers ASKNAMES, or follows the answer when a limited queue gets a job.
-    Names {
-        /// The prefix from the request.
-        prefix: Cow<'a, [u8]>,
-        /// The queues.
-        names: Vec<Box<[u8]>>,
-    } = NAMES(49), Current, Immediate;
     /// A request or reply about the delivery order of a job group.
     Group(word: Box<GroupMessage>) = GROUP(50), Current, AfterLog;
     /// Requests the waiting jobs that match a filter, for MOVE.
@@ -339,12 +326,7 @@ with_carried_rows! {
         /// Whether such records cannot be written.
         is_failing: bool,
     } = UNWRITTEN(69), Current, Immediate;
-    /// Repeats SEEK and OFFER for several queues. Needs protocol level 1.
-    Reports {
-        /// One for each queue.
-        reports: Vec<QueueReport>,
-    } = REPORTS(80), Current, Immediate;
-    /// Like ASKEND, for several jobs. Needs protocol level 1.
+    /// Like ASKEND, for several jobs.
     AskEnds {
         /// The jobs.
         jobs: Vec<JobId>,
@@ -354,25 +336,7 @@ with_carried_rows! {
         /// The jobs.
         jobs: Vec<JobId>,
     } = OPENJOBS(82), Current, Immediate;
-    /// Requests jobs for busy workers, and subscribes to the receiver's supply. Needs protocol level 2.
-    Pull {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-        /// The request.
-        pull: EarlierPull,
-    } = PULL(83), Current, Immediate;
-    /// Answers PULL, or tells a subscriber that the sender's supply has changed.
-    Supply {
-        /// The queue.
-        queue: Cow<'a, [u8]>,
-        /// What the sender has left.
-        supply: Supply,
-        /// Whether this answers an awaited PULL.
-        is_answer: bool,
-        /// How many of the jobs for that PULL arrive later, because at-most-once jobs move in two phases.
-        following: u32,
-    } = SUPPLY(84), Current, Immediate;
-    /// Asks what the receiver knows about a job and its dead letter. Needs protocol level 2.
+    /// Asks what the receiver knows about a job and its dead letter.
     AskShow {
         /// The request ID.
         request_id: u64,
@@ -380,11 +344,11 @@ with_carried_rows! {
         job: JobId,
         /// Whether the jobs and dead letters of three redrives are wanted too.
         follows: bool,
-        /// How much of each job is wanted. Nodes of 0.12.0 send all of it.
+        /// How much of each job is wanted.
         detail: Detail,
     } = ASKSHOW(85), Current, Immediate;
     /// Like ASKSHOW, for the fates of several jobs and of their redrives. Subscribes to the unfinished ones, as ASKJOBS
-    /// does. Nodes of 0.12.0 do not answer.
+    /// does.
     AskShows {
         /// The request ID.
         request_id: u64,
@@ -398,7 +362,7 @@ with_carried_rows! {
         /// The jobs that the sender knows. Of each chain, only the last can be unfinished.
         views: Vec<JobView<'a>>,
     } = SHOWN(86), Current, Immediate;
-    /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once. Needs protocol level 2.
+    /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once.
     TryPermits {
         /// The queue.
         queue: Cow<'a, [u8]>,
@@ -411,15 +375,14 @@ with_carried_rows! {
         /// How many more permits it could use now.
         wanted: u32,
     } = TRYPERMITS(87), Current, Immediate;
-    /// Watches queues, pulls jobs and declines offers. Without rows, it says that the sender has an idle worker. Needs
-    /// protocol level 3.
+    /// Watches queues, pulls jobs and declines offers. Without rows, it says that the sender has an idle worker.
     WantJobs {
         /// If not 0, the receiver answers after it has sent all reports that it owes the sender.
         request_id: u64,
         /// The requests.
         rows: Vec<Request>,
     } = WANTJOBS(100), Current, Immediate;
-    /// Reports the sender's supply to a node that watches these queues. Needs protocol level 3.
+    /// Reports the sender's supply to a node that watches these queues.
     HaveJobs {
         /// The latest request that this answers, or 0.
         request_id: u64,
@@ -428,14 +391,14 @@ with_carried_rows! {
         /// The reports.
         rows: Vec<Report>,
     } = HAVEJOBS(101), Current, Immediate;
-    /// Like TRYPERMITS or [`Matching::AskPermits`], for a queue whose limits count calls or costs. Needs protocol level 3.
+    /// Like TRYPERMITS or [`Matching::AskPermits`], for a queue whose limits count calls or costs.
     AskBudgets {
         /// The queue.
         queue: Cow<'a, [u8]>,
         /// The request.
         request: Box<PermitRequest>,
     } = ASKBUDGETS(102), Current, Immediate;
-    /// Forwards the command LIMIT to the coordinator. Needs protocol level 3.
+    /// Forwards the command LIMIT to the coordinator.
     AskLimit {
         /// The request ID.
         request_id: u64,

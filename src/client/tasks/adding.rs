@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use super::error::duplicate;
-use super::options::Defaults;
 use super::pipeline::{self, was_admitted};
 use super::producer::Caller;
+use crate::client::jobs::added_job;
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
 use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Resend, rerun, words};
@@ -44,9 +44,9 @@ pub(super) fn add(
     client: &mut Client,
     caller: &Caller,
     (queue, body): (&str, &str),
-    (stated, defaults): (AddOptions, &Defaults),
+    stated: AddOptions,
 ) -> Result<JobId, Error> {
-    add_all(client, vec![Adding::new(caller, (queue, body), (stated, defaults))]).remove(0)
+    add_all(client, vec![Adding::new(caller, (queue, body), stated)]).remove(0)
 }
 
 /// Adds a job with [`AddOptions::rerun`]. `start` is when its caller began to wait. The client is connected.
@@ -126,8 +126,7 @@ fn send(
             }
         }
     }
-    let sent = replies.into_iter().zip(jobs).zip(commands);
-    sent.map(|((reply, job), command)| client.added_job(&command, &reply?, &job.options)).collect()
+    replies.into_iter().zip(commands).map(|(reply, command)| added_job(&command, &reply?)).collect()
 }
 
 /// Returns the window of a generated key, or `None` if the key would not find the job that a lost command has added.
@@ -159,9 +158,9 @@ impl<'a> Adding<'a> {
     pub(super) fn new(
         caller: &'a Caller,
         (queue, body): (&'a str, &'a str),
-        (stated, defaults): (AddOptions, &Defaults),
+        stated: AddOptions,
     ) -> Adding<'a> {
-        let options = defaults.apply(stated);
+        let options = stated.with_task_defaults();
         let window = resend_window(&options);
         // This outcome remains only if the caller leaves before the job is sent.
         let outcome = Err(Error::Unreachable { tried: Vec::new() });
@@ -182,7 +181,6 @@ impl<'a> Adding<'a> {
             command.extend(words(&[b"DEDUP", text.as_bytes(), b"WINDOW", duration(*window).as_bytes()]));
             command.extend((sending == Sending::Resend).then(|| b"WITHSTATE".to_vec()));
         }
-        command.extend(self.options.replaces().then(|| b"WITHSTATE".to_vec()));
         command.extend(self.options.words.iter().cloned());
         command
     }

@@ -85,7 +85,7 @@ impl<R> Handle<R> {
         Ok(is_cancelled(&self.call(cancel_latest).await?))
     }
 
-    /// Like [`Handle::cancel`], and also cancels the open members of a callback. Needs servers of 0.13.0 or later.
+    /// Like [`Handle::cancel`], and also cancels the open members of a callback.
     pub async fn cancel_batch(&self) -> Result<bool, Error> {
         let has_cancelled = match &self.disque.shared.capture {
             Some(capture) => {

@@ -1,4 +1,4 @@
-//! Typed, async tasks on tokio. They need the feature `tasks`, and a server of version 0.12.0 or later.
+//! Typed, async tasks on tokio. They need the feature `tasks`, and a server of version 0.14.0 or later.
 //!
 //! A [`Task`] is a queue whose jobs have JSON as their body and result, with the format and the defaults of the Python
 //! and Node.js packages. So each language can run the tasks of the others.

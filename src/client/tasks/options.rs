@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::callbacks::Member;
 use super::error::is_outage;
 use super::lock;
 use crate::client::lease::SERVER_LEASE;
@@ -19,8 +18,6 @@ pub(super) const DEFAULT_BACKOFF: (Duration, Duration) = (Duration::from_secs(1)
 /// The default that queued jobs of 0.12.0 have. They have no default backoff.
 pub(super) const EARLIER_ATTEMPTS: u32 = 5;
 const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
-/// For a server of 0.12.0, where a job without a TTL would expire after a day.
-const OLD_SERVER_TTL: Duration = Duration::from_secs(30 * 86_400);
 const DEFAULT_LEASE: Duration = Duration::from_secs(60);
 const LEASE_MIN: Duration = Duration::from_secs(1);
 /// The attribute that tells a worker not to apply its task's options to a job, and its value.
@@ -78,10 +75,6 @@ impl Declared {
 pub(super) struct Policy(BTreeMap<String, String>);
 
 impl Policy {
-    fn duration(&self, field: &str) -> Option<Duration> {
-        to_duration(self.0.get(field)?.as_bytes())
-    }
-
     pub(super) fn backoff(&self) -> Option<&String> {
         self.0.get("backoff")
     }
@@ -91,58 +84,28 @@ impl Policy {
     }
 }
 
-/// How the defaults of tasks reach a job.
-pub(super) enum Defaults {
-    Marked,
-    /// A server of 0.12.0 lacks DEFAULT, so the defaults that this policy leaves are sent as the job's own. Attempts and
-    /// backoff are left to the worker.
-    Resolved(Arc<Policy>),
-}
-
-impl Defaults {
-    /// Adds the TTL of a callback on a server of 0.12.0, which outlasts its members. An ID has its job's TTL, up to 45 days.
-    pub(super) fn with_ttl_beyond(&self, members: &[Member], stated: AddOptions) -> AddOptions {
-        let minutes = members.iter().map(|member| u64::from(member.id.ttl_minutes())).max();
-        let ttl = minutes.map(|minutes| OLD_SERVER_TTL + Duration::from_secs(60 * minutes));
-        let needs_ttl = matches!(self, Defaults::Resolved(policy) if !policy.0.contains_key("ttl"));
-        stated.or("TTL", ttl.filter(|_| needs_ttl), AddOptions::ttl)
+impl AddOptions {
+    /// Adds the defaults of tasks, which the server applies where the queue's policy sets nothing.
+    pub(super) fn with_task_defaults(self) -> AddOptions {
+        self.with_task_defaults_and_backoff(DEFAULT_BACKOFF)
     }
 
-    pub(super) fn apply(&self, stated: AddOptions) -> AddOptions {
-        self.apply_with(stated, DEFAULT_BACKOFF)
-    }
-
-    /// Like [`Defaults::apply`], with another default backoff.
-    pub(super) fn apply_with(
-        &self,
-        stated: AddOptions,
-        (first, longest): (Duration, Duration),
-    ) -> AddOptions {
-        let (delay, ttl) = (stated.duration("DELAY"), stated.duration("TTL").filter(|ttl| !ttl.is_zero()));
+    /// Like [`AddOptions::with_task_defaults`], with another default backoff.
+    pub(super) fn with_task_defaults_and_backoff(self, (first, longest): (Duration, Duration)) -> AddOptions {
+        let (delay, ttl) = (self.duration("DELAY"), self.duration("TTL").filter(|ttl| !ttl.is_zero()));
         // The server counts a TTL from the command, so the delay is added to it.
         let options = delay
             .zip(ttl)
             .map(|(delay, ttl)| delay.saturating_add(ttl))
             .into_iter()
-            .fold(stated, AddOptions::ttl);
+            .fold(self, AddOptions::ttl);
         // A short TTL needs a short lease, or the job would expire before its retry.
-        let lease = |ttl: Option<Duration>| {
-            ttl.map_or(DEFAULT_LEASE, |ttl| (ttl / 10).clamp(LEASE_MIN, DEFAULT_LEASE))
-        };
-        let Defaults::Resolved(policy) = self else {
-            return options
-                .or_default("RETRY", duration(lease(ttl)))
-                .or_default("KEEP", duration(DEFAULT_KEEP))
-                .or_default("MAXDELIVERIES", DEFAULT_ATTEMPTS.to_string())
-                .or_default("BACKOFF", format!("{}..{}", duration(first), duration(longest)));
-        };
-        let is_unset = |field| !policy.0.contains_key(field);
-        let lease = policy.duration("retry").unwrap_or(lease(ttl.or(policy.duration("ttl"))));
-        let options = options
-            .or("KEEP", is_unset("keep").then_some(DEFAULT_KEEP), AddOptions::keep)
-            .or("TTL", is_unset("ttl").then(|| OLD_SERVER_TTL + delay.unwrap_or_default()), AddOptions::ttl)
-            .or("RETRY", Some(lease), AddOptions::retry);
-        options.with_one_replica_if_needed()
+        let lease = ttl.map_or(DEFAULT_LEASE, |ttl| (ttl / 10).clamp(LEASE_MIN, DEFAULT_LEASE));
+        options
+            .or_default("RETRY", duration(lease))
+            .or_default("KEEP", duration(DEFAULT_KEEP))
+            .or_default("MAXDELIVERIES", DEFAULT_ATTEMPTS.to_string())
+            .or_default("BACKOFF", format!("{}..{}", duration(first), duration(longest)))
     }
 }
 
@@ -160,17 +123,6 @@ impl Policies {
         let policy = Arc::new(Policy(read_policy(client, queue)?));
         lock(&self.0).insert(queue.to_owned(), (Instant::now(), Arc::clone(&policy)));
         Ok(policy)
-    }
-
-    /// Never fails with `Lost`, which would say that the job may exist. The client is connected.
-    pub(super) fn defaults(&self, client: &mut Client, queue: &str) -> Result<Defaults, Error> {
-        if !client.config.topology.needs_ttl() {
-            return Ok(Defaults::Marked);
-        }
-        self.of(client, queue).map(Defaults::Resolved).map_err(|error| match error {
-            Error::Lost { node, reason, .. } => Error::Unreachable { tried: vec![(node, reason)] },
-            error => error,
-        })
     }
 }
 

@@ -257,8 +257,7 @@ impl<'a> Reconciler<'a> {
     fn set(&mut self, client: &mut Client, listed: &[&Schedule], change: Change) -> Result<(), Error> {
         for Declaration { name, queue, body, options, periodic } in self.declared.iter().copied() {
             let backoff = if periodic.is_frequent { FREQUENT_BACKOFF } else { DEFAULT_BACKOFF };
-            let options =
-                self.run.disque.shared.policies.defaults(client, queue)?.apply_with(options.clone(), backoff);
+            let options = options.clone().with_task_defaults_and_backoff(backoff);
             let found = listed.iter().copied().find(|each| each.name == name.as_bytes());
             let is_current = self.applied.get(name.as_str()) == Some(&describe(&options, found));
             if found.is_some() && (is_current || change == Change::Missing) {

@@ -43,7 +43,7 @@ fn send(client: &mut Client, commands: &[&[Vec<u8>]], resend: Resend) -> Vec<Res
     let mut replies = Vec::new();
     let sent = client.request_all(commands, &mut replies, resend, Duration::ZERO);
     let mut outcomes = Vec::from_iter(replies.into_iter().map(|reply| match reply {
-        Reply::Error(text) => Err(client.refusal(node.to_string(), &text)),
+        Reply::Error(text) => Err(crate::client::refusal(node.to_string(), &text)),
         reply => Ok(reply),
     }));
     if let Err(lost) = sent {

@@ -85,7 +85,7 @@ fn push(shared: &Arc<Shared>, kind: Arc<Kind>, job: Outgoing) -> Result<(), Erro
 fn sender(shared: Arc<Shared>, kind: Arc<Kind>) -> Call {
     Box::new(move |client| {
         let mut jobs = shared.backlogs.take_pipeline(&kind);
-        let outcomes = send(client, &shared, &kind.queue, &mut jobs)
+        let outcomes = send(client, &kind.queue, &mut jobs)
             .unwrap_or_else(|error| jobs.iter().map(|_| Err(duplicate(&error))).collect());
         if !shared.backlogs.retire_sender(&kind) {
             shared.calls.requeue(sender(Arc::clone(&shared), kind));
@@ -97,18 +97,12 @@ fn sender(shared: Arc<Shared>, kind: Arc<Kind>) -> Call {
     })
 }
 
-fn send(
-    client: &mut Client,
-    shared: &Shared,
-    queue: &str,
-    jobs: &mut [Outgoing],
-) -> Result<Vec<Result<JobId, Error>>, Error> {
+fn send(client: &mut Client, queue: &str, jobs: &mut [Outgoing]) -> Result<Vec<Result<JobId, Error>>, Error> {
     let Some(first) = jobs.first() else { return Ok(Vec::new()) };
     first.caller.connect_while(client, || jobs.iter().any(|job| !job.caller.has_left()))?;
-    let defaults = shared.policies.defaults(client, queue)?;
-    let jobs = jobs.iter_mut().map(|job| {
-        Adding::new(&job.caller, (queue, &job.body), (std::mem::take(&mut job.stated), &defaults))
-    });
+    let jobs = jobs
+        .iter_mut()
+        .map(|job| Adding::new(&job.caller, (queue, &job.body), std::mem::take(&mut job.stated)));
     Ok(adding::add_all(client, jobs.collect()))
 }
 

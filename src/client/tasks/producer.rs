@@ -33,7 +33,7 @@ pub struct Disque {
 
 pub(super) struct Shared {
     pub(super) config: Config,
-    pub(super) policies: Arc<Policies>,
+    pub(super) policies: Policies,
     pub(super) after: Arc<AfterSupport>,
     pub(super) waiters: Waiters,
     /// Takes the place of the cluster in a test.
@@ -74,7 +74,7 @@ impl Disque {
             calls: Threads::for_calls(&config, THREADS_MAX),
             waiters: Waiters::new(&config),
             config,
-            policies: Arc::default(),
+            policies: Policies::default(),
             after: Arc::default(),
             capture,
             backlogs: Backlogs::default(),

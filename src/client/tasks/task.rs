@@ -282,9 +282,9 @@ async fn add(
     }
     let body = callbacks::wrap(json, &batch);
     if stated.is_rerun {
-        let (policies, start) = (Arc::clone(&disque.shared.policies), Instant::now());
+        let start = Instant::now();
         let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-            let options = policies.defaults(client, &queue)?.apply(stated);
+            let options = stated.with_task_defaults();
             adding::add_for_rerun(client, caller, (&queue, &body), (&options, start))
         });
         return adding.await;
@@ -293,11 +293,10 @@ async fn add(
         let adding = |caller| pipelining::add(&disque.shared, caller, (queue, body), stated);
         return disque.within_deadline(declared.enqueue_timeout, adding).await;
     }
-    let (policies, after) = (Arc::clone(&disque.shared.policies), Arc::clone(&disque.shared.after));
+    let after = Arc::clone(&disque.shared.after);
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let defaults = policies.defaults(client, &queue)?;
-        let send = |options| adding::add(client, caller, (&queue, &body), (options, &defaults));
-        after.add(&queue, &batch.members, defaults.with_ttl_beyond(&batch.members, stated), send)
+        let send = |options| adding::add(client, caller, (&queue, &body), options);
+        after.add(&queue, &batch.members, stated, send)
     });
     adding.await
 }
@@ -319,9 +318,9 @@ async fn add_many(
     }
     let wrap = |json| callbacks::wrap(json::mark_as_typed(json), &Batch::default());
     let bodies: Vec<_> = jsons.into_iter().map(wrap).collect();
-    let (stated, policies) = (declared.merge(options), Arc::clone(&disque.shared.policies));
+    let stated = declared.merge(options);
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let options = policies.defaults(client, &queue)?.apply(stated).timeout(caller.timeout);
+        let options = stated.with_task_defaults().timeout(caller.timeout);
         caller.announce_add(client.node().unwrap_or_default())?;
         match &keys {
             None => client.add_many(&queue, &bodies, &options),

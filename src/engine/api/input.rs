@@ -222,7 +222,7 @@ pub enum Control {
     LinksWritten,
     /// Another process with this node's ID has answered on this link. The driver reports this in place of the PONG.
     DuplicateId(LinkId),
-    /// The driver refuses the links of this node, because it runs a release before 0.12.0.
+    /// The driver refuses the links of this node, because it runs a release before 0.13.0.
     OldRelease(NodeId),
     /// The driver is about to shut down. The engine sends the other nodes what they need to know in its
     /// absence.

@@ -20,8 +20,6 @@ pub(super) struct About {
     /// How many milliseconds its wall clock was ahead of the engine's time, in the last two messages. One message may
     /// have been delayed.
     clock_ahead: [Option<i64>; 2],
-    /// Whether its protocol level is below that of this node.
-    is_earlier: bool,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -63,24 +61,19 @@ impl Cluster {
     pub(in crate::engine) fn about_message(
         &mut self,
         sender: NodeIndex,
-        (zone, wall_time, level): (Vec<u8>, UnixMillis, Level),
+        zone: Vec<u8>,
+        wall_time: UnixMillis,
         now: UnixMillis,
     ) {
         self.confirm_release();
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
-            row.about.is_earlier = level < Level::OURS;
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
         if has_moved {
             self.review_zones();
         }
-    }
-
-    /// Returns the members that ran 0.12.0 when they last sent ABOUT. They skip the messages that later releases have added.
-    pub(crate) fn earlier_members(&self) -> NodeSet {
-        self.members().filter(|node| self.table[node].about.is_earlier)
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

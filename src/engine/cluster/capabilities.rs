@@ -2,7 +2,7 @@
 //!
 //! On each link, a member is in one of three states:
 //!
-//! - *current*: it has announced its features, and runs 0.12.0 or later (`old_releases.rs` has the exception);
+//! - *current*: it has announced its features, and runs 0.13.0 or later (`old_releases.rs` has the exception);
 //! - *RC1*: it has answered without features, and runs Disque 1.0-rc1;
 //! - *unknown*: it has not answered yet, or has no link. It is sent only what RC1 understands.
 

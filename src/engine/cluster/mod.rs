@@ -118,7 +118,7 @@ pub(in crate::engine) struct Cluster {
     expectation: expectation::Expectation,
     /// How many milliseconds the wall clock is ahead of the engine's time.
     wall_ahead: i64,
-    /// Whether a member has shown in this run that it runs RC1, or 0.12.0 or later.
+    /// Whether a member has shown in this run that it runs RC1, or 0.13.0 or later.
     is_release_confirmed: bool,
     /// This node's IP address as its peers see it. Unknown until a peer connects.
     ip: Option<IpAddr>,

@@ -1,4 +1,4 @@
-//! Tracks the members that the driver refuses because they run a release before 0.12.0.
+//! Tracks the members that the driver refuses because they run a release before 0.13.0.
 //!
 //! They stay members, and are unreachable like those behind a network partition. A node that finds only such members
 //! does not become ready, so that a rollout stops at it.

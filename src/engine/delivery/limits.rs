@@ -225,7 +225,6 @@ impl Delivery {
         let end = (scan.next_slot + SLOTS_PER_ROUND).min(local.store.queues.slots());
         for slot in scan.next_slot..end {
             let Some((queue_id, _)) = local.store.queues.slot(slot) else { continue };
-            super::routing::earlier::offer_again(local, queue_id);
             let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
                 continue;
             };

@@ -38,7 +38,7 @@ const COMMAND: Tag = Tag(1000);
 const SPAN: Tag = Tag(1001);
 const NUMBER: Tag = Tag(1002);
 const REFUSAL: Tag = Tag(1003);
-// 0.12.0 sends the tag 1004 in commands, and nothing reads it.
+// The tag 1004 is retired.
 /// In a result: the sender holds the job, but does not own it. In a command: the receiver is to acquire it.
 const HOLDER: Tag = Tag(1006);
 /// NACK's NOCOUNT.

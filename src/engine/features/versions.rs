@@ -1,4 +1,4 @@
-//! Detects requests with options that a node of RC1 or of 0.12.0 would ignore. They are refused while such a node is a member.
+//! Detects requests with options that a node of RC1 would ignore. They are refused while such a node is a member.
 
 use crate::engine::api::PolicyField;
 use crate::engine::api::policy::values::Overflow;
@@ -10,9 +10,6 @@ use crate::types::value::Value as _;
 
 /// Whether a request about a whole queue uses an option that some member does not support.
 pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
-    if uses_shared_limits(request) {
-        return local.nodes.has_rc1_member() || !local.nodes.earlier_members().is_empty();
-    }
     let is_new = match request {
         QueueRequest::Order { search, .. } => search.criteria.is_extended(),
         QueueRequest::PauseFor { .. } => true,
@@ -21,7 +18,7 @@ pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
         }),
         _ => filter_of(request).is_some_and(Filter::is_extended),
     };
-    is_new && local.nodes.has_rc1_member()
+    (is_new || uses_shared_limits(request)) && local.nodes.has_rc1_member()
 }
 
 fn uses_shared_limits(request: &QueueRequest<'_>) -> bool {

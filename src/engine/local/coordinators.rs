@@ -8,7 +8,6 @@ use super::Local;
 use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
-use crate::engine::store::JobFlags;
 use crate::engine::store::Queue;
 use crate::engine::timeouts::STOP_TRANSFERS_AFTER;
 use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
@@ -32,8 +31,6 @@ pub(crate) struct FormerSide {
 struct ActiveNodes {
     peers: NodeSet,
     includes_me: bool,
-    /// The peers that run 0.12.0.
-    earlier: NodeSet,
 }
 
 /// Which nodes can coordinate queues.
@@ -54,12 +51,6 @@ impl Coordinators {
         self.active.peers
     }
 
-    /// Returns those of them that run 0.12.0.
-    #[inline]
-    pub(crate) fn earlier_peers(&self) -> NodeSet {
-        self.active.earlier
-    }
-
     /// Returns this node's side of a possible partition: the nodes whose shares of each limit it may grant.
     pub(crate) fn side(&self) -> NodeSet {
         self.others_on_side().union(NodeSet::only(NodeIndex::MYSELF))
@@ -75,16 +66,9 @@ impl Coordinators {
         }
     }
 
-    /// Whether a node, which may be this one, is reachable, answers its pings and is not leaving.
-    pub(crate) fn is_available(&self, nodes: &Cluster, node: &NodeId, now: UnixMillis) -> bool {
-        let ActiveNodes { peers, includes_me, .. } = self.active;
-        if *node == nodes.me() {
-            includes_me
-        } else {
-            nodes.find_member(node).is_some_and(|node| {
-                peers.contains(node) && nodes.silent_since(node, STOP_TRANSFERS_AFTER, now).is_none()
-            })
-        }
+    /// Whether another node is reachable, answers its pings and is not leaving.
+    pub(crate) fn is_available(&self, nodes: &Cluster, node: NodeIndex, now: UnixMillis) -> bool {
+        self.active.peers.contains(node) && nodes.silent_since(node, STOP_TRANSFERS_AFTER, now).is_none()
     }
 
     /// Returns the sides that this node was recently on, oldest first.
@@ -106,11 +90,6 @@ impl Coordinators {
         !self.active.peers.is_empty() && !nodes.is_leaving()
     }
 
-    /// Whether a replica with these flags also offers its job to the queue's coordinator, as one from 0.12.0 can.
-    pub(crate) fn can_offer(&self, sender: NodeIndex, flags: u8) -> bool {
-        self.active.earlier.contains(sender) && JobFlags::from_wire(flags).contains(JobFlags::OFFERED)
-    }
-
     /// Whether nodes that reach each other may have different coordinators, or one that does not reach them both.
     #[inline]
     pub(crate) fn is_partially_partitioned(&self) -> bool {
@@ -128,11 +107,6 @@ impl Local {
         }
     }
 
-    /// Returns the node that routes a queue's jobs for the nodes of 0.12.0.
-    pub(crate) fn routing_coordinator(&self, queue_id: QueueId) -> Option<NodeId> {
-        self.coordinator_of_name(self.store.queues.name(queue_id)).map(|node| self.nodes.id(node))
-    }
-
     /// Returns the name that decides a queue's coordinator: that of its outermost budget, or else its own.
     pub(crate) fn coordinated_name(&self, queue_id: QueueId) -> &[u8] {
         let limiter = self.store.queues.queue(queue_id).and_then(Queue::limiter);
@@ -148,10 +122,8 @@ impl Local {
     pub(super) fn update_coordinators(&mut self) {
         let others = self.nodes.coordinator_candidates();
         let peers = others.intersection(self.nodes.current_members());
-        let earlier = peers.intersection(self.nodes.earlier_members());
-        let active = ActiveNodes { peers, includes_me: !self.nodes.is_leaving(), earlier };
+        let active = ActiveNodes { peers, includes_me: !self.nodes.is_leaving() };
         let unstable = self.nodes.unstable_coordinators();
-        self.store.suspend_shared_limits(!self.nodes.earlier_members().is_empty());
         if active != self.coordinators.active || unstable != self.coordinators.unstable {
             let (former_active, former_side) = (self.coordinators.active, self.coordinators.others_on_side());
             let was_unstable = self.coordinators.unstable.contains(NodeIndex::MYSELF);

@@ -125,7 +125,6 @@ impl Engine {
             Event::UniqueJobSettled { origin, result } => {
                 features.unique_job_settled(local, replicator, searches, origin, result, out)
             }
-            Event::Offered { queue, by } => delivery.offered_with_replica(local, queue, by, out),
             Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
             Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
             Event::Dependency(event) => features.on_dependency(local, replicator, event, out),

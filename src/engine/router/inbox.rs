@@ -127,12 +127,7 @@ impl Engine {
             Message::AskUnwritten { .. } | Message::Unwritten { .. } => {
                 features.purge_guard.on_message(local, &mut features.purges, (sender, message), out)
             }
-            Message::AskNames { .. }
-            | Message::Names { .. }
-            | Message::Group { .. }
-            | Message::Reports { .. }
-            | Message::Pull { .. }
-            | Message::Supply { .. }
+            Message::Group { .. }
             | Message::TryPermits { .. }
             | Message::WantJobs { .. }
             | Message::HaveJobs { .. }
@@ -320,7 +315,7 @@ impl Engine {
             Message::AskReplicas { round, has_lost_jobs } => {
                 self.replica_request(sender, (round, has_lost_jobs), out)
             }
-            Message::PollMany { .. } | Message::PermitsExhausted { .. } | Message::PermitUnused { .. } => {
+            Message::PermitsExhausted { .. } | Message::PermitUnused { .. } => {
                 self.delivery_message(sender, message, out)
             }
             Message::Replicas { .. } => replicator.message(local, sender, message, out),
@@ -334,9 +329,7 @@ impl Engine {
     fn membership_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         self.in_cluster(out, |nodes, step| match message {
             Message::Silent { nodes: silent } => nodes.silent_message(sender, &silent, step),
-            Message::About { zone, wall_time, level } => {
-                nodes.about_message(sender, (zone, wall_time, level), step.now)
-            }
+            Message::About { zone, wall_time, .. } => nodes.about_message(sender, zone, wall_time, step.now),
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
             Message::AskForgotten { node } => nodes.ask_forgotten_message(sender, node, step.now, step.out),
@@ -363,8 +356,6 @@ impl Engine {
     pub(crate) fn delivery_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         let Engine { local, replicator, delivery, features, .. } = self;
         let queues = match &message {
-            Message::Names { names, .. } => names.len(),
-            Message::Reports { reports } => reports.len(),
             Message::WantJobs { rows, .. } => rows.len().max(1),
             Message::HaveJobs { rows, .. } => rows.len().max(1),
             _ => 1,
@@ -373,12 +364,9 @@ impl Engine {
         match message {
             Message::NeedJobs { .. }
             | Message::Match { .. }
-            | Message::PollMany { .. }
-            | Message::Pull { .. }
             | Message::TryPermits { .. }
             | Message::AskBudgets { .. }
             | Message::AskLimit { .. }
-            | Message::Reports { .. }
             | Message::WantJobs { .. }
                 if features.joining.holds_jobs() =>
             {
@@ -395,14 +383,7 @@ impl Engine {
             Message::Match { queue, word: Matching::InUse } => {
                 features.subscriptions.subscription_is_in_use(&mut local.store, &queue)
             }
-            Message::Match { word: Matching::AskPermits { .. } | Matching::Permits { .. }, .. }
-            | Message::TryPermits { .. }
-            | Message::AskBudgets { .. }
-            | Message::PermitsExhausted { .. }
-            | Message::PermitUnused { .. }
-            | Message::AskLimit { .. }
-            | Message::Limited { .. } => delivery.limit_message(local, sender, message, out),
-            _ => delivery.earlier_message(local, sender, message, out),
+            _ => delivery.limit_message(local, sender, message, out),
         }
     }
 

@@ -68,8 +68,6 @@ pub(crate) enum Event {
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job, for which a replay or a schedule waits, has succeeded or failed.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
-    /// A node of 0.12.0 has offered a job to the queue's coordinator, with a flag of its replica.
-    Offered { queue: QueueId, by: NodeIndex },
     /// A job that a client waits for has ended.
     JobEnded(JobId),
     /// Another node holds a job that a client waits for, and the job has not ended.

@@ -229,7 +229,7 @@ impl JobFlags {
     pub(crate) const ANNOUNCED: JobFlags = JobFlags(1);
     /// This node delivered the job at least once. Never sent.
     pub(crate) const DELIVERED: JobFlags = JobFlags(4);
-    /// The job is offered to the workers of other nodes while it waits for its replicas. 0.12.0 sets this on the replicas too.
+    /// The job is offered to the workers of other nodes while it waits for its replicas.
     pub(crate) const OFFERED: JobFlags = JobFlags(8);
     /// The job's number of replicas is the default of a cluster of one or two nodes, and rises when members join.
     pub(crate) const GROWS: JobFlags = JobFlags(1 << 4);

@@ -125,7 +125,7 @@ fn why_not_ready(readiness: &Readiness) -> String {
         why.push_str(&format!("waiting for the replicas that the other nodes' jobs lack: {obstacle}\n"));
     }
     if readiness.awaits_supported_member {
-        why.push_str("no other member has shown that it runs 0.12.0 or later\n");
+        why.push_str("no other member has shown that it runs 0.13.0 or later\n");
     }
     if readiness.lacks_seeds {
         why.push_str("no other node of cluster-seeds has answered yet\n");

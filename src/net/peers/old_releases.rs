@@ -1,4 +1,4 @@
-//! Refuses peers that run a release before 0.12.0, whose messages this node no longer handles.
+//! Refuses peers that run a release before 0.13.0, whose messages this node no longer handles.
 //!
 //! Releases before 0.9.0 lack a feature bit, so their first frame shows them. Later ones differ only in the protocol
 //! level of their ABOUT, which follows the first PONG. The refused process is remembered, so that it is not accepted
@@ -62,7 +62,7 @@ impl Peers {
             self.traffic.count_cut(Cut::Distrusted);
             tracing::error!(
                 node = %sender.node, ip = %link.address().ip(),
-                "refused a node that runs a release before 0.12.0; upgrade the cluster to 0.12.0 first, or, if all nodes \
+                "refused a node that runs a release before 0.13.0; upgrade the cluster to 0.13.0 first, or, if all nodes \
                  have an AOF, stop them all and start them with this release"
             );
         }

@@ -37,7 +37,7 @@ const BUSY_WARNING_AFTER: Millis = Millis(5_000);
 
 /// Why the engine does not get the messages of a frame.
 pub(in crate::net) enum Rejected {
-    /// This node has sent it, and runs a release before 0.12.0.
+    /// This node has sent it, and runs a release before 0.13.0.
     OldRelease(NodeId),
     /// The frame is malformed, or its sender is not accepted.
     Other,

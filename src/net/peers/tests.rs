@@ -264,7 +264,7 @@ fn blocked_link() -> (Harness, std::net::TcpStream) {
 }
 
 fn filler(len: usize) -> Message<'static> {
-    Message::AskNames { prefix: vec![b'q'; len].into() }
+    Message::NeedMatches { queue: vec![b'q'; len].into(), filter: Box::default() }
 }
 
 /// Returns the replica of a job whose producer waits.

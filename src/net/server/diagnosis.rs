@@ -354,8 +354,8 @@ fn diagnose_releases(peers: &[TroubledPeer], findings: &mut Findings) {
     if !too_old.is_empty() {
         findings.add(
             ConditionCode::PeerTooOld,
-            format!("refuses node {too_old}, since it runs a release before 0.12.0"),
-            "Upgrade the cluster to 0.12.0 first, or, if all nodes have an AOF, stop them all and start them with this release",
+            format!("refuses node {too_old}, since it runs a release before 0.13.0"),
+            "Upgrade the cluster to 0.13.0 first, or, if all nodes have an AOF, stop them all and start them with this release",
         );
     }
 }

@@ -6,7 +6,6 @@ mod batch_fetches;
 mod busy_workers;
 mod crowds;
 mod delivery_order;
-mod earlier_nodes;
 mod fairness;
 mod federation;
 mod fetch_costs;

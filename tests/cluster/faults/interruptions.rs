@@ -89,25 +89,6 @@ fn a_client_that_waited_before_there_was_a_cluster_is_served_by_it() {
 }
 
 #[test]
-fn a_lost_match_message_is_sent_again() {
-    let mut net = Net::cluster(3);
-    let (one, other) = (net.send(1, "GETJOB FROM q"), net.send(2, "GETJOB FROM q"));
-    net.run(Millis(5_000));
-    let mut lost = 0;
-    net.lose = Some(Box::new(move |_, _, message| {
-        lost += usize::from(matches!(message, Message::Match { .. }));
-        lost == 1 && matches!(message, Message::Match { .. })
-    }));
-    net.add_job(0, "ADDJOB q hello 0 REPLICATE 1");
-    let begin = net.now;
-    let served = |net: &mut Net| {
-        [(1, one), (2, other)].into_iter().any(|(place, client)| net.answer(place, client).is_some())
-    };
-    net.run_until(Millis(2_000), served).expect("one is served");
-    assert!(net.now.since(begin) <= Millis(1_010), "{:?}", net.now.since(begin));
-}
-
-#[test]
 fn non_member_holders_do_not_fill_the_node_table() {
     let mut net = Net::cluster(2);
     // Three clusters of jobs whose holders nobody here knows.

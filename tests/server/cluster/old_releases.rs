@@ -1,4 +1,4 @@
-//! A member that runs a release before 0.12.0 is refused by name, and stays a member. The test plays that member.
+//! A member that runs a release before 0.13.0 is refused by name, and stays a member. The test plays that member.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -92,12 +92,12 @@ impl Pair {
             .unwrap();
         let mut response = String::new();
         http.read_to_string(&mut response).unwrap();
-        response.contains("no other member has shown that it runs 0.12.0 or later")
+        response.contains("no other member has shown that it runs 0.13.0 or later")
     }
 
     fn refusals_in_log(&self) -> usize {
         let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap();
-        log.matches("refused a node that runs a release before 0.12.0").count()
+        log.matches("refused a node that runs a release before 0.13.0").count()
     }
 }
 

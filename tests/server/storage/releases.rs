@@ -173,12 +173,32 @@ fn data_of_0_10_0_opens_whole() {
 
 #[test]
 fn data_of_0_11_0_opens_whole_with_its_marked_exemptions() {
-    open_with_exemptions("0.11.0");
+    open_with_exemptions("0.11.0", 48, |_, _| {});
 }
 
 #[test]
 fn data_of_0_12_0_opens_whole() {
-    open_with_exemptions("0.12.0");
+    open_with_exemptions("0.12.0", 48, |_, _| {});
+}
+
+#[test]
+fn data_of_0_13_0_opens_whole_with_its_costs_and_its_jobs_without_a_ttl() {
+    open_with_exemptions("0.13.0", 52, |operator, part| {
+        let request = format!("JSCAN BUSYLOOP QUEUE {part}-costly/acme REPLY all");
+        for expected in ["body tokens", "cost Int(1500)", "default-max-deliveries Int(14)"] {
+            shows(operator, &request, expected);
+        }
+        shows(operator, &format!("QCONF GET {part}-costly limit"), &format!("{part}-account"));
+        shows(operator, &format!("QCONF GET {part}-account cost-rate"), "40000/m");
+        for queue in [format!("{part}-costly/acme"), format!("{part}-endless.dead")] {
+            let Value::Array(scan) = operator.run(&format!("JSCAN BUSYLOOP QUEUE {queue}")) else {
+                panic!("no scan")
+            };
+            let shown = all_text(&operator.run(&format!("SHOW {}", all_text(&scan[1]).trim())));
+            let ttl = shown.split_once("ttl Int(").and_then(|(_, rest)| rest.split_once(')')?.0.parse().ok());
+            assert!(ttl.is_some_and(|seconds: u64| seconds > 1 << 30), "{shown}");
+        }
+    });
 }
 
 #[test]
@@ -195,8 +215,9 @@ fn a_password_that_0_12_0_has_revoked_does_not_return_with_an_outdated_aclfile()
     shows(&mut server.connect(), "PING", "NOAUTH");
 }
 
-fn open_with_exemptions(version: &str) {
-    open_with_dependencies(version, 48, |operator, part| {
+fn open_with_exemptions(version: &str, jobs: u64, check: impl Fn(&mut Connection, &str)) {
+    open_with_dependencies(version, jobs, |operator, part| {
+        check(operator, part);
         shows(operator, &format!("JSCAN BUSYLOOP QUEUE {part}.released REPLY all"), "members D-");
         operator.run(&format!("PAUSE {part}.ended.* out bcast"));
         for (queue, state) in [("renewed.exempt", "none"), ("renewed.other", "all"), ("ended.exempt", "out")]
@@ -229,7 +250,7 @@ fn open_with_member_lists(version: &str) {
 
 #[test]
 fn a_node_of_0_8_0_or_later_keeps_waiting_for_its_replicas_and_its_lost_peers() {
-    ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0"].into_iter().for_each(open_waiting_node);
+    ["0.8.0", "0.9.0", "0.10.0", "0.11.0", "0.12.0", "0.13.0"].into_iter().for_each(open_waiting_node);
 }
 
 fn open_waiting_node(version: &str) {
@@ -339,6 +360,11 @@ fn a_cluster_of_0_11_0_opens_whole_and_each_job_keeps_its_owner() {
 #[test]
 fn a_cluster_of_0_12_0_opens_whole_and_each_job_keeps_its_owner() {
     open_cluster("0.12.0");
+}
+
+#[test]
+fn a_cluster_of_0_13_0_opens_whole_and_each_job_keeps_its_owner() {
+    open_cluster("0.13.0");
 }
 
 fn open_cluster(version: &str) {

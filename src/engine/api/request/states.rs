@@ -50,7 +50,7 @@ impl JobStates {
     /// The bit of `done`. Bits 0 to 6 are the numbers of `JobState` and `ActiveJob`.
     const DONE: u8 = 1 << 7;
 
-    /// The set of `CANCEL IN … STATE any`. A node of 0.12.0 takes it for waiting, delayed, retrying and working.
+    /// The set of `CANCEL IN … STATE any`.
     pub const ANY: JobStates = JobStates(1 << JobState::Active as u8 | 1 << JobState::Queued as u8);
 
     /// The names that JSCAN's STATE accepts, with their bits: four states, three substates, `done`, and two

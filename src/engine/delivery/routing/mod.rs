@@ -14,14 +14,13 @@
 //! 2. `reporting.rs`: sends the reports. `interests.rs` lists who watches what.
 //! 3. `pulling.rs`: pulls for a fetch, and `prefetch.rs` for later ones. `transfer.rs` answers a pull with jobs.
 //! 4. `outbox.rs`: sends one message per node and step, and tracks the answers.
-//! 5. `earlier.rs` and `rc1.rs`: the protocols of 0.12.0 and of Disque 1.0-rc1.
+//! 5. `rc1.rs`: the protocol of Disque 1.0-rc1.
 //!
 //! `rules.rs` has their decisions, as pure functions.
 //!
 //! Invariant: all state is soft. A watch is renewed while workers fetch, and each renewal repeats the reports, so a lost message
 //! only delays jobs.
 
-pub(super) mod earlier;
 mod interests;
 mod outbox;
 mod prefetch;
@@ -50,7 +49,6 @@ pub(crate) struct Routing {
     outbox: outbox::Outbox,
     watching: watching::Watching,
     reporting: reporting::Reporting,
-    directory: earlier::Directory,
     /// The peers at the last change of the cluster.
     last_peers: NodeSet,
     pub(super) totals: TransferTotals,
@@ -132,9 +130,6 @@ impl Routing {
         let new = peers.without(std::mem::replace(&mut self.last_peers, peers));
         self.announce_loss(local, returned.map_or(new, |node| new.union(NodeSet::only(node))), out);
         self.outbox.forget_requests();
-        if local.nodes.earlier_members().is_empty() {
-            self.directory.clear();
-        }
         let now = local.store.now;
         self.watch_anew(&mut local.store, now);
     }

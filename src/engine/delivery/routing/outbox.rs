@@ -140,16 +140,15 @@ impl Routing {
 
     /// Whether a prompt peer has yet to answer a request to all peers.
     pub(in crate::engine::delivery) fn awaits_prompt_peers(&self, local: &Local, request_id: u64) -> bool {
-        self.awaits(local, self.peers(local).prompt, request_id)
+        self.awaits(self.peers(local).prompt, request_id)
     }
 
     /// The same for any peer that may still answer in a moment.
     pub(in crate::engine::delivery) fn awaits_any_peer(&self, local: &Local, request_id: u64) -> bool {
-        self.awaits(local, local.coordinators.peers().without(local.nodes.unawaited_peers()), request_id)
+        self.awaits(local.coordinators.peers().without(local.nodes.unawaited_peers()), request_id)
     }
 
-    pub(super) fn awaits(&self, local: &Local, nodes: NodeSet, request_id: u64) -> bool {
-        let nodes = nodes.without(local.coordinators.earlier_peers());
+    pub(super) fn awaits(&self, nodes: NodeSet, request_id: u64) -> bool {
         let is_unsent = request_id > self.outbox.last_request_id;
         !(if is_unsent { nodes } else { nodes.intersection(self.outbox.with_open_request(request_id)) })
             .is_empty()
@@ -233,12 +232,6 @@ impl Routing {
             peers.iter().for_each(|node| requests.entry(node).or_default().extend(watches.iter().cloned()));
         }
         for (node, rows) in requests.into_iter().filter(|(node, _)| peers.contains(*node)) {
-            if local.coordinators.earlier_peers().contains(node) {
-                // Such a node answers no request ID.
-                self.outbox.late_pulls.remove(&node);
-                self.send_earlier_requests(local, node, rows, out);
-                continue;
-            }
             let id = if to_answer.contains(node) { self.outbox.last_request_id } else { 0 };
             if id != 0 {
                 self.outbox.open.entry(node).or_default().push_back((id, local.store.now));
@@ -251,9 +244,7 @@ impl Routing {
 
     fn send_reports(&mut self, local: &mut Local, out: &mut Effects) {
         for (node, Reports { request_id: id, rows }) in std::mem::take(&mut self.outbox.reports) {
-            if local.coordinators.earlier_peers().contains(node) {
-                self.send_earlier_reports(local, node, rows, out);
-            } else if local.nodes.request_recipients().contains(node) {
+            if local.nodes.request_recipients().contains(node) {
                 let message = |rows, is_last| Message::HaveJobs {
                     request_id: if is_last { id } else { 0 },
                     follows_loss: false,

@@ -124,8 +124,7 @@ impl Routing {
 
     /// Offers jobs to as many of the `uninformed` watchers as may have an idle worker for one.
     fn offer(&mut self, local: &mut Local, queue_id: QueueId, supply: Supply, uninformed: NodeSet) {
-        let mut candidates =
-            uninformed.without(self.reporting.busy).without(local.coordinators.earlier_peers());
+        let mut candidates = uninformed.without(self.reporting.busy);
         while watchers_mut(&mut local.store, queue_id).offered_to.len() < supply.ready_jobs() {
             let next = candidates.iter().find(|node| Some(*node) > self.reporting.last_offer);
             let Some(node) = next.or(candidates.iter().next()) else { return };
@@ -152,9 +151,6 @@ impl Delivery {
             self.routing.decline_offers(local.store.queues.name(queue_id), offers, self.waiters.is_empty());
         }
         self.report_supply(local, queue_id, NodeSet::EMPTY);
-        if !local.coordinators.earlier_peers().is_empty() {
-            self.offer_to_coordinator(local, queue_id, out);
-        }
     }
 
     /// Sends the reports and offers of a queue that are due. The nodes in `at_once` get no head start.

@@ -76,8 +76,7 @@ impl Delivery {
         out: &mut Effects,
     ) -> u32 {
         let Store { queues, jobs, now, .. } = &local.store;
-        let is_available = local.coordinators.peers().contains(to)
-            && local.coordinators.is_available(&local.nodes, &local.nodes.id(to), *now);
+        let is_available = local.coordinators.is_available(&local.nodes, to, *now);
         let Some(queue) = queues.queue(queue_id).filter(|_| is_available) else { return 0 };
         let is_too_new = |before| queue.likely_next(jobs).is_none_or(|job| jobs[job].ctime >= before);
         let useful = match pull.min_priority {

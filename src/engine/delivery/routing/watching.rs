@@ -145,7 +145,7 @@ impl Delivery {
                 awaited = awaited.max(Some(watch.begun_by));
             }
         }
-        awaited.filter(|request_id| self.routing.awaits(local, peers.prompt, *request_id))
+        awaited.filter(|request_id| self.routing.awaits(peers.prompt, *request_id))
     }
 
     /// Watches the sources of a blocked client, and tells the nodes that take all workers for busy.
@@ -310,6 +310,6 @@ impl Delivery {
 }
 
 fn prefix_renewal(local: &Local) -> Millis {
-    let must_poll = !local.coordinators.earlier_peers().union(local.nodes.rc1_members()).is_empty();
+    let must_poll = !local.nodes.rc1_members().is_empty();
     if must_poll { RENEW_BY_POLLING_AFTER } else { RENEW_AFTER }
 }

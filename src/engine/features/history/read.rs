@@ -27,9 +27,6 @@ const ANSWER_TIMEOUT: Millis = Millis(1000);
 const ANSWER_BYTES: usize = 1 << 20;
 /// How many retained jobs a node examines for one request.
 const MAX_EXAMINED: usize = 1024;
-/// Set in each request ID. Without it, a node of 0.12.0 would examine as many jobs as it takes, and send no boundary row,
-/// which contains only the creation time of the last examined job.
-const ACCEPTS_BOUNDARY: u64 = 1 << 63;
 
 /// The consumer of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -179,8 +176,7 @@ impl RetainedReads {
         // RC1 retains no jobs.
         let members = local.nodes.current_or_unknown_members();
         let asked = local.nodes.current_members().intersection(local.nodes.recipients());
-        let request_id =
-            self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT) | ACCEPTS_BOUNDARY;
+        let request_id = self.rounds.begin(reading, members, asked, local.store.now + ANSWER_TIMEOUT);
         local.store.agenda.work_by(local.store.now + ANSWER_TIMEOUT);
         local.nodes.send_all(asked, &Message::AskKept { request_id, queue, from, to, count, filter }, out);
         self.answer_locally(local, request_id, range, &BodyReads::default(), out)
@@ -209,8 +205,7 @@ impl RetainedReads {
         jobs: Vec<(JobId, Vec<u8>)>,
         out: &mut Effects,
     ) -> Option<Page> {
-        let gathered =
-            self.rounds.reply(request_id & !ACCEPTS_BOUNDARY, sender, |reading| reading.take(jobs, whole))?;
+        let gathered = self.rounds.reply(request_id, sender, |reading| reading.take(jobs, whole))?;
         self.end_round(local, gathered, out)
     }
 

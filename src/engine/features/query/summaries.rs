@@ -107,7 +107,7 @@ pub(super) fn page_of_changes(store: &mut Store, first: u64, seconds: u8) -> Ans
         slot += 1;
     }
     let next = (slot < slots).then_some(PageRequest::Changes { slot: slot as u64, seconds });
-    Answer { page: Page::Changes(changed, Some(sum)), next }
+    Answer { page: Page::Changes(changed, sum), next }
 }
 
 fn failures_of(queue: &Queue) -> u64 {

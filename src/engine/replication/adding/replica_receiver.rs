@@ -72,7 +72,7 @@ impl Replicator {
         confirm: Confirm,
         out: &mut Effects,
     ) {
-        let (id, is_offer) = (image.id, local.coordinators.can_offer(sender, image.flags));
+        let id = image.id;
         if local.store.queues.is_image_purged(&image, name) {
             return cancel::refuse_purged(local, sender, id, out);
         }
@@ -92,9 +92,6 @@ impl Replicator {
                 // The sender is not both the job's creator and its owner.
                 if !id.is_from(&local.nodes.id(sender)) || local.store.jobs[index].owner() != Some(sender) {
                     announce_new_replica(local, sender, index, out);
-                } else if is_offer {
-                    local.store.jobs.marks(index).flags_mut().remove(JobFlags::OFFERED);
-                    local.store.emit(Event::Offered { queue: local.store.jobs[index].queue, by: sender });
                 }
             }
         }

@@ -198,7 +198,7 @@ impl Wait {
             Some(Obstacle::Unverified(id))
                 if local.nodes.members_of_old_releases().iter().any(|node| local.nodes.id(node) == id) =>
             {
-                format!("node {id} may hold the last replica of some jobs, and runs a release before 0.12.0")
+                format!("node {id} may hold the last replica of some jobs, and runs a release before 0.13.0")
             }
             Some(Obstacle::Unverified(id)) => format!(
                 "node {id} may hold the last replica of some jobs; if it is down, start it, or give those jobs up with \

@@ -417,9 +417,7 @@ impl PolicyMap {
         // If any rows are removed, the whole map must be stored again.
         let unsaved = self.unsaved.take().filter(|_| self.is_empty());
         let last_serial = self.purges.last_serial;
-        let are_suspended = self.shared_limits.are_suspended;
         *self = PolicyMap { clock: self.clock, unsaved, ..PolicyMap::default() };
-        self.suspend_shared_limits(are_suspended);
         self.purges.last_serial = last_serial;
     }
 

@@ -104,13 +104,6 @@ impl Store {
         self.emit(Event::Lifecycle(Lifecycle::PolicyChanged));
     }
 
-    /// Sets whether a member runs 0.12.0. Until all are upgraded, a queue draws only on the budget of its own name.
-    pub(crate) fn suspend_shared_limits(&mut self, are_suspended: bool) {
-        if self.queues.policies.suspend_shared_limits(are_suspended) {
-            self.follow_policies(b"*");
-        }
-    }
-
     /// Updates the queue of a name, or the queues of a wildcard.
     fn follow_policies(&mut self, name: &[u8]) {
         match name.strip_suffix(b"*") {

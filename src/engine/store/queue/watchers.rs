@@ -22,8 +22,6 @@ pub(crate) struct Watchers {
     /// A new job that is offered while it waits for its replicas, and the pull that waits for it.
     pub(crate) promised: Option<Supply>,
     pub(crate) deferred_pull: Option<(NodeIndex, Pull)>,
-    /// When the jobs are next offered to the queue's coordinator, while a node of 0.12.0 is a member.
-    pub(crate) coordinator_offer_due: UnixMillis,
 }
 
 impl Watchers {

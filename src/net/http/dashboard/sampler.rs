@@ -59,8 +59,8 @@ struct Reading {
     tallies: Vec<QueueFigures>,
     reported: BTreeSet<Box<[u8]>>,
     traffic: ByQueue,
-    /// The sums that the node has reported, if it has.
-    sums: Option<[u64; 2]>,
+    /// The sums that the node has reported.
+    sums: [u64; 2],
     is_complete: bool,
 }
 
@@ -143,10 +143,9 @@ impl Reading {
             }
             (_, Page::Changes(queues, sum)) => {
                 queues.into_iter().for_each(|(row, activity)| self.update(row, Some(activity)));
-                let [len, in_flight] = self.sums.unwrap_or_default();
-                self.sums =
-                    sum.map(|sum| [len.saturating_add(sum.len), in_flight.saturating_add(sum.in_flight)]);
-                let is_exact = self.sums == Some(self.node.sums)
+                let [len, in_flight] = self.sums;
+                self.sums = [len.saturating_add(sum.len), in_flight.saturating_add(sum.in_flight)];
+                let is_exact = self.sums == self.node.sums
                     && self.node.queues.len() <= 2 * self.node.listed + MAX_REMOVED;
                 if next.is_none() && !is_exact {
                     self.reported.clear();
@@ -248,13 +247,11 @@ mod tests {
 
     #[test]
     fn all_queues_are_listed_only_if_the_changes_do_not_explain_the_sums() {
-        for (sum, is_enough) in [(Some(12), true), (Some(7), false), (None, false)] {
+        for (sum, is_enough) in [(12, true), (7, false)] {
             let mut reading =
                 Reading::after(Some(listed(None, vec![row("busy", 1, 1), row("quiet", 5, 5)]).node));
-            let page = Page::Changes(
-                vec![(row("busy", 7, 7), Activity::default())],
-                sum.map(|len| Box::new(row("", len, 0))),
-            );
+            let page =
+                Page::Changes(vec![(row("busy", 7, 7), Activity::default())], Box::new(row("", sum, 0)));
             assert_eq!(
                 give(&mut reading, CHANGES, page),
                 (!is_enough).then_some(PageRequest::Queues { slot: 0 })
@@ -262,7 +259,7 @@ mod tests {
             if !is_enough {
                 give(&mut reading, PageRequest::Queues { slot: 0 }, Page::Queues(vec![row("busy", 7, 7)]));
             }
-            assert_eq!(reading.node.sums, [sum.unwrap_or(7), 0]);
+            assert_eq!(reading.node.sums, [sum, 0]);
             assert_eq!(Vec::from_iter(reading.traffic.values().map(|traffic| traffic.enqueued)), [6]);
         }
     }

@@ -199,7 +199,7 @@ impl World {
                 Message::Pause { queue: queue(input)?.into(), input: input_paused, output }
             }
             11 => Message::Holders { job: self.id(input)?, nodes: nodes(input)?.into() },
-            12 => Message::AskNames { prefix: queue(input)?.into() },
+            12 => Message::NeedMatches { queue: queue(input)?.into(), filter: Box::default() },
             13 => Message::LostJobs,
             14 => Message::LackJobs { jobs: vec![self.id(input)?, self.id(input)?] },
             15 => Message::LackJobs { jobs: vec![self.id(input)?, self.id(input)?] },

@@ -223,7 +223,7 @@ impl StatusQueries {
             }
             self.tallies.create(&mut local.store, job, after::members(extras, 0).collect());
         }
-        // A node of 0.12.0 has sent the whole job.
+        // A brief answer has neither the body nor the members, even if the inquiry has fetched them for a tally.
         for job in std::iter::once(&mut report.job).chain(&mut report.letter) {
             job.body = None;
             [AFTER, MEMBERS].into_iter().for_each(|tag| job.extras.remove(tag));

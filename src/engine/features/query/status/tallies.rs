@@ -352,8 +352,7 @@ fn begin_round(
     (missing, timeout): (NodeSet, Millis),
     out: &mut Effects,
 ) -> Round {
-    // A node of 0.12.0 would not answer, and counts as silent.
-    let asked = local.nodes.query_recipients().without(local.nodes.earlier_members());
+    let asked = local.nodes.query_recipients();
     let jobs = members.iter().map(|at| tally.job_at(*at)).collect();
     local.nodes.send_if_supported(asked, &Message::AskShows { request_id, jobs }, out);
     Round {

@@ -11,7 +11,6 @@ use super::pauses::{Scope, pause_from};
 use super::resolve::Match;
 use super::{Name, PolicyMap, split};
 use crate::engine::api::policy::ForPartitions;
-use crate::engine::api::policy::values::DEFAULT_BURST;
 use crate::engine::api::{Policy, PolicyField};
 use crate::engine::store::queue::limiter::REPORT_TIME;
 use crate::engine::store::queue::limits::{Draw, Draws, Limits, Unit};
@@ -21,8 +20,6 @@ use crate::types::{PolicyRow, UnixMillis};
 pub(super) struct SharedLimits {
     /// Each shared limit, with each name whose `limit` it is.
     users: BTreeSet<(Name, Name)>,
-    /// Whether a member runs 0.12.0, which knows only the `rate` and `in-flight` of a queue's own name.
-    pub(super) are_suspended: bool,
     /// The names whose queues may have got another coordinator, with the time. `name/` stands for the partitions of a task, and the
     /// empty name for all queues.
     moves: BTreeMap<Name, UnixMillis>,
@@ -34,26 +31,21 @@ pub(super) struct SharedLimits {
 impl PolicyMap {
     /// Returns the budgets that the deliveries of a queue draw on.
     pub(crate) fn draws_of(&self, queue: &[u8]) -> Draws {
-        let (policy, are_suspended) = (self.policy_of(queue), self.shared_limits.are_suspended);
-        let own = match Limits::of(&policy) {
-            own if are_suspended => Limits { cost_rate: None, burst: DEFAULT_BURST, ..own },
-            own => own,
-        };
+        let policy = self.policy_of(queue);
+        let own = Limits::of(&policy);
         let (mut list, mut customer) = (vec![Draw { name: queue.into(), limits: own, unit: Unit::Jobs }], 0);
-        if !are_suspended {
-            let limit = self.limit_name(queue, &policy);
-            let root = limit.as_deref().map(|name| parents_of(name).next().unwrap_or(name));
-            if let Some(name) = limit.as_deref().filter(|name| Some(*name) != root) {
-                list.retain(|draw| draw.limits.exist());
-                customer = list.len();
-                list.push(self.shared_draw(name));
-                list.extend(
-                    self.totals_above(name, Unit::Calls).into_iter().filter(|it| Some(&*it.name) != root),
-                );
-            }
-            list.extend(self.totals_above(queue, Unit::Jobs));
-            list.extend(root.map(|root| self.shared_draw(root)));
+        let limit = self.limit_name(queue, &policy);
+        let root = limit.as_deref().map(|name| parents_of(name).next().unwrap_or(name));
+        if let Some(name) = limit.as_deref().filter(|name| Some(*name) != root) {
+            list.retain(|draw| draw.limits.exist());
+            customer = list.len();
+            list.push(self.shared_draw(name));
+            list.extend(
+                self.totals_above(name, Unit::Calls).into_iter().filter(|it| Some(&*it.name) != root),
+            );
         }
+        list.extend(self.totals_above(queue, Unit::Jobs));
+        list.extend(root.map(|root| self.shared_draw(root)));
         match list.iter().any(|draw| draw.limits.exist()) {
             true => Draws { list: list.into(), customer, own },
             false => Draws::default(),
@@ -126,11 +118,6 @@ impl PolicyMap {
                 |value: &Option<Name>| value.as_ref().is_some_and(|value| **value != *field.default_value());
             limits.new_moves.extend((is_limit(&old) != is_limit(&row.value)).then(partitions));
         }
-    }
-
-    /// Sets whether a member runs 0.12.0. Returns true if that has changed.
-    pub(crate) fn suspend_shared_limits(&mut self, are_suspended: bool) -> bool {
-        std::mem::replace(&mut self.shared_limits.are_suspended, are_suspended) != are_suspended
     }
 
     /// Gives the moves since the last call their time.
