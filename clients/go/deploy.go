@@ -103,13 +103,27 @@ func (d *delivery) leaveToNewerWorker(ctx context.Context, job fields, cause err
 		}
 		pause = min(max(time.Since(since)/10, shortestDeployPause), longestDeployPause)
 	}
-	if time.Since(since) >= d.settings.deployWindow || runsAtMostOnce(d.job.ID) || job != nil && !d.isOfTask(ctx, job) {
+	mayWait := time.Since(since) < d.settings.deployWindow && !runsAtMostOnce(d.job.ID)
+	if !mayWait || job != nil && !d.isOfTask(ctx, job) || d.isOutdatedTick(ctx) {
 		return GiveUp(cause)
 	}
 	if match == nil {
 		d.logger.Warn("job waits for a newer worker", "id", d.job.ID, "queue", d.job.Queue, "error", cause)
 	}
 	return &newerWorkerError{since, cause, Snooze(pause)}
+}
+
+// isOutdatedTick reports whether the job's schedule has other data by now. Such a job would only keep the new ticks
+// from running.
+func (d *delivery) isOutdatedTick(ctx context.Context) bool {
+	name, isTick := d.job.Attributes["schedule"]
+	if !isTick {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
+	defer cancel()
+	schedule, err := d.client.administer(ctx, "CRON", "GET", name)
+	return err == nil && schedule != nil && fieldsOf(schedule).text("body") != string(d.job.Body)
 }
 
 // isOfTask reports whether a task may have enqueued the job. Any other comes from no newer version of that task.

@@ -12,7 +12,7 @@ use super::options::{DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, Declared, EARLIER_ATTEMP
 use super::run::{Leased, Run};
 use super::{Job, status};
 use crate::client::peers::Peer;
-use crate::client::{Client, Failure, Fields, words};
+use crate::client::{Client, Failure, Fields, Reply, words};
 
 /// Begins the last error of a job that waits for a newer worker. The time of the first refusal follows.
 const NEEDS_NEWER_WORKER: &str = "NeedsNewerWorker: since ";
@@ -151,6 +151,12 @@ fn has_generated_key(shown: &Fields) -> bool {
     shown.text("key").is_some_and(|key| key.starts_with(RESEND_PREFIX))
 }
 
+/// Whether the job's schedule has other data by now. Such a job would only keep the new ticks from running.
+fn is_outdated_tick(client: &mut Client, job: &Job, shown: &Fields) -> bool {
+    let schedule = job.attribute("schedule").and_then(|name| client.schedule(name).ok()?);
+    schedule.is_some_and(|schedule| shown.get("body").and_then(Reply::bytes) != Some(&schedule.body[..]))
+}
+
 /// Returns how to give back a job whose data does not fit. During a rolling deploy, new producers enqueue data that only
 /// new workers understand.
 pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Leased, why: &str) -> Failure {
@@ -172,10 +178,11 @@ pub(super) fn leave_to_newer_worker(client: &mut Client, run: &Run, leased: &Lea
         }
     };
     // A job that no task has enqueued comes from no newer version of that task.
-    let is_plain = record.is_some_and(|Record { shown, has_limit, .. }| {
-        !has_limit && !has_long_ttl(&shown) && !has_generated_key(&shown)
+    let is_plain = record.as_ref().is_some_and(|Record { shown, has_limit, .. }| {
+        !has_limit && !has_long_ttl(shown) && !has_generated_key(shown)
     });
-    if is_plain || waited >= run.deploy_window || !job.id().is_at_least_once() {
+    let is_outdated = record.is_some_and(|record| is_outdated_tick(client, job, &record.shown));
+    if is_plain || is_outdated || waited >= run.deploy_window || !job.id().is_at_least_once() {
         return Failure::from(why).for_good();
     }
     if recorded.is_none() {

@@ -282,7 +282,7 @@ class TaskRunner {
    */
   async #leaveToNewerWorker(job, why) {
     const { disque, deployWindow, report } = this.#context;
-    if (!deployWindow || !isAtLeastOnce(job.id)) return new GiveUp(why);
+    if (!deployWindow || !isAtLeastOnce(job.id) || (await isOutdatedTick(disque, job))) return new GiveUp(why);
     const shown = await showJob(disque, job);
     const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown?.['last-error'] ?? '')?.[1] ?? '');
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
@@ -304,6 +304,18 @@ class TaskRunner {
       delay: shown ? Math.min(LONGEST_PAUSE, Math.max(SHORTEST_PAUSE, waited / 10)) : LONGEST_PAUSE,
     });
   }
+}
+
+/**
+ * Whether the job's schedule has other data by now. Such a job would only keep the new ticks from running.
+ *
+ * @param {Context['disque']} disque
+ * @param {Job} job
+ */
+async function isOutdatedTick(disque, job) {
+  const name = job.attributes.schedule;
+  const schedule = name ? await disque.schedule(name).catch(() => null) : null;
+  return schedule !== null && !schedule.body.equals(job.body);
 }
 
 /** @param {import('../job-lookup.js').Shown} shown */

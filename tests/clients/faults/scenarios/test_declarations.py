@@ -3,6 +3,7 @@
 import os
 import shutil
 
+import pytest
 from processes import wait_until
 from stage import fields, scenario
 
@@ -44,6 +45,29 @@ def test_old_worker_restarts(stage):
     for name in ("kept", "added", "changed"):
         wait_for_ticks(stage, name)
     check_new_version()
+
+
+@scenario("schedules", short=True)
+@pytest.mark.parametrize("keeps_runs_apart", ["DEDUP", "GROUP"])
+def test_outdated_tick(stage, keeps_runs_apart):
+    """A job with the arguments of the former version becomes a dead letter, and does not hold up the new ticks."""
+    stage.start({}, schedules=every_second("tick"))
+    [node] = stage.nodes
+    worker = stage.worker()
+    wait_for_ticks(stage, "tick", 1)
+    stage.stop(worker)
+    name, queue, body = (schedule(stage, "tick")[field] for field in ("name", "queue", "body"))
+    node.ask("CRON", "DEL", name)
+    node.ask("QPURGE", queue)
+    # Django checks only the number of arguments, and the others their types.
+    former = body.replace(b'"ok"', b"7").replace(b'"args":[', b'"args":[0,')
+    options = [keeps_runs_apart, name, "DEFAULT", "MAXDELIVERIES", 14]
+    node.ask("CRON", "SET", name, "EVERY", "1s", "QUEUE", queue, "BODY", former, *options)
+    wait_until(lambda: node.ask("QLEN", queue), "a job of the former version waits")
+    node.ask("CRON", "SET", name, "EVERY", "1s", "QUEUE", queue, "BODY", body, *options)
+    stage.worker()
+    wait_for_ticks(stage, "tick")
+    wait_until(lambda: node.ask("QLEN", queue + b".dead"), "the outdated job is a dead letter")
 
 
 @scenario("schedules")

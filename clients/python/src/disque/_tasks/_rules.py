@@ -6,12 +6,12 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from .._client import _ids, _lookup, _resending
+from .._client import _features, _ids, _lookup, _resending
 from .._client._options import JobOptions, seconds
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
 from .._work import GiveUp, NeedsNewerWorker, Snooze, is_at_most_once, log
-from ..errors import OUTAGES, AccessDenied, ProcessDied, Refused, Unsupported
+from ..errors import OUTAGES, AccessDenied, DisqueError, ProcessDied, Refused, Unsupported
 from ..jobs import Job
 from . import _batches
 from ._retry_rule import RetryRule
@@ -196,9 +196,20 @@ def _is_key_generated(shown: Shown) -> bool:
     return bool(shown.get("key", b"").startswith(_resending.PREFIX.encode()))
 
 
+def _is_outdated_tick(core: Core, job: Job) -> Call[bool]:
+    """Whether the job's schedule has other arguments by now. Such a job would only keep the new ticks from running."""
+    if not (name := job.attributes.get("schedule")):
+        return False
+    try:
+        schedule = yield from _features.schedule(core, name)
+    except DisqueError:
+        return False
+    return schedule is not None and schedule.body != job.body
+
+
 def leave_for_newer_worker(core: Core, job: Job, error: NeedsNewerWorker, window: float) -> Call[BaseException]:
     """Return what to treat the error as: a snooze, or a final failure once the job has waited for `window` seconds."""
-    if is_at_most_once(job) or not window:
+    if is_at_most_once(job) or not window or (yield from _is_outdated_tick(core, job)):
         return GiveUp(str(error))
     if not (shown := (yield from show(core, job))):
         # The time of the first refusal is unknown, so the earlier deliveries stand for it.
