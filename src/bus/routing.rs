@@ -73,7 +73,7 @@ pub(crate) enum Availability {
 
 /// What a node has in one queue.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Supply {
+pub(crate) struct Supply {
     pub(crate) availability: Availability,
     /// The priority of its next job.
     pub(crate) priority: i64,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Client, Error, Fields, JobId, Reply, Resend, words};
+use super::{Client, Error, Fields, JobId, Resend, words};
 
 /// How long the server waits for other nodes.
 pub(super) const SERVER_WAIT: Duration = Duration::from_secs(1);

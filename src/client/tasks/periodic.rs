@@ -103,8 +103,7 @@ pub(super) struct Declaration {
 /// Reconciles the schedules of the worker's tasks until it stops.
 pub(super) fn reconcile(run: &Run, config: Config, declared: &[Declaration]) {
     let mut client = Client::new(config.rounds(1));
-    let mut queues: Vec<_> =
-        run.tasks.iter().map(|task| Reconciler::new(run, &task.queue, declared)).collect();
+    let mut queues: Vec<_> = run.tasks.iter().map(|task| Reconciler::new(&task.queue, declared)).collect();
     let mut has_failed = false;
     while !run.stop.is_stopped() {
         let outcome = round(&mut client, &mut queues);
@@ -155,7 +154,6 @@ fn round(client: &mut Client, queues: &mut [Reconciler<'_>]) -> Result<Option<Du
 
 /// Reconciles the schedules of one queue.
 struct Reconciler<'a> {
-    run: &'a Run,
     name: &'a str,
     declared: Vec<&'a Declaration>,
     /// `None` if this user may not read or write the record.
@@ -186,12 +184,11 @@ enum Change {
 }
 
 impl<'a> Reconciler<'a> {
-    fn new(run: &'a Run, name: &'a str, all: &'a [Declaration]) -> Reconciler<'a> {
+    fn new(name: &'a str, all: &'a [Declaration]) -> Reconciler<'a> {
         let mut declared: Vec<_> = all.iter().filter(|each| each.queue == name).collect();
         declared.sort_by_key(|each| &each.name);
         let ownership = Some(Ownership::new(name, version_of(&declared)));
         Reconciler {
-            run,
             name,
             declared,
             ownership,
