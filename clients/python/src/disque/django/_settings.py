@@ -7,9 +7,8 @@ from typing import Any
 
 from django.tasks import Task
 
-from .._client._options import Default, Duration, OldServerTtl, check_options, seconds
+from .._client._options import Default, Duration, check_options, seconds
 from .._connection import _urls
-from .._defaults import OLD_SERVER_TTL
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, DEFAULT_LEASE, check_concurrency, refuse_retry
@@ -53,7 +52,7 @@ class Options:
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another.
     lease: Duration = Default(DEFAULT_LEASE)
-    ttl: Duration = OldServerTtl(OLD_SERVER_TTL)
+    ttl: Duration | None = None
     result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
     deploy_window: Duration = timedelta(hours=1)
