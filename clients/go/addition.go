@@ -38,21 +38,17 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 		return capture.record(ctx, a)
 	}
 	a.isCancellable = ctx.Done() != nil
-	send := func(ctx context.Context) (added []any, err error) {
-		if a.isBatch {
-			return a.sendMany(ctx)
-		}
-		return a.sendOne(ctx)
-	}
+	a.settings = a.withMarkedDefaults()
 	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) error {
-		return a.client.withDefaults(ctx, a.queue, a.settings, func(job settings) error {
-			a.settings = job
-			added, err := send(ctx)
-			for _, id := range added {
-				ids = append(ids, urlSafe.Replace(text(id)))
-			}
-			return err
-		})
+		send := a.sendOne
+		if a.isBatch {
+			send = a.sendMany
+		}
+		added, err := send(ctx)
+		for _, id := range added {
+			ids = append(ids, urlSafe.Replace(text(id)))
+		}
+		return err
 	})
 	return ids, err
 }
@@ -99,7 +95,8 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 			route = a.client.untilDeadline(ctx)
 		}
 		words := append(make([]any, 0, usualWords), a.queue, body, replicationTimeout(ctx))
-		if !isKeyGenerated || losses > 0 {
+		// WITHSTATE would turn the refusal of REPLACE into the ID of the job that stays.
+		if !a.replaces && (!isKeyGenerated || losses > 0) {
 			words = append(words, "WITHSTATE")
 		}
 		if isSentOnce {
@@ -116,9 +113,6 @@ func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated 
 		return isWorthResending(ctx, err) && (losses == 0 || losses < maxSendings && isKeyHeld)
 	})
 	switch {
-	case err == nil && a.replaces && item(reply, 1) != "new":
-		return nil, &ServerError{"ERR", "ERR the job with this key has started, and no other can follow it; nothing was replaced. " +
-			"Add it again after that job or its window has ended"}
 	case isSentOnce && errors.Is(err, ErrReplyLost):
 		return nil, fmt.Errorf("%w. With a Key and a Window, it is safe to send again", err)
 	case err == nil && list(reply) != nil:

@@ -6,8 +6,8 @@ import (
 	"reflect"
 )
 
-// Cost is what each delivery of a job uses of a cost-rate, such as its tokens. The default is 1. It needs servers of
-// 0.13.0, and replaces an earlier [CostFunc].
+// Cost is what each delivery of a job uses of a cost-rate, such as its tokens. The default is 1.
+// It replaces an earlier [CostFunc].
 func Cost(cost int) Option {
 	return Option{"Cost", forJobs, checkCost(cost), func(s *settings) { s.cost, s.costFunc = &cost, nil }}
 }
@@ -70,12 +70,4 @@ func (s *settings) appendCosts(words []any) []any {
 		words = append(words, cost)
 	}
 	return words
-}
-
-// explainCost replaces the syntax error with which a server of 0.12.0 refuses a cost.
-func (s *settings) explainCost(err error) error {
-	if (s.cost != nil || s.costs != nil) && hasText(err, "syntax error") {
-		return &ServerError{"ERR", "ERR a job with a cost needs servers of 0.13.0 or later"}
-	}
-	return err
 }

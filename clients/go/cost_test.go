@@ -50,13 +50,6 @@ func TestACaptureRecordsCostsAndRefusesBadOnes(t *testing.T) {
 	check(t, "costs", fmt.Sprint(len(jobs), jobs[0].Cost, jobs[1].Cost), "2 2 3")
 }
 
-func TestACostNamesTheVersionThatItNeeds(t *testing.T) {
-	s, _ := newDisguisedStage(t, `version\r\n\$\d+\r\n[^\r]*`, "version\r\n$6\r\n0.12.0", "COST", "XXXX")
-	_, err := byLength.Enqueue(s.ctx, s.client, "a")
-	checkContains(t, err, "a job with a cost needs servers of 0.13.0 or later")
-	enqueue(s, echo, "a")
-}
-
 func TestLimitIsNeverResent(t *testing.T) {
 	s, _ := newProxiedStage(t, func(reply string) bool { return reply[0] != ':' })
 	s.server.ask("QCONF", "SET", "llm", "cost-rate", "1000/s")

@@ -6,9 +6,6 @@ import (
 	"time"
 )
 
-// partialTimeout is the longest time for which a fetch from a server of 0.12.0 blocks on only some of its entries.
-const partialTimeout = 250 * time.Millisecond
-
 // An entry is a queue or a pattern that a GETJOB lists.
 type entry struct {
 	name      string
@@ -33,9 +30,6 @@ func entriesOf(sources []*source) (entries []entry) {
 // fetch sends a request whose slots are reserved, and starts its jobs.
 func (s *session) fetch(request *request) {
 	jobs, err := s.getJobs(request.entries, request.count, request.timeout)
-	if len(request.entries) > len(request.sources) && hasText(err, "syntax error") {
-		jobs, err = s.getJobsInTurn(request)
-	}
 	s.update(func() {
 		s.free += request.count
 		s.planner.finish(request, jobs)
@@ -46,23 +40,6 @@ func (s *session) fetch(request *request) {
 			s.fail(err)
 		}
 	})
-}
-
-// getJobsInTurn serves a server of 0.12.0, which takes either names or one pattern.
-func (s *session) getJobsInTurn(r *request) ([]*Job, error) {
-	for rest := r.entries; ; {
-		end := 1
-		for end < len(rest) && !rest[0].isPattern && !rest[end].isPattern {
-			end++
-		}
-		if end == len(rest) {
-			return s.getJobs(rest, r.count, min(r.timeout, partialTimeout))
-		}
-		if jobs, err := s.getJobs(rest[:end], r.count, 0); err != nil || len(jobs) > 0 {
-			return jobs, err
-		}
-		rest = rest[end:]
-	}
 }
 
 // getJobs keeps trying through an outage. After a stop it still awaits a reply, so that its jobs can be returned.
@@ -103,28 +80,22 @@ func (s *session) logOutage(err error) {
 	}
 }
 
-// wordsOf returns the last arguments of GETJOB. It uses FROM where it can, which every server knows.
+// wordsOf returns the last arguments of GETJOB. FROM costs the server less, but takes only names, and reads the name
+// `pattern` as a keyword.
 func wordsOf(entries []entry) (words []any) {
-	if len(entries) > 1 && slices.ContainsFunc(entries, func(e entry) bool { return e.isPattern }) {
+	if !slices.ContainsFunc(entries, func(e entry) bool { return e.isPattern || strings.EqualFold(e.name, "pattern") }) {
+		words = []any{"FROM"}
 		for _, entry := range entries {
-			kind := "QUEUE"
-			if entry.isPattern {
-				kind = "PATTERN"
-			}
-			words = append(words, kind, entry.name)
+			words = append(words, entry.name)
 		}
 		return words
 	}
-	if entries[0].isPattern {
-		return []any{"FROM", "PATTERN", entries[0].name}
-	}
-	words = []any{"FROM"}
 	for _, entry := range entries {
-		words = append(words, entry.name)
-	}
-	// The server reads `FROM pattern NAME` as a pattern, unless a third word follows.
-	if len(entries) == 2 && strings.EqualFold(entries[0].name, "pattern") {
-		words = append(words, entries[1].name)
+		kind := "QUEUE"
+		if entry.isPattern {
+			kind = "PATTERN"
+		}
+		words = append(words, kind, entry.name)
 	}
 	return words
 }

@@ -16,15 +16,7 @@ const showTimeout = time.Second
 func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
 	var reply any
 	err := c.retry(ctx, func() (err error) {
-		route := route{blocks: showTimeout}
-		// A server of 0.12.0 lacks BRIEF. The first command on a connection is sent before its version is known.
-		isOld := c.dialer.versions.needsTTL
-		if !isOld() {
-			reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY", "BRIEF")
-		}
-		if reply == nil && isOld() && (err == nil || hasCode(err, "ERR")) {
-			reply, err = c.send(ctx, route, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY")
-		}
+		reply, err = c.send(ctx, route{blocks: showTimeout}, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY", "BRIEF")
 		return err
 	}, func(err error) bool { return isTemporary(err) && !hasCode(err, "PARTIAL") })
 	switch {

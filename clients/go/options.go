@@ -17,8 +17,6 @@ const (
 	defaultGrace          = 30 * time.Second
 	defaultKeep           = time.Hour
 	defaultLease          = time.Minute
-	// oldServerTTL is sent to a server of 0.12.0, where a job without a TTL would expire after a day.
-	oldServerTTL = 30 * day
 )
 
 // earlierAttempts is the default that queued jobs of 0.12.0 have. They have no default backoff.
@@ -90,7 +88,7 @@ type settings struct {
 	attributes []string
 
 	timing *timing
-	// defaults is set while a job is sent to a server that knows DEFAULT.
+	// defaults is set while a task's job is sent.
 	defaults *jobDefaults
 }
 

@@ -44,7 +44,7 @@ func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
 	// A user who may not read policies gets the defaults of tasks.
 	rows, err := c.ask(ctx, "QCONF", "GET", queue)
 	if err != nil && !hasCode(err, "NOPERM") {
-		return policy{}, unsent(ctx, err)
+		return policy{}, err
 	}
 	read := policy{fields{}}
 	for _, row := range list(rows) {
@@ -58,61 +58,15 @@ func (c *Client) policy(ctx context.Context, queue string) (policy, error) {
 	return read, nil
 }
 
-// withDefaults calls send with the options of a task's job, in the form that the server knows.
-func (c *Client) withDefaults(ctx context.Context, queue string, stated settings, send func(settings) error) error {
-	versions := &c.dialer.versions
-	if !versions.hasMetNode.Load() {
-		// The handshake shows the version.
-		if _, err := c.ask(ctx, "HELLO"); err != nil {
-			return unsent(ctx, err)
-		}
-	}
-	if !versions.needsTTL() {
-		// It may go to an older node, which the client then meets.
-		if err := send(stated.withMarkedDefaults()); !hasCode(err, "ERR") || !versions.needsTTL() {
-			return err
-		}
-	}
-	policy, err := c.policy(ctx, queue)
-	if err != nil {
-		return err
-	}
-	return stated.explainCost(send(stated.withMarkedDefaults().forOldServer(policy)))
-}
-
 // withMarkedDefaults makes appendWords send a default for each option that the application has not stated.
 func (s settings) withMarkedDefaults() settings {
 	s.defaults = &jobDefaults{defaultLease, defaultBackoff}
 	if s.ttl != nil {
-		s.defaults.lease = leaseWithin(*s.ttl)
+		// The job must not expire before its retry.
+		s.defaults.lease = min(defaultLease, max(time.Second, *s.ttl/10))
 		// The server counts a TTL from the command.
 		s.ttl = new(s.delay + min(*s.ttl, math.MaxInt64-s.delay))
 	}
-	return s
-}
-
-// leaseWithin returns the default lease of a job with this TTL, which must not expire before its retry.
-func leaseWithin(ttl time.Duration) time.Duration { return min(defaultLease, max(time.Second, ttl/10)) }
-
-// forOldServer turns the defaults that the policy leaves into the job's own options, since a server of 0.12.0 lacks
-// DEFAULT. Attempts and backoff are left to the worker.
-func (s settings) forOldServer(policy policy) settings {
-	if s.keep == nil && !policy.has("keep") {
-		s.keep = new(defaultKeep)
-	}
-	switch ttl := parseDuration(policy.text("ttl")); {
-	case s.lease != nil:
-	case policy.has("retry"):
-		s.lease = new(parseDuration(policy.text("retry")))
-	case s.ttl == nil && ttl > 0:
-		s.lease = new(leaseWithin(ttl))
-	default:
-		s.lease = &s.defaults.lease
-	}
-	if s.ttl == nil && !policy.has("ttl") {
-		s.ttl = new(s.delay + oldServerTTL)
-	}
-	s.defaults = nil
 	return s
 }
 

@@ -242,19 +242,11 @@ func (r *reconciler) restoreMissing(ctx context.Context, listed map[string]field
 // set sends those of the schedules that are missing or differ.
 func (r *reconciler) set(ctx context.Context, schedules []*schedule, listed map[string]fields) error {
 	for _, wanted := range schedules {
-		if err := r.setOne(ctx, wanted, listed[wanted.name]); err != nil {
+		if err := r.store(ctx, wanted.name, wanted.words(wanted.job.withMarkedDefaults()), listed[wanted.name]); err != nil {
 			return fmt.Errorf("%w (in the schedule %s)", err, wanted.name)
 		}
 	}
 	return nil
-}
-
-func (r *reconciler) setOne(ctx context.Context, wanted *schedule, found fields) error {
-	limited, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout)
-	defer cancel()
-	return r.client.withDefaults(limited, r.queue, wanted.job, func(job settings) error {
-		return r.store(ctx, wanted.name, wanted.words(job), found)
-	})
 }
 
 func (r *reconciler) store(ctx context.Context, name string, words []any, found fields) error {

@@ -7,31 +7,17 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 
 	"github.com/redis/go-redis/v9"
 )
 
 // oldestServer is the first version that this package works with.
-var oldestServer = []int{0, 12, 0}
+var oldestServer = []int{0, 14, 0}
 
-// firstWithoutTTL is the first version in which a job without a TTL does not expire.
-var firstWithoutTTL = []int{0, 13, 0}
-
-// A versionCheck warns once of a server that is too old, and remembers those that need a TTL.
+// A versionCheck warns once of a server that is too old.
 type versionCheck struct {
 	logger *slog.Logger
 	once   sync.Once
-	// needingTTL has the addresses of those servers as its keys.
-	needingTTL sync.Map
-	hasMetNode atomic.Bool
-}
-
-func (v *versionCheck) needsTTL() bool {
-	for range v.needingTTL.Range {
-		return true
-	}
-	return false
 }
 
 // A helloHook gives a versionCheck the reply to the HELLO with which go-redis logs in.
@@ -58,18 +44,10 @@ func (helloHook) ProcessPipelineHook(next redis.ProcessPipelineHook) redis.Proce
 
 func (v *versionCheck) read(address string, hello fields, err error) {
 	version := hello.text("version")
-	if isBefore(version, firstWithoutTTL) {
-		v.needingTTL.Store(address, true)
-	} else if version != "" {
-		v.needingTTL.Delete(address)
-	}
-	if version != "" {
-		v.hasMetNode.Store(true)
-	}
 	// The HELLO of Disque 1.0-rc1 takes no arguments.
 	if err != nil && strings.Contains(err.Error(), "wrong number of arguments") {
 		version = "1.0-rc1"
-	} else if !isBefore(version, oldestServer) {
+	} else if !isTooOld(version) {
 		return
 	}
 	v.once.Do(func() {
@@ -78,8 +56,8 @@ func (v *versionCheck) read(address string, hello fields, err error) {
 	})
 }
 
-func isBefore(version string, other []int) bool {
+func isTooOld(version string) bool {
 	numbers := make([]int, 3)
 	_, err := fmt.Sscanf(version, "%d.%d.%d", &numbers[0], &numbers[1], &numbers[2])
-	return err == nil && slices.Compare(numbers, other) < 0
+	return err == nil && slices.Compare(numbers, oldestServer) < 0
 }

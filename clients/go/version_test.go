@@ -41,7 +41,7 @@ func newDisguisedStage(t *testing.T, replacements ...string) (s *stage, address 
 }
 
 func TestAnOldServerIsReportedOnce(t *testing.T) {
-	for version, warnings := range map[string]int{"1.0-rc1": 1, "0.9.0": 1, "0.11.0": 1, "0.12.0": 0, "0.100.0": 0, "1.0.0": 0} {
+	for version, warnings := range map[string]int{"1.0-rc1": 1, "0.9.0": 1, "0.13.0": 1, "0.14.0": 0, "0.100.0": 0, "1.0.0": 0} {
 		t.Run(version, func(t *testing.T) {
 			replacement := []string{`version\r\n\$\d+\r\n[^\r]*`, fmt.Sprintf("version\r\n$%d\r\n%s", len(version), version)}
 			if version == "1.0-rc1" {
@@ -51,7 +51,7 @@ func TestAnOldServerIsReportedOnce(t *testing.T) {
 			for range 2 {
 				must(s.client.dialer.dialNode(s.ctx, address)).close()
 			}
-			warning := "the server at " + address + " runs version " + version + ", but this package needs 0.12.0 or later; upgrade the server"
+			warning := "the server at " + address + " runs version " + version + ", but this package needs 0.14.0 or later; upgrade the server"
 			check(t, "warnings", strings.Count(s.log.String(), warning), warnings)
 		})
 	}
@@ -62,18 +62,4 @@ func TestAStatusIsRefusedBesideRC1(t *testing.T) {
 	s, _ := newDisguisedStage(t, "GLOBAL", "GLOBAX", "wrong number of arguments for 'show' command", refusal)
 	_, err := enqueue(s, NewTask[string, string]("echo"), "x").Status(s.ctx)
 	checkContains(t, err, refusal)
-}
-
-func TestPartitionsAreServedWithoutAListInGETJOB(t *testing.T) {
-	s, _ := newDisguisedStage(t, `WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)`, "WITHATTEMPT\r\n$4\r\nWHAT")
-	worker, a, b := NewWorker(s.client), NewTask[string, string]("a", Partitioned()), NewTask[string, string]("b", Partitioned())
-	for _, task := range []*Task[string, string]{a, echo, b} {
-		task.Handle(worker, repeat)
-	}
-	s.run(worker)
-	for _, job := range []*Handle[string]{
-		enqueue(s, a, "x"), enqueue(s, echo, "x"), enqueue(s, b, "x"), enqueue(s, a, "x", Partition("1")), enqueue(s, b, "x", Partition("1")),
-	} {
-		check(t, "result", must(job.Result(s.ctx)), "x")
-	}
 }

@@ -23,7 +23,6 @@ const { duration, textOrBytes } = require('./words.js');
  * @property {'own' | 'generated' | 'none'} key
  * @property {number} [window] That of a generated key.
  * @property {boolean} [withState] The job's own key has the prefix of generated ones, and must be looked up.
- * @property {boolean} [replace] Only WITHSTATE shows that a server of 0.12.0 has dropped such a job.
  * @property {boolean} [isSentOnce] Its own key may be free again when a resend arrives.
  * @property {import('./deadline.js').Deadline} [deadline]
  */
@@ -35,10 +34,6 @@ const WINDOW = 60_000;
 const MARGIN = 5000;
 /** How long the cancellation of a job that lacks replicas may take. */
 const CANCEL_WAIT = 500;
-
-const NOT_REPLACED =
-  'ERR the job with this key has started, and no other can follow it; nothing was replaced. ' +
-  'Add it again after that job or its window has ended, or use rerun';
 
 const KEY_LENGTH = 16;
 /** Random characters for the next keys. Asking for many at once costs about as much as asking for one key's. */
@@ -93,7 +88,7 @@ async function addJob(cluster, adding) {
  * @param {import('./cluster.js').Sendings} sendings
  */
 async function send(cluster, adding, sendings) {
-  const { job, timeout, options, key: kind, window = WINDOW, withState, replace, isSentOnce, deadline } = adding;
+  const { job, timeout, options, key: kind, window = WINDOW, withState, isSentOnce, deadline } = adding;
   const key = kind === 'generated' ? generateKey() : undefined;
   /** @type {number | undefined} */
   let firstSentAt;
@@ -103,7 +98,7 @@ async function send(cluster, adding, sendings) {
     if (key && sendings.loss && performance.now() - firstSentAt > window - MARGIN) throw sendings.loss;
     const words = ['ADDJOB', job[0], job[1], isResend && deadline ? deadline.fit(timeout) : timeout];
     if (key) words.push('DEDUP', key, 'WINDOW', duration(window));
-    if ((key && sendings.loss) || withState || replace) words.push('WITHSTATE');
+    if ((key && sendings.loss) || withState) words.push('WITHSTATE');
     for (const word of options) words.push(word);
     return words;
   };
@@ -115,7 +110,6 @@ async function send(cluster, adding, sendings) {
       deadline,
       sendings,
     });
-    if (replace && String(reply[1]) !== 'new') throw new Refused(NOT_REPLACED);
     return String(Array.isArray(reply) ? reply[0] : reply);
   } catch (error) {
     // NOREPL means that the job was not added, but a server keeps one that has a key.
@@ -166,4 +160,4 @@ function costWords(jobs, { cost, costs }) {
   return ['COSTS', list.length, ...list];
 }
 
-module.exports = { NOT_REPLACED, RESEND_PREFIX, resendWindow, addJob, costWords, keysFor };
+module.exports = { RESEND_PREFIX, resendWindow, addJob, costWords, keysFor };

@@ -21,7 +21,6 @@ const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown } = require('./options.js');
 const { PolicyCache } = require('./policies.js');
-const { withOption } = require('./releases.js');
 const { end, fields, pairs, schedule } = require('./replies.js');
 const { addForRerun, sharedWords } = require('./rerun.js');
 const { SharedWaits } = require('./shared-waits.js');
@@ -174,7 +173,7 @@ class Disque {
   async add(queue, body, options) {
     CAPTURE.current?.refusePlainJob(queue);
     options = checked(options, ADD_OPTIONS);
-    return await tracing.tracer.send({ queue, attributes: options.attributes }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#add(queue, body, options, attributes)));
+    return await tracing.tracer.send({ queue, attributes: options.attributes }, (attributes) => this.#add(queue, body, options, attributes));
   }
 
   #add(queue, body, options, attributes) {
@@ -182,11 +181,10 @@ class Disque {
     const rerun = options.rerun ? options : undefined;
     const generated = call?.window && options.retry !== 0 ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
-    const replace = Boolean(options.replace) && key === 'own';
     const [job, words, deadline] = [[queueName(queue), encodeBody(body)], rerun ? sharedWords(options) : jobOptions(options), this.#deadline(timeout, call)];
     const { window, withState, isSentOnce } = call ?? {};
     const send = (after, attributes) => {
-      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, rerun, replace, window, withState, isSentOnce, deadline };
+      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, rerun, window, withState, isSentOnce, deadline };
       return (rerun ? addForRerun : addJob)(this.#cluster, adding);
     };
     return this.#after.add({ queue, options, attributes }, send);
@@ -210,12 +208,12 @@ class Disque {
     const repeatable = keys !== undefined && options.window !== 0;
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
-    const sender = (options) => async (after, attributes) => {
+    const send = async (after, attributes) => {
       const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...costs, ...after, ...attributeOptions({ attributes }), ...jobs];
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;
-    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#policies.withDefaults(queue, options, (options) => this.#after.add({ queue, count, options, attributes }, sender(options))));
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#after.add({ queue, count, options, attributes }, send));
   }
 
   task(queue, options) {
@@ -305,13 +303,13 @@ class Disque {
     const prepared = await successor[PREPARE]?.();
     const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
     const { timeout = DEFAULT_TIMEOUT, attributes } = adding;
-    const sender = (adding) => async (after, attributes) => {
+    const send = async (after, attributes) => {
       const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...after, ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     };
-    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#policies.withDefaults(queue, adding, (options) => this.#after.add({ queue, options, attributes }, sender(options))));
+    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#after.add({ queue, options: adding, attributes }, send));
   }
 
   async wait(ids, options) {
@@ -320,10 +318,10 @@ class Disque {
     const until = performance.now() + timeout;
     const ends = new Map();
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
-      const ask = (words) => this.#cluster.block((wait) => ['WAITJOB', 'TIMEOUT', wait, ...words, ...open], Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
+      const ask = () => this.#cluster.block((wait) => ['WAITJOB', 'TIMEOUT', wait, ...(call?.successors ? ['WITHSUCCESSOR'] : []), ...open], Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
       // A job is asked for again if it got no connection of its own.
       const row = ends.size === 1 && !call?.successors && (await this.#sharedWaits.wait(open[0], until, signal));
-      const rows = row ? [row] : (await (call?.successors ? withOption(this.#cluster, 'WITHSUCCESSOR', ask) : ask([]))).reply;
+      const rows = row ? [row] : (await ask()).reply;
       for (const [at, id] of open.entries()) {
         ends.set(id, { ...end(rows[at]), id });
         if (rows[at][4]) call.successors.set(id, String(rows[at][4]));
@@ -400,7 +398,7 @@ class Disque {
     if (tz !== undefined) words.push('TZ', tz);
     words.push('QUEUE', queueName(queue), 'BODY', encodeBody(all.body));
     if (missed !== undefined) words.push('MISSED', missed);
-    await this.#policies.withDefaults(queue, options, (options) => this.#administer(...words, ...jobOptions(options), ...attributeOptions(options)));
+    await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
   }
 
   async schedule(name) {

@@ -79,20 +79,10 @@ class Cluster {
       poolSize,
       tls,
       seedHosts: seeds.map(({ host }) => host),
-      needsTtlAt: new Map(),
     };
     this.#router = new Router(seeds, this.#settings, options, this.#calls);
     this.#blocking = new Semaphore(positive('maxBlocking', maxBlocking));
     this.#raw = new RawCommands(positive('poolSize', poolSize));
-  }
-
-  get needsTtl() {
-    for (const needsTtl of this.#settings.needsTtlAt.values()) if (needsTtl) return true;
-    return false;
-  }
-
-  get hasMetNode() {
-    return this.#settings.needsTtlAt.size > 0;
   }
 
   get replyTimeout() {
@@ -182,7 +172,7 @@ class Cluster {
         if (deadline && this.#outage?.isOver === false) await this.#failDuring(this.#outage, deadline);
         const pool =
           this.#router.ready(prefer) ??
-          (await this.within(deadline, abortable(this.#router.route(attempt === 1 ? prefer : undefined), signal)));
+          (await this.#within(deadline, abortable(this.#router.route(attempt === 1 ? prefer : undefined), signal)));
         signal?.throwIfAborted();
         deadline?.signal?.throwIfAborted();
         const [words, sentAt] = [build(), performance.now()];
@@ -270,7 +260,7 @@ class Cluster {
    * @param {Deadline | undefined} deadline
    * @param {Promise<T>} step
    */
-  async within(deadline, step) {
+  async #within(deadline, step) {
     try {
       return await (deadline ? deadline.race(step, () => this.#lastReplyAt) : step);
     } catch (error) {

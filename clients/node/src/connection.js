@@ -19,7 +19,6 @@ const { Wire } = require('./wire.js');
  * @property {number} poolSize
  * @property {import('./tls.js').TlsOptions} tls
  * @property {string[]} seedHosts
- * @property {Map<string, boolean>} needsTtlAt For each node that has answered, whether it lets a job without a TTL expire, as 0.12.0 does.
  * @property {string} [name] For CLIENT SETNAME.
  */
 
@@ -107,14 +106,14 @@ class Connection {
    * @param {Address} address
    * @param {Settings} settings
    */
-  async #handshake(opened, { host, port, username, password }, { connectTimeout, name, needsTtlAt }) {
+  async #handshake(opened, { host, port, username, password }, { connectTimeout, name }) {
     try {
       await opened;
       if (username || password)
         await this.#send(['AUTH', ...(username ? [username] : []), password ?? ''], connectTimeout);
       // A refusal of the name does no harm.
       if (name) this.#send(['CLIENT', 'SETNAME', name], connectTimeout).catch(() => {});
-      checkVersion(this.#send(['HELLO', '2'], connectTimeout), `${host}:${port}`, needsTtlAt);
+      checkVersion(this.#send(['HELLO', '2'], connectTimeout), `${host}:${port}`);
       const reply = await this.#send(['HELLO'], connectTimeout);
       this.#isReady = true;
       this.silence = 0;

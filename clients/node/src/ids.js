@@ -30,10 +30,7 @@ function deadLetterId(id) {
   return `D-${node}-${hash.subarray(0, 18).toString('base64')}-${isAtLeastOnce(id) ? 'ffff' : 'fffe'}`;
 }
 
-/** An ID ends with the minutes of its TTL, rounded to odd or even, up to 45 days. @param {string} id */
-const ttlMinutes = (id) => Number.parseInt(id.slice(-4), 16);
+/** Whether the job has no TTL, or one above a day. An ID ends with its TTL in minutes, rounded to odd or even. @param {string} id */
+const hasLongTtl = (id) => Number.parseInt(id.slice(-4), 16) > 24 * 60 + 1;
 
-/** Whether the job has no TTL, or one above a day. @param {string} id */
-const hasLongTtl = (id) => ttlMinutes(id) > 24 * 60 + 1;
-
-module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId, ttlMinutes };
+module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId };

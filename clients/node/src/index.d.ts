@@ -76,7 +76,7 @@ export interface AddOptions {
   keep?: number;
   /** Higher numbers go first: from -32768 to 32767. */
   priority?: number;
-  /** What each delivery uses of a `costRate`, such as its tokens: a whole number, 1 by default. It needs servers of 0.13.0. */
+  /** What each delivery uses of a `costRate`, such as its tokens: a whole number, 1 by default. */
   cost?: number;
   /** Workers do the jobs of a group one after the other, in the order in which they were added. */
   group?: string;

@@ -5,7 +5,6 @@
 
 const { Refused, ReplyLost, Unsupported } = require('./errors.js');
 const { isSameId } = require('./ids.js');
-const { withOption } = require('./releases.js');
 const { fields, hasEnded } = require('./replies.js');
 
 /**
@@ -70,7 +69,7 @@ const showIfPermitted = (cluster, id, deadline) =>
  * @returns {Promise<Shown | null>}
  */
 async function latest(cluster, id, deadline, { needsState = false } = {}) {
-  const job = await withOption(cluster, 'BRIEF', (brief) => ask(cluster, id, ['FOLLOW', ...brief], deadline)).catch(
+  const job = await ask(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch(
     (error) => (!needsState && isDenied(error) ? null : Promise.reject(error)),
   );
   return job && Object.assign(job, { id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) });
@@ -97,7 +96,7 @@ function refuseOtherTask(job, task) {
  * @param {Deadline} deadline
  */
 async function checkTask(cluster, id, task, deadline) {
-  const job = await withOption(cluster, 'BRIEF', (brief) => send(cluster, id, ['FOLLOW', ...brief], deadline)).catch(
+  const job = await send(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch(
     (error) =>
       [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
   );

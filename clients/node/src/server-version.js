@@ -5,9 +5,7 @@
 const { warnOnce } = require('./options.js');
 const { fields } = require('./replies.js');
 
-const OLDEST = '0.12.0';
-/** Before this version, a job without a TTL expires after a day. */
-const FIRST_WITHOUT_TTL = '0.13.0';
+const OLDEST = '0.14.0';
 
 /** A numeric `localeCompare` would first load its tables. @param {string} version */
 const sortable = (version) => version.replace(/\d+/g, (number) => number.padStart(10, '0'));
@@ -17,20 +15,20 @@ const sortable = (version) => version.replace(/\d+/g, (number) => number.padStar
  *
  * @param {Promise<any>} hello The reply to `HELLO 2`.
  * @param {string} node
- * @param {Map<string, boolean>} needsTtlAt Is updated.
  */
-function checkVersion(hello, node, needsTtlAt) {
-  /** @type {(version: string | undefined, isRc1?: boolean) => void} */
-  const note = (version, isRc1 = false) => {
-    const isBefore = (/** @type {string} */ other) => isRc1 || sortable(version ?? other) < sortable(other);
-    needsTtlAt.set(node, isBefore(FIRST_WITHOUT_TTL));
+function checkVersion(hello, node) {
+  /** @param {string} version */
+  const warn = (version) => {
     const text = `the server at ${node} runs version ${version}, but this package needs ${OLDEST} or later; upgrade the server`;
-    if (isBefore(OLDEST)) warnOnce('DISQUE_OLD_SERVER', text, 'old server');
+    warnOnce('DISQUE_OLD_SERVER', text, 'old server');
   };
   hello.then(
-    (reply) => note(Array.isArray(reply) ? fields(reply)?.version : undefined),
+    (reply) => {
+      const version = Array.isArray(reply) && fields(reply)?.version;
+      if (version && sortable(version) < sortable(OLDEST)) warn(version);
+    },
     // The HELLO of Disque 1.0-rc1 takes no arguments.
-    (error) => /wrong number of arguments/.test(error?.message) && note('1.0-rc1', true),
+    (error) => /wrong number of arguments/.test(error?.message) && warn('1.0-rc1'),
   );
 }
 

@@ -1,4 +1,4 @@
-// Servers before 0.12.0, and clusters with a node of Disque 1.0-rc1. A relay makes today's server look like them.
+// Servers before 0.14.0, and clusters with a node of Disque 1.0-rc1. A relay makes today's server look like them.
 
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
@@ -10,7 +10,6 @@ import { promisify } from 'node:util';
 import { Refused, Unsupported, Worker } from '../src/index.js';
 import { eventually } from './servers.js';
 import { client, single } from './setup.js';
-import { serve } from './workers.js';
 
 const BESIDE_RC1 = [
   ['GLOBAL', 'GLOBAX'],
@@ -46,48 +45,20 @@ async function warnings(address) {
 }
 
 const warning = (address, version) =>
-  `the server at ${address} runs version ${version}, but this package needs 0.12.0 or later; upgrade the server`;
-const WITHOUT_LIST = [/WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)/g, 'WITHATTEMPT\r\n$4\r\nWHAT'];
+  `the server at ${address} runs version ${version}, but this package needs 0.14.0 or later; upgrade the server`;
 const reporting = (version) => [[/version\r\n\$\d+\r\n.*/g, `version\r\n$${version.length}\r\n${version}`]];
 
 describe('an old server', { concurrency: true, timeout: 60_000 }, () => {
   test('is reported once', async (t) => {
-    const relay = await relayed(t, reporting('0.9.0'));
-    assert.deepEqual(await warnings(relay.address), [warning(relay.address, '0.9.0')]);
+    const relay = await relayed(t, reporting('0.13.0'));
+    assert.deepEqual(await warnings(relay.address), [warning(relay.address, '0.13.0')]);
     relay.replacements = [['*2\r\n$5\r\nHELLO\r\n$1\r\n2', '*1\r\n$4\r\nQLEN']];
     assert.deepEqual(await warnings(relay.address), [warning(relay.address, '1.0-rc1')]);
   });
 
-  test('serves partitions without a list in GETJOB', async (t) => {
-    const relay = await relayed(t, [WITHOUT_LIST]);
-    const worker = new Worker(relay.address);
-    const [a, plain, b] = ['a', 'plain', 'b'].map((name) =>
-      worker.task(name, () => 1, { partitioned: name !== 'plain' }),
-    );
-    serve(t, worker);
-    for (const [task, partition] of [[a], [plain], [b], [a, 1], [b, 1]])
-      assert.equal(await (await task.enqueue(null, partition && { partition })).result(), 1);
-  });
-
-  test('names the version that a cost needs, and serves chunks without CHUNK', async (t) => {
-    const relay = await relayed(t, [...reporting('0.12.0'), ['COST', 'WHAT'], WITHOUT_LIST]);
-    const worker = new Worker(relay.address);
-    const embed = worker.task('embed', (items) => items.map(() => items.length), {
-      chunk: 30,
-      chunkCost: 20,
-      chunkWait: 600_000,
-    });
-    const refusal = { name: 'Refused', message: 'ERR a job with a cost needs servers of 0.13.0 or later' };
-    await assert.rejects(embed.enqueue(1, { cost: 2 }), refusal);
-    await assert.rejects(worker.disque.addMany('q', ['x'], { costs: [2] }), refusal);
-    const handles = await embed.enqueueMany(Array(40).fill(0));
-    const errors = serve(t, worker);
-    assert.deepEqual([await Promise.all(handles.map((handle) => handle.result())), errors], [Array(40).fill(20), []]);
-  });
-
-  test('is none from 0.12.0 on', async (t) => {
+  test('is none from 0.14.0 on', async (t) => {
     const relay = await relayed(t, []);
-    for (const version of ['0.12.0', '0.100.0', '1.0.0']) {
+    for (const version of ['0.14.0', '0.100.0', '1.0.0']) {
       relay.replacements = reporting(version);
       assert.deepEqual(await warnings(relay.address), []);
     }

@@ -94,7 +94,7 @@ describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
     await disque.add('q', 'x', { key: 'k' });
     await disque.fetch('q');
     const refused = disque.task('q').enqueue(1, { key: 'k', replace: true, window: 60_000 });
-    await assert.rejects(refused, { name: 'Refused', message: /or use rerun/ });
+    await assert.rejects(refused, { name: 'Refused', message: /Send it again after that job/ });
   });
 
   test('a refusal after a lost reply does not claim that nothing was added', async (t) => {

@@ -12,7 +12,7 @@ PACKAGE = pathlib.Path(disque.__file__).parent
 LAYERS = [
     "_markers cancellation errors jobs records",
     "_connection _async_wire _nodes _wire",
-    "_client _async_client _core _defaults _loops _results client",
+    "_client _async_client _core _loops _policies _results client",
     "_tasks _work handles tasks",
     "_worker",
     "_supervision",

@@ -1,4 +1,4 @@
-"""Servers before 0.12.0, and clusters with a node of Disque 1.0-rc1. A relay makes today's server look like them."""
+"""Servers before 0.14.0, and clusters with a node of Disque 1.0-rc1. A relay makes today's server look like them."""
 
 from unittest import mock
 
@@ -8,7 +8,7 @@ from relay import Relay
 from servers import PATIENCE, eventually
 from workers import WorkerTest
 
-WARNING = "the server at {} runs version {}, but this package needs 0.12.0 or later; upgrade the server"
+WARNING = "the server at {} runs version {}, but this package needs 0.14.0 or later; upgrade the server"
 TOO_OLD = b"-ERR A node of the cluster is too old for this option or filter; upgrade all nodes first"
 FORGOTTEN = f"D-00000000-{'A' * 24}-0001"
 
@@ -32,43 +32,18 @@ class OldServer(Relayed):
         self.relay.replacements = {rb"version\r\n\$\d+\r\n.*\r": f"version\r\n${len(version)}\r\n{version}\r".encode()}
 
     def test_an_older_version_is_reported_once(self):
-        self.report_version("0.9.0")
-        self.assertEqual(self.warnings(), [WARNING.format(self.relay.address, "0.9.0")])
+        self.report_version("0.13.0")
+        self.assertEqual(self.warnings(), [WARNING.format(self.relay.address, "0.13.0")])
+        self.assertEqual(self.disque.length("q"), 2)
 
     def test_rc1_is_reported_once(self):
         self.relay.replacements = {rb"\*2\r\n\$5\r\nHELLO\r\n\$1\r\n2": b"*1\r\n$4\r\nQLEN"}
         self.assertEqual(self.warnings(), [WARNING.format(self.relay.address, "1.0-rc1")])
 
     def test_supported_versions_are_not_reported(self):
-        for version in ("0.12.0", "0.100.0", "1.0.0"):
+        for version in ("0.14.0", "0.100.0", "1.0.0"):
             self.report_version(version)
             self.assertEqual(self.warnings(), [])
-
-    def test_partitions_are_served_without_a_list_in_getjob(self):
-        self.relay.replacements = {rb"WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)": b"WITHATTEMPT\r\n$4\r\nWHAT"}
-        self.worker = disque.Worker(self.relay.address)
-        tasks = [self.worker.task(queue=name, partitioned=name != "plain")(lambda: 1) for name in ("a", "plain", "b")]
-        self.start()
-        for task in (*tasks, tasks[0].using(partition=1), tasks[2].using(partition=1)):
-            self.assertEqual(task.enqueue().result(PATIENCE), 1)
-
-    def test_chunks_fill_without_the_option_chunk(self):
-        self.relay.replacements = {rb"WITHATTEMPT\r\n\$(5\r\nQUEUE|7\r\nPATTERN)": b"WITHATTEMPT\r\n$4\r\nWHAT"}
-        self.worker = disque.Worker(self.relay.address)
-        size = lambda rows: [len(rows)] * len(rows)  # noqa: E731
-        task = self.worker.task(queue="q", chunk=4, chunk_wait=600, chunk_cost=100, partitioned=True)(size)
-        tasks = [task, task.using(partition=1), task.using(partition=2)]
-        handles = [each.enqueue({"id": id}) for id in range(8) for each in tasks]
-        self.start()
-        self.assertEqual({handle.result(PATIENCE) for handle in handles}, {4})
-
-    def test_a_cost_names_the_version_that_it_needs(self):
-        self.report_version("0.12.0")
-        self.relay.replacements |= {b"\nCOST": b"\nCOSX"}
-        client = self.client(self.relay)
-        task = disque.Worker(self.relay.address).task(queue="q", cost=lambda: 5)(lambda: None)
-        for add in (task.enqueue, lambda: task.enqueue_many([()]), lambda: client.add("q", "x", cost=5)):
-            self.assertRaisesRegex(disque.Refused, "cost needs servers of 0.13.0", add)
 
     def test_a_refused_option_is_not_dropped(self):
         client, task = self.client(self.relay), disque.Worker(self.relay.address).task(queue="q")(lambda: None)

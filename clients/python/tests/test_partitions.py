@@ -276,7 +276,7 @@ class Processes(WorkerTest):
         self.assertEqual(set(re.findall(r'queue="(.*?)"', metrics())), {"fails", "runs"})
 
     def test_producer_and_worker_keep_nothing_for_each_key(self):
-        for name in ("_defaults.CACHED_QUEUES", "_tasks._producer.GROUPS"):
+        for name in ("_policies.CACHED_QUEUES", "_tasks._producer.GROUPS"):
             self.enter(mock.patch(f"disque.{name}", 10))
         self.worker, done = disque.Worker(self.node.address), threading.Semaphore(0)
         # A failure makes the worker read the queue's policy too.

@@ -123,7 +123,7 @@ class Threads(ServerTest):
         task, relay.losses = self.task(relay.address).using(key="k"), 1
         self.assertRaisesRegex(disque.ReplyLost, "With a key and a window, it is safe", self.enqueue, task)
         self.client(node).fetch("q")
-        self.assertRaisesRegex(disque.Refused, "or use rerun", self.enqueue, task.using(replace=True, window=60))
+        self.assertRaisesRegex(disque.Refused, "Send it again after", self.enqueue, task.using(replace=True, window=60))
 
 
 class Asyncio(Threads):

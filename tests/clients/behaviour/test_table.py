@@ -7,7 +7,7 @@ import pathlib
 import subprocess
 
 import pytest
-from behaviour_table import TABLE, follow, live, relay_for, set_policy
+from behaviour_table import TABLE, follow, live, set_policy
 from processes import PATIENCE, start_cluster, wait_until
 from relay import Relay
 from servers import free_port
@@ -41,8 +41,7 @@ def word_for(answer):
 
 def enqueue_and_show(cell, ask, node, queue):
     set_policy(node, queue, cell)
-    with relay_for(node, cell) as relay:
-        return show(node, ask(relay.address, "enqueue", queue, options=cell.get("options", {}))["id"])
+    return show(node, ask(node.url, "enqueue", queue, options=cell.get("options", {}))["id"])
 
 
 @cells("defaults")

@@ -4,7 +4,7 @@ from base64 import b64encode
 
 import pytest
 from applications import PhpError, fields, url_of
-from behaviour_table import TABLE, relay_for, set_policy
+from behaviour_table import TABLE, set_policy
 from processes import start_cluster, wait_until
 from relay import Relay
 from servers import free_port
@@ -31,10 +31,8 @@ def push(laravel, url, options):
 @pytest.mark.parametrize("cell", TABLE["lifetimes"].values(), ids=list(TABLE["lifetimes"]))
 def test_lifetimes(cell, laravel, node):
     set_policy(node, "q", cell)
-    with relay_for(node, cell) as relay:
-        id = push(laravel, f"disque://{relay.address}", cell.get("options", {}))
-    # PHP reads no policy, so a server of 0.12.0 always gets its 30 days.
-    least, most = (30 * 86_400 - 300, 30 * 86_400) if {"version", "policy"} <= cell.keys() else cell["ttl"]
+    id = push(laravel, url_of(node), cell.get("options", {}))
+    least, most = cell["ttl"]
     assert least <= fields(node.ask("SHOW", id))["ttl"] <= most
 
 

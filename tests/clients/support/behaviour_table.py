@@ -5,7 +5,6 @@ import tomllib
 
 from installations import ROOT
 from processes import wait_until
-from relay import Relay
 
 TABLE = tomllib.loads((ROOT / "tests/clients/behaviour/table.toml").read_text())
 
@@ -13,14 +12,6 @@ TABLE = tomllib.loads((ROOT / "tests/clients/behaviour/table.toml").read_text())
 def set_policy(node, queue, cell):
     if "policy" in cell:
         node.ask("QCONF", "SET", queue, *cell["policy"].split())
-
-
-def relay_for(node, cell):
-    """A relay through which the node has the cell's version."""
-    relay = Relay(node.port)
-    if "version" in cell:
-        relay.replacements = {rb"version\r\n\$\d+\r\n[\d.]+": b"version\r\n$6\r\n" + cell["version"].encode()}
-    return relay
 
 
 def follow(nodes, queue, id, steps):

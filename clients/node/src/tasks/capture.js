@@ -4,7 +4,6 @@
 
 const { randomBytes } = require('node:crypto');
 
-const { NOT_REPLACED } = require('../adding.js');
 const { Job } = require('../client.js');
 const { JobFailed, NoResult, Refused, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
@@ -19,6 +18,8 @@ const { ChunkCall, fitting } = require('./chunks.js');
 const { taskOf } = require('./partitions.js');
 const { unwrap } = require('./runner.js');
 const { Task } = require('./task.js');
+
+const NOT_REPLACED = 'ERR The job with this key has started, and no other can follow it; nothing was replaced';
 
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus

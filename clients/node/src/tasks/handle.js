@@ -4,7 +4,7 @@
 'use strict';
 
 const { Deadline } = require('../deadline.js');
-const { JobFailed, NoResult, Refused, ResultExpired, TimedOut, Unsupported } = require('../errors.js');
+const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js');
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const lookup = require('../job-lookup.js');
@@ -155,15 +155,10 @@ class TaskHandle {
    *
    * @param {Deadline} deadline
    */
-  async #cancelBatch(deadline) {
-    try {
-      /** @type {import('../cluster.js').SendOptions} */
-      const sending = { lane: 'lookup', patience: BATCH_WAIT, repeatable: true, deadline };
-      return await this.#disque[CLUSTER].send(['CANCEL', 'BATCH', this.id], sending);
-    } catch (error) {
-      if (!(error instanceof Refused && error.code === 'BADID')) throw error;
-      throw new Unsupported('cancelling a batch needs servers of 0.13.0 or later');
-    }
+  #cancelBatch(deadline) {
+    /** @type {import('../cluster.js').SendOptions} */
+    const sending = { lane: 'lookup', patience: BATCH_WAIT, repeatable: true, deadline };
+    return this.#disque[CLUSTER].send(['CANCEL', 'BATCH', this.id], sending);
   }
 
   /**

@@ -129,8 +129,6 @@ function withDefaults(options) {
     keep: options.keep === undefined && DEFAULT_KEEP,
     maxDeliveries: options.maxDeliveries === undefined && DEFAULT_ATTEMPTS,
     backoff: options.backoff === undefined && DEFAULT_BACKOFF,
-    // Only a server of 0.12.0 gets one.
-    ttl: ttl === undefined,
   };
   /** @type {Record<string | symbol, any>} V8 is slow to add a property after a spread. */
   const all = Object.assign({}, options);

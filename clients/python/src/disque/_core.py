@@ -12,15 +12,15 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import Any, Literal
 
-from ._client import _captured, _partitioned, _releases, _rerun, _resending, _tracing
+from ._client import _captured, _partitioned, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
 from ._client._after import AfterSupport
 from ._client._plan import Plan
-from ._defaults import QueuePolicies
 from ._nodes import Address, Topology
 from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._connection._pool import Pool, Wire
 from ._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
+from ._policies import QueuePolicies
 from ._results import Then
 from .errors import JobFailed, NotEnoughCopies, Refused, ReplyLost, is_unavailable
 from .jobs import End, Job
@@ -54,7 +54,7 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.policies = QueuePolicies(self.command, topology)
+        self.policies = QueuePolicies(self.command)
         self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -139,9 +139,8 @@ class Core:
         """With a `label`, the job gets a generated key that contains it, and is sent again if its reply is lost."""
         _captured.refuse_plain_job(queue)
         with self.deadline_of_add(timeout := add_timeout(timeout)), _tracing.tracer.send(queue, options.get("attributes")) as sending:
-            add = partial(self._add, queue, body, timeout, label)
             traced = options if sending.attributes is options.get("attributes") else {**options, "attributes": sending.attributes}
-            sending.id = yield from self.policies.with_defaults(queue, traced, add)
+            sending.id = yield from self._add(queue, body, timeout, label, traced)
         return sending.id
 
     def _add(self, queue: str, body: str | bytes, timeout: float, label: str | None, options: AddOptions) -> Call[str]:
@@ -152,11 +151,9 @@ class Core:
             send = partial(_resending.add_stored, self.command, queue, body, timeout)
         elif label is not None and (window := Plan.of(options).window):
             send = partial(_resending.add, self, queue, body, timeout, window, label)
-        elif options.get("replace") and options.get("key") is not None:
-            send = partial(_resending.add_replacing, self.command, queue, body, timeout)
         else:
             # Without a window, a task's job may have ended and freed its key before a resend arrives.
-            is_key_held = options.get("key") is not None and (label is None or bool(options.get("window")))
+            is_key_held = options.get("key") is not None and (label is None or bool(options.get("window") or options.get("replace")))
             send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
         return self.after.add(queue, [body], options, lambda all: send(Plan.of(all).words()))
 
@@ -197,8 +194,7 @@ class Core:
 
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
             options: AddOptions = {**then.options, "attributes": sending.attributes}
-            add = partial(self.after.add, then.queue, [then.body], send=send)
-            successor = _text((yield from self.policies.with_defaults(then.queue, options, add)))
+            successor = _text((yield from self.after.add(then.queue, [then.body], options, send)))
             sending.id = successor
         return successor
 
@@ -216,8 +212,8 @@ class Core:
         try:
             while pending:
                 wait = max(0.001, min(until - time.monotonic(), timeout if exclusive else SHARED_WAIT))
-                send = partial(self._wait_once, pending, wait, exclusive)
-                rows = yield from send([]) if successors is None else _releases.with_option(self.pool.topology, "WITHSUCCESSOR", send)
+                words: list[Word] = ["WAITJOB", "TIMEOUT", milliseconds(wait), *([] if successors is None else ["WITHSUCCESSOR"]), *pending]
+                rows = yield from self.command(words, patience=wait, repeatable=True, exclusive=exclusive)
                 for id, (_, state, reason, result, *successor) in zip(pending, rows, strict=True):
                     ends[id] = End(_text(id), _text(state), _text(reason or ""), None if result is None else bytes(result))
                     if successors is not None and any(successor):
@@ -227,9 +223,6 @@ class Core:
             if exclusive:
                 self._exclusive_waits.discard(ticket)
         return [ends[id] for id in ids]
-
-    def _wait_once(self, ids: Sequence[str], wait: float, exclusive: bool, options: list[str]) -> Call[Any]:
-        return self.command(["WAITJOB", "TIMEOUT", milliseconds(wait), *options, *ids], patience=wait, repeatable=True, exclusive=exclusive)
 
     def call(self, queue: str, body: str | bytes, timeout: float, options: AddOptions) -> Call[bytes | None]:
         # Nobody waits for the result longer than this.

@@ -155,8 +155,6 @@ class Topology:
         self.streaks: dict[Address, tuple[str, int]] = {}
         #: The last view that had several nodes. A node that is removed from its cluster lists only itself.
         self._former: list[Node] = []
-        #: For each address that has answered, whether its server lets a job without a TTL expire, as 0.12.0 does.
-        self.needs_ttl_at: dict[Address, bool] = {}
         #: Set while calls fail at once. It is an `Outage`, and may be over.
         self.outage: Any = None
         #: When the client last moved to a better connected node, when it next looks for one, and until when it does.
@@ -170,9 +168,6 @@ class Topology:
     def __setstate__(self, state: dict[str, Any]) -> None:
         """An earlier release has pickled fewer attributes."""
         vars(self).update(vars(Topology(state["seeds"])), **state)
-
-    def needs_ttl(self) -> bool:
-        return any(self.needs_ttl_at.copy().values())
 
     def adopt(self, view: View) -> None:
         self._former = self.nodes or self._former

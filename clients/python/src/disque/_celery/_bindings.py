@@ -12,7 +12,6 @@ which any reader deletes after that time.
 import json
 import math
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import quote, unquote
@@ -41,10 +40,9 @@ class Route:
 
 
 class Bindings:
-    def __init__(self, disque: Disque, prefix: str, to_pattern: Callable[[str], str]) -> None:
+    def __init__(self, disque: Disque, prefix: str) -> None:
         self.disque = disque
         self._prefix = prefix
-        self._to_pattern = to_pattern
         #: This process's transient bindings, with the ID of the last announcement at each node.
         self._announced: dict[Route, dict[Address | None, str]] = {}
         #: When each of them was last stored with QBIND.
@@ -116,9 +114,8 @@ class Bindings:
         return routes
 
     def _announce(self, disque: Disque, route: Route, node: Address | None) -> bool:
-        pattern = self._to_pattern(route.key) if route.type == "topic" else None
-        # Workers of 0.12.0 read exactly four elements.
-        body = json.dumps([{"type": route.type, "ttl": route.ttl}, route.key, pattern, route.queue])
+        # Workers of 0.13.0 read exactly four elements, and ignore the third.
+        body = json.dumps([{"type": route.type, "ttl": route.ttl}, route.key, None, route.queue])
         options: list[Word] = ["TTL", int(FORGET_AFTER), "RETRY", 0, "REPLICATE", 1]
         try:
             id = to_text(_command(disque, node, "ADDJOB", self._announcements(route.exchange), body, 1000, *options))
@@ -152,7 +149,7 @@ class Bindings:
         words: list[Word] = ["QPEEK", self._announcements(exchange), 100_000]
         for _, _, body in self.disque._run(self.disque._core.command(words, repeatable=True, refresh=True)) or []:
             with suppress(ValueError, TypeError, KeyError):  # Somebody else has added a job there.
-                about, key, pattern, queue = json.loads(body)
+                about, key, _, queue = json.loads(body)
                 routes.append(Route(exchange, about["type"], key, queue, about["ttl"]))
         return routes
 

@@ -21,6 +21,8 @@ Message = dict[str, Any]
 
 #: Most records of revocations in one round trip.
 PIPELINE = 500
+#: Seconds for which a revocation is kept if messages have no TTL.
+REVOCATION_TTL = 30 * 86_400
 
 
 def decode(job: Job) -> Message:
@@ -74,10 +76,10 @@ class Revocations:
     record is a job with the task's ID as its key. It is delayed for its whole life, so that it is not a backlog.
     """
 
-    def __init__(self, disque: Disque, prefix: str, ttl: float) -> None:
+    def __init__(self, disque: Disque, prefix: str, ttl: float | None) -> None:
         self._disque = disque
         self._queue = f"{prefix}celery.revoked"
-        self._ttl = ttl
+        self._ttl = REVOCATION_TTL if ttl is None else ttl
 
     def record(self, control_message: Message) -> None:
         command = outgoing_payload(control_message)

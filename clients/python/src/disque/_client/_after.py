@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable, Sequence
 
 from .._connection._protocol import Call
-from .._defaults import CACHED_QUEUES, ThirtyDays
+from .._policies import CACHED_QUEUES
 from ..errors import Refused
 from . import _ids
 from ._options import AddOptions
@@ -46,8 +46,6 @@ class AfterSupport:
             attributes = {name: text for name, text in attributes.items() if name != HELD_BY_SERVER}
             options = {**options, "attributes": attributes}
         ids = list(dict.fromkeys([*(options.get("after") or ()), *body.member_ids]))
-        if isinstance(ttl := options.get("ttl"), ThirtyDays):  # It must outlast the members.
-            options = {**options, "ttl": ttl + 60 * max(map(_ids.ttl_minutes, filter(_ids.is_id, ids)), default=0)}
         if not _can_hold(ids, jobs, options) or time.monotonic() < self._refused_until.get(queue, 0):
             return (yield from send(options))
         try:

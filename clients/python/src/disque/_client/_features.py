@@ -52,8 +52,7 @@ def add_many(
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
         options = {**options, "attributes": sending.attributes}
-        call = core.policies.with_defaults(queue, options, lambda all: core.after.add(queue, bodies, all, send))
-        return [to_text(id) for id in (yield from core.policies.explaining_cost(call) if each_cost else call)]
+        return [to_text(id) for id in (yield from core.after.add(queue, bodies, options, send))]
 
 
 def _costs_words(bodies: Sequence[object], costs: Iterable[int], options: AddOptions) -> list[Word]:
@@ -128,9 +127,7 @@ def set_schedule(
     words += ["TZ", tz] if tz is not None else []
     words += ["MISSED", missed] if missed is not None else []
     words += ["QUEUE", queue, "BODY", body]
-    yield from core.policies.with_defaults(
-        queue, options, lambda all: core.command([*words, *option_words(**all)], repeatable=True)
-    )
+    yield from core.command([*words, *option_words(**options)], repeatable=True)
 
 
 def schedule(core: Core, name: str) -> Call[Schedule | None]:

@@ -32,11 +32,6 @@ def is_at_most_once(id: str) -> bool:
     return int(id[-1], 16) % 2 == 0
 
 
-def ttl_minutes(id: str) -> int:
-    """An ID ends with the minutes of its TTL, rounded to odd or even, up to 45 days."""
-    return int(id[-4:], 16)
-
-
 def has_long_ttl(id: str) -> bool:
-    """Whether the job has no TTL, or one above a day."""
-    return ttl_minutes(id) > 24 * 60 + 1
+    """Whether the job has no TTL, or one above a day. An ID ends with its TTL in minutes, rounded to odd or even."""
+    return int(id[-4:], 16) > 24 * 60 + 1

@@ -12,7 +12,7 @@ from typing import Any
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import GLOBAL_WAIT, Core
 from ..errors import Refused, ReplyLost, Unsupported
-from . import _ids, _releases
+from . import _ids
 
 log = logging.getLogger("disque")
 
@@ -38,13 +38,7 @@ def latest(core: Core, id: str, *, needs_state: bool, with_body: bool = False) -
     A job that this user may not read raises `Refused` if `needs_state` is set, and otherwise counts as unknown.
     """
     try:
-        if with_body:
-            return (yield from _ask(core, id, "FOLLOW"))
-        return (
-            yield from _releases.with_option(
-                core.pool.topology, "BRIEF", lambda brief: _ask(core, id, "FOLLOW", *brief)
-            )
-        )
+        return (yield from _ask(core, id, "FOLLOW", *([] if with_body else ["BRIEF"])))
     except Refused as error:
         if needs_state or error.code != "NOPERM":
             raise
@@ -69,10 +63,7 @@ def check_task(core: Core, id: str, task: str | None) -> Call[None]:
     """Like `refuse_other_task`, for a job that this user can look up."""
     if task is not None and _ids.is_id(id):
         with suppress(Refused, Unanswered, Unsupported):
-            job = yield from _releases.with_option(
-                core.pool.topology, "BRIEF", lambda brief: _send(core, id, "FOLLOW", *brief)
-            )
-            refuse_other_task(job, task)
+            refuse_other_task((yield from _send(core, id, "FOLLOW", "BRIEF")), task)
 
 
 def is_unfinished(job: Mapping[str, Any]) -> bool:

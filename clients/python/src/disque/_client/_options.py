@@ -30,10 +30,6 @@ class Default(int):
     """Like `Fallback`, for a default that users see among a task's options."""
 
 
-class OldServerTtl(Fallback):
-    """A TTL that is sent only to a server of 0.12.0, where a job without one would expire after a day."""
-
-
 FALLBACKS = (Fallback, FallbackRange)
 DEFAULT_TYPES = (*FALLBACKS, Default)
 
@@ -114,7 +110,7 @@ def option_words(
     words += ["AT", _instant(at)] if at is not None else []
     durations = {"DELAY": delay, "RETRY": retry, "TTL": ttl, "WINDOW": window, "KEEP": keep, "PREPARED": prepared}
     for name, value in durations.items():
-        if value is not None and not isinstance(value, OldServerTtl):
+        if value is not None:
             words += [*_name_for(name, value), duration(value)]
     for name, number in (
         ("REPLICATE", replicate),

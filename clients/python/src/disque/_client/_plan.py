@@ -6,7 +6,7 @@ from typing import Any, Self
 
 from .._connection._protocol import Word, plain_word
 from . import _resending
-from ._options import DEFAULT_TYPES, attribute_words, cost_words, option_words
+from ._options import attribute_words, cost_words, option_words
 
 
 class Plan(dict[str, Any]):
@@ -20,10 +20,6 @@ class Plan(dict[str, Any]):
         return options if isinstance(options, cls) else cls(options)
 
     @cached_property
-    def has_defaults(self) -> bool:
-        return any(isinstance(value, DEFAULT_TYPES) for value in self.values())
-
-    @cached_property
     def window(self) -> float | None:
         """That of a generated key, if the job of a task can have one."""
         return _resending.window_for(self)
@@ -31,7 +27,7 @@ class Plan(dict[str, Any]):
     def with_cost(self, cost: int) -> Self:
         """A copy for one job, which shares what has been worked out."""
         plan = type(self)(self, cost=cost)
-        vars(plan).update(has_defaults=self.has_defaults, window=self.window, _origin=self)
+        vars(plan).update(window=self.window, _origin=self)
         return plan
 
     def words(self) -> list[Word]:

@@ -11,7 +11,7 @@ from .._connection import _deadline, _reach
 from .._connection._pool import Pool
 from .._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text
 from .._nodes import Address
-from ..errors import DisqueError, NotEnoughCopies, Refused, ReplyLost, is_unavailable
+from ..errors import DisqueError, NotEnoughCopies, ReplyLost, is_unavailable
 from ._options import duration, milliseconds, seconds
 
 #: The server looks a key with this prefix up only if the command has WITHSTATE. A first sending needs no lookup.
@@ -20,10 +20,6 @@ PREFIX = "disque-resend:"
 WINDOW = 60
 #: No resend begins in the last so many seconds of the window, since the key may be free when it arrives.
 MARGIN = 5
-NOT_REPLACED = (
-    "ERR the job with this key has started, and no other can follow it; nothing was replaced. "
-    "Add it again after that job or its window has ended, or use rerun"
-)
 
 
 class StoredKey(str):
@@ -94,17 +90,6 @@ def add_stored(
     """Add a job with a `StoredKey`. It is not cancelled after NOREPL, or its next sending would find it ended."""
     words = ["ADDJOB", queue, body, milliseconds(timeout), "WITHSTATE", *options]
     return to_text((yield from command(words, patience=timeout, repeatable=True))[0])
-
-
-def add_replacing(
-    command: Callable[..., Call[Any]], queue: str, body: str | bytes, timeout: float, options: Sequence[Word]
-) -> Call[str]:
-    """Add a job with REPLACE. Only WITHSTATE shows that a server of 0.12.0 has dropped it."""
-    words = ["ADDJOB", queue, body, milliseconds(timeout), "WITHSTATE", *options]
-    id, state = yield from command(words, patience=timeout, repeatable=True)
-    if state != b"new":
-        raise Refused(NOT_REPLACED)
-    return to_text(id)
 
 
 def _new_key(label: str) -> str:

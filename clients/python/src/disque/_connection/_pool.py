@@ -446,7 +446,6 @@ class Pool:
         link.greeted = time.monotonic()
         if version:
             _version.check(version, link.address)
-            self.topology.needs_ttl_at[link.address] = _version.needs_ttl(version)
         self.topology.mark_healthy(link.address)
         if view := View.parse(reply, link.address):
             link.node_id, link.priority = view.id, view.priority

@@ -10,9 +10,7 @@ log = logging.getLogger("disque")
 
 #: Part of each handshake. Its reply has the server's version.
 COMMAND = ("HELLO", 2)
-_OLDEST = (0, 12, 0)
-#: Before this version, a job without a TTL expires after a day.
-_FIRST_WITHOUT_TTL = (0, 13, 0)
+_OLDEST = (0, 14, 0)
 
 _has_warned = False
 
@@ -26,13 +24,9 @@ def check(request: Request, address: Address) -> None:
         log.warning(text, address, version, *_OLDEST)
 
 
-def needs_ttl(request: Request) -> bool:
-    return _outdated_version(request, _FIRST_WITHOUT_TTL) is not None
-
-
-def _outdated_version(request: Request, oldest: tuple[int, ...] = _OLDEST) -> str | None:
+def _outdated_version(request: Request) -> str | None:
     if request.error:
         # The HELLO of Disque 1.0-rc1 takes no arguments.
         return "1.0-rc1" if "wrong number of arguments" in str(request.error) else None
     version = to_text(to_fields(request.reply).get("version", ""))
-    return version if tuple(map(int, re.findall(r"\d+", version))) < oldest else None
+    return version if tuple(map(int, re.findall(r"\d+", version))) < _OLDEST else None

@@ -4,7 +4,7 @@ import time
 from typing import Literal
 
 from .._connection._protocol import Call
-from .._defaults import CACHED_QUEUES
+from .._policies import CACHED_QUEUES
 from .._work import log
 from .._worker._senders import Report
 from ._drivers import Driver

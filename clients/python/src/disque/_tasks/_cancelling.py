@@ -8,7 +8,7 @@ from .._connection import _deadline
 from .._connection._context import Assignment
 from .._connection._protocol import Call
 from .._core import Core
-from ..errors import OUTAGES, Refused, Unsupported
+from ..errors import OUTAGES
 
 #: The most seconds by which the look before a cancellation may hold it up.
 LOOK_SECONDS = 0.5
@@ -24,12 +24,7 @@ def cancel(core: Core, id: str, *, discard: bool, batch: bool, is_kept: bool) ->
 
 
 def _cancel_batch(core: Core, id: str) -> Call[bool]:
-    try:
-        return bool((yield from core.command(["CANCEL", "BATCH", id], patience=BATCH_SECONDS, repeatable=True)))
-    except Refused as error:
-        if error.code == "BADID":
-            raise Unsupported("cancelling a batch needs servers of 0.13.0 or later") from None
-        raise
+    return bool((yield from core.command(["CANCEL", "BATCH", id], patience=BATCH_SECONDS, repeatable=True)))
 
 
 def _cancel_or_discard(core: Core, id: str, *, discard: bool, is_kept: bool) -> Call[bool]:

@@ -11,7 +11,7 @@ from types import NoneType
 from typing import Any, Protocol
 
 from .. import _results
-from .._client import _captured, _rerun, _resending
+from .._client import _captured, _rerun
 from .._client._options import FALLBACKS, seconds
 from .._client._status import BatchProgress, Snapshot
 from .._results import Then
@@ -23,6 +23,7 @@ from ._failure_text import describe
 from ._final_failure import FinalFailure
 
 _UNFINISHED = ("prepared", "waiting", "running")
+_NOT_REPLACED = "ERR The job with this key has started, and no other can follow it; nothing was replaced"
 
 
 class UntilCommit(float):
@@ -199,7 +200,7 @@ class Capture:
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
         if "key" in given and (holder := self._take_key(entry)):
             if given.get("replace"):
-                raise Refused(_resending.NOT_REPLACED)
+                raise Refused(_NOT_REPLACED)
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         self.enqueued.append(entry)

@@ -12,13 +12,11 @@ from .._client._options import (
     Fallback,
     FallbackRange,
     JobOptions,
-    OldServerTtl,
     add_timeout,
     check_options,
     parse_duration,
     seconds,
 )
-from .._defaults import OLD_SERVER_TTL
 
 log = logging.getLogger("disque")
 
@@ -102,7 +100,7 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
     """
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
-    added: dict[str, Any] = {"ttl": OldServerTtl(OLD_SERVER_TTL + delay_left), "backoff": DEFAULT_BACKOFF}
+    added: dict[str, Any] = {"backoff": DEFAULT_BACKOFF}
     # A short TTL needs a short lease, or the job would expire before its retry.
     added["retry"] = Fallback(min(DEFAULT_LEASE, max(1, seconds(ttl) / 10)) if ttl else DEFAULT_LEASE)
     added |= options
