@@ -21,8 +21,9 @@ type address struct {
 
 var urlStart = regexp.MustCompile(`^(?i:disque|redis)([sS]?)://|[,;]\s*(?:disque|redis)(s?)://`)
 
-// notCredentials finds options or another URL before an @, as in host?tls_ca=/openssl@3.
-var notCredentials = regexp.MustCompile(`(?i)[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://`)
+// notCredentials finds what must not be sent as a login: an option, as in host?tls_ca=/openssl@3, a scheme for TLS even
+// with a typo, or a further URL of any scheme.
+var notCredentials = regexp.MustCompile(`(?i)[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)[\w+]*:?/|[,;\s][\w+]+://`)
 
 // parseAddress reads one URL or several. net/url cannot, because a URL may name several hosts and have an unescaped
 // password. Errors quote nothing, because any part of a malformed address may be a password.

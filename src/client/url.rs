@@ -191,16 +191,24 @@ fn parse_credentials(login: &str) -> Result<Credentials, UrlError> {
         let name = text.split_once('=').map_or("", |(name, _)| name);
         ["ssl", "tls", "password"].iter().any(|start| name.starts_with(start))
     };
-    if lower.split(['?', '&']).skip(1).any(is_option)
-        || lower.contains("disques://")
-        || lower.contains("rediss://")
-    {
+    if lower.split(['?', '&']).skip(1).any(is_option) || has_scheme(&lower) {
         return Err(UrlError::Ambiguous);
     }
     let (user, password) = login.split_once(':').unwrap_or(("", login));
     let user = Vec::from_iter(percent_decode_str(user));
     let user = if user.is_empty() { None } else { Some(user) };
     Ok(Credentials { user, password: percent_decode_str(password).collect() })
+}
+
+/// Whether a login in lower case has a scheme for TLS, even with a typo, or a further URL of any scheme.
+fn has_scheme(login: &str) -> bool {
+    fn after_name(text: &str) -> &str {
+        text.trim_start_matches(|c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '+'))
+    }
+    let mut after_tls = ["disques", "rediss"].iter().flat_map(|scheme| login.split(scheme).skip(1));
+    let mut further = login.split(|c: char| matches!(c, ',' | ';') || c.is_whitespace()).skip(1);
+    after_tls.any(|rest| ["/", ":/"].iter().any(|end| after_name(rest).starts_with(end)))
+        || further.any(|part| !part.starts_with(':') && after_name(part).starts_with("://"))
 }
 
 fn parse_host_port(host_port: &str) -> Result<(String, u16), UrlError> {
@@ -263,6 +271,12 @@ mod tests {
     }
 
     #[test]
+    fn a_login_may_resemble_a_url() {
+        let credentials = Credentials { user: Some(b"rediss".to_vec()), password: b"a,b;c/d".to_vec() };
+        assert_eq!(parsed("disque://rediss:a,b;c/d@h").credentials, Some(credentials));
+    }
+
+    #[test]
     fn ipv6_addresses_stand_in_brackets() {
         assert_eq!(parsed("disque://[::1]").address, tcp("::1", 7711));
         assert_eq!(parsed("disque://[fe80::2]:65535").address, tcp("fe80::2", 65535));
@@ -281,5 +295,10 @@ mod tests {
         assert_eq!(fault("redis://:p@h/0?ssl=true"), UrlError::Options);
         assert_eq!(fault("redis://h,ssl=true"), UrlError::Options);
         assert_eq!(fault("disque://h?tls_ca=/openssl@3"), UrlError::Ambiguous);
+        for url in
+            ["disques:/:p@h", "Rediss//:p@h", "disque://a,disques+redis://:p@b", "disque://a;tls://:p@b"]
+        {
+            assert_eq!(fault(url), UrlError::Ambiguous);
+        }
     }
 }

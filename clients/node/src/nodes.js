@@ -4,19 +4,19 @@
 
 const DEFAULT_PORT = 7711;
 
-/** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. */
+/** From `host:port`, `disque://user:password@host:port`, several of them in an array or with commas between. One that asks for TLS turns it on for all. */
 function addresses(nodes) {
   if ([nodes].flat().some((text) => text === null || text === undefined)) throw new TypeError('an address is null or undefined');
   const urls = [nodes].flat().flatMap((text) => String(text).trim().split(/[,;]\s*(?=(?:disques?|rediss?):\/\/)/));
   // Errors quote nothing: any part of a malformed URL may be the password.
-  return urls.flatMap((text) => {
+  const found = urls.flatMap((text) => {
     const [, written = 'disque', credentials, hosts] = /^(?:([^:]+):\/\/)?(?:(.*)@)?(.*)$/s.exec(text);
     const scheme = written.toLowerCase();
     if (!['disque', 'disques', 'redis', 'rediss'].includes(scheme)) {
       throw new TypeError('invalid address: write host:port or disque://:password@host:port');
     }
     // What looks like credentials may be the start of `host?ssl_ca_certs=/openssl@3`.
-    if (/[?&](ssl|tls|password)\w*=|(disques|rediss):\/\//i.test(credentials ?? '')) {
+    if (/[?&](ssl|tls|password)\w*=|(disques|rediss)[\w+]*:?\/|[,;\s][\w+]+:\/\//i.test(credentials ?? '')) {
       throw new TypeError(
         'invalid address: an option or another URL stands before an @. For TLS, begin with disques://; put commas between URLs, and percent-encode passwords',
       );
@@ -36,6 +36,8 @@ function addresses(nodes) {
       return { host: host.replace(/^\[|\]$/g, '').toLowerCase(), port, username, password, tls };
     });
   });
+  const tls = found.some((node) => node.tls);
+  return found.map((node) => ({ ...node, tls }));
 }
 
 module.exports = { addresses };

@@ -59,9 +59,11 @@ final class Settings
         $this->tls = $this->tlsFiles();
         $this->path = (string) current(array_filter(array_column($urls, 'path'), strlen(...)));
         $nodes = [];
-        foreach ($urls as ['hosts' => $hosts, 'usesTls' => $usesTls, 'credentials' => $credentials]) {
+        // The nodes are one cluster, and get the same password.
+        $usesTls = $this->tls || in_array(true, array_column($urls, 'usesTls'), true);
+        foreach ($urls as ['hosts' => $hosts, 'credentials' => $credentials]) {
             foreach (explode(',', $hosts) as $host) {
-                $nodes[] = new Address($host, $usesTls || $this->tls, $credentials);
+                $nodes[] = new Address($host, $usesTls, $credentials);
             }
         }
         $this->nodes = $nodes;
@@ -98,11 +100,17 @@ final class Settings
         if (!in_array($scheme, ['disque', 'disques', 'redis', 'rediss'], true)) {
             throw new InvalidArgumentException('Invalid disque URL: it must start with disque:// or disques://');
         }
-        // What looks like credentials may be the start of `host?tls_ca=/openssl@3`.
-        if (preg_match('#[?&](ssl|tls|password)\w*=|(disques|rediss)://#i', $credentials ?? '')) {
+        // What looks like credentials may be the start of `host?tls_ca=/openssl@3`, or of a URL with another scheme.
+        if (preg_match('#[?&](ssl|tls|password)\w*=|(disques|rediss)[\w+]*:?/|[,;\s][\w+]+://#i', $credentials ?? '')) {
             throw new InvalidArgumentException(
                 'Invalid disque URL: an option or another URL stands before an @. For TLS, start with disques://. '
                 . 'Put commas between URLs, and percent-encode passwords and the values of options',
+            );
+        }
+        // It would become the name of Symfony's queue, or the value of an option.
+        if (preg_match('#[,;\s][\w+]+://#', "$path?$query")) {
+            throw new InvalidArgumentException(
+                'Invalid disque URL: put commas between URLs, and start each with disque:// or disques://',
             );
         }
         // Without a user, as in `:password@` or `password@`, AUTH takes only the password.

@@ -10,6 +10,8 @@ class Relay:
     def __init__(self, port):
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
+        #: All that clients have sent.
+        self.sent = bytearray()
         #: The bytes of each ADDJOB.
         self.adds = []
         #: So many further replies to ADDJOB are lost with their connection.
@@ -41,6 +43,7 @@ class Relay:
     def _forward(self, client, server, is_lost):
         with contextlib.suppress(OSError):
             while request := client.recv(65536):
+                self.sent += request
                 if b"ADDJOB" in request:
                     self.adds.append(request)
                     if self.losses:

@@ -1,5 +1,6 @@
 """A request for TLS is followed or refused, and no refusal quotes the password."""
 
+import pickle
 import traceback
 import unittest
 
@@ -7,6 +8,8 @@ from celery import Celery
 from disque import Disque
 from disque import asyncio as aio
 from disque._nodes import addresses
+from relay import Relay
+from support import ServerTest, pem
 
 SECRET = "hunter2"
 #: No client understands the options in these.
@@ -46,6 +49,9 @@ class Clients(UrlTest):
         for url in (f"disque://a disques://:{SECRET}@b", f"disque://a,REDISS://:{SECRET}@b"):
             self.check_refusal(Disque, url)
 
+    def test_one_address_of_a_list_turns_tls_on_for_all(self):
+        self.assertEqual([each.tls for each in addresses(["a", "disques://b", "disque://c"])], [True] * 3)
+
     def test_a_malformed_url_is_not_quoted(self):
         for rest in (":%s@node:x", ":%s@node:70000", ":a#%s@node:x", ":a/%s@node:x", ":a@%s@node:x", "me:1?%s"):
             self.check_refusal(Disque, f"disque://{rest % SECRET}", naming="invalid address")
@@ -58,6 +64,7 @@ class Clients(UrlTest):
             "disque://:a?b=c#d/e@f==@a, b": [("a", 7711, "a?b=c#d/e@f==", False), ("b", 7711, "a?b=c#d/e@f==", False)],
             "disque://disque://a@node": [("node", 7711, "//a", False)],
             "disque://:%3Fssl%3D1@node": [("node", 7711, "?ssl=1", False)],
+            "disque://rediss:a,b;c/d@node": [("node", 7711, "a,b;c/d", False)],
         }.items():
             self.assertEqual([(each.host, each.port, each.password, each.tls) for each in addresses(url)], expected)
 
@@ -98,3 +105,81 @@ class CeleryUrls(UrlTest):
         for each in (broker, backend):
             [seed] = each("disque://:a?b=c@node/0", {"ssl": False, "visibility_timeout": 1})
             self.assertEqual((seed.host, seed.password, seed.tls), ("node", "a?b=c", False))
+
+
+class CeleryOnTheWire(ServerTest):
+    """ONE and TWO stand for relays that record what Celery sends to a TLS port."""
+
+    def setUp(self):
+        self.trust_test_ca()
+        port = self.tls_server("--requirepass", SECRET).port
+        self.relays = {name: self.enter(Relay(port)) for name in ("ONE", "TWO")}
+
+    def check(self, use, setting, url, **settings):
+        def complete(text):
+            for name, relay in self.relays.items():
+                text = text.replace(name, relay.address)
+            return text.replace("PASSWORD", SECRET)
+
+        given = complete(url) if isinstance(url, str) else list(map(complete, url))
+        with self.subTest(url, **settings), Celery(set_as_current=False, **{setting: given}, **settings) as app:
+            try:
+                use(app)
+            finally:
+                sent = b"".join(relay.sent for relay in self.relays.values())
+                for relay in self.relays.values():
+                    relay.sent.clear()
+                self.assertNotIn(SECRET.encode(), sent)
+
+    def use_broker(self, app):
+        """Connect at each URL of the failover list, also with the copies that Celery's pools and processes make."""
+        with app.connection() as connection:
+            for _ in connection.alt or [connection.hostname]:
+                connection.connect()
+                for copy in (connection.clone(), pickle.loads(pickle.dumps(connection))):
+                    with copy:
+                        copy.connect()
+                        self.assertTrue(all(seed.tls for seed in copy.transport.disque._core.pool.topology.seeds))
+                connection.maybe_switch_next()
+
+    def use_backend(self, app):
+        _, (kind, arguments, options) = app.backend.__reduce__()
+        for backend in (app.backend, kind(*arguments, app=app, **options)):
+            with backend.disque:
+                self.assertIsNone(backend.get("key"))
+            self.assertNotIn(SECRET, backend.as_uri())
+
+    def test_each_spelling_of_tls_encrypts_the_password(self):
+        for url in (
+            "disques://:PASSWORD@ONE",
+            "disques+redis://:PASSWORD@ONE",
+            "disques+disque://PASSWORD@ONE,TWO",
+            "disque://:PASSWORD@ONE?ssl_cert_reqs=required",
+            "disque://:PASSWORD@ONE,disques://:PASSWORD@TWO",
+            "disque://:PASSWORD@ONE;disques://:PASSWORD@TWO",
+            "disques://:PASSWORD@ONE;disque://:PASSWORD@TWO",
+            "disque://:PASSWORD@ONE;disque://:PASSWORD@TWO?ssl_cert_reqs=required",
+            "disques+redis://:PASSWORD@ONE;redis://:PASSWORD@TWO",
+        ):
+            self.check(self.use_broker, "broker_url", url)
+            self.check(self.use_backend, "result_backend", url)
+
+    def test_each_spelling_of_a_broker_encrypts_the_password(self):
+        for url in (
+            "DISQUES://:PASSWORD@ONE",
+            "disque+rediss://:PASSWORD@ONE",
+            "disque://:PASSWORD@ONE;DISQUES://:PASSWORD@TWO",
+            "disque://:PASSWORD@ONE;disques+redis://:PASSWORD@TWO",
+            "disque://:PASSWORD@ONE;disques://:PASSWORD@ONE",
+            ["disque://:PASSWORD@ONE", "disques://:PASSWORD@TWO"],
+        ):
+            self.check(self.use_broker, "broker_url", url)
+        self.check(self.use_broker, "broker_url", "disques://ONE;disque://TWO", broker_password=SECRET)
+
+    def test_each_setting_for_tls_encrypts_the_password(self):
+        url = "disque://:PASSWORD@ONE;disque://:PASSWORD@TWO"
+        for value in (True, {"ssl_ca_certs": pem("authority.crt")}):
+            self.check(self.use_broker, "broker_url", url, broker_use_ssl=value)
+            self.check(self.use_backend, "result_backend", url, redis_backend_use_ssl=value)
+        for each in (url, url.replace("disque", "redis")):
+            self.check(self.use_broker, "broker_url", each, broker_transport="disques")

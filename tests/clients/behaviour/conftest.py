@@ -24,6 +24,7 @@ import subprocess
 
 import pytest
 from installations import ENVIRONMENT, GO_PROGRAMS, PYTHON, RUST_PROGRAMS
+from processes import CA
 
 HERE = pathlib.Path(__file__).resolve().parent
 PROGRAMS = {
@@ -42,8 +43,9 @@ def language(request):
 @pytest.fixture(scope="module")
 def ask(language):
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
+    environment = ENVIRONMENT | {"SSL_CERT_FILE": CA, "NODE_EXTRA_CA_CERTS": CA}
     with contextlib.ExitStack() as stack:
-        process = stack.enter_context(subprocess.Popen(PROGRAMS[language], env=ENVIRONMENT, **pipes))
+        process = stack.enter_context(subprocess.Popen(PROGRAMS[language], env=environment, **pipes))
         stack.callback(process.kill)
 
         def ask(url, method, queue, **request):

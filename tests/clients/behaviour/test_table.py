@@ -7,8 +7,8 @@ import pathlib
 import subprocess
 
 import pytest
-from behaviour_table import TABLE, follow, live, set_policy
-from processes import PATIENCE, start_cluster, wait_until
+from behaviour_table import TABLE, encrypted_urls, follow, live, set_policy
+from processes import CA, PATIENCE, start_cluster, wait_until
 from relay import Relay
 from servers import free_port
 
@@ -169,13 +169,20 @@ def test_urls(ask, complete):
         assert {url: word_for(ask(complete(url), "enqueue", "q")) for url in urls} == dict.fromkeys(urls, answer)
 
 
+def test_urls_that_ask_for_tls(ask):
+    with encrypted_urls() as urls:
+        assert {url: word_for(ask(url, "enqueue", "q")) for url in urls} == dict.fromkeys(urls, "added")
+
+
+def run_tool(url):
+    command = [pathlib.Path(os.environ["DISQUE_SERVER"]).with_name("disque"), "-u", url, "QLEN", "q"]
+    ended = subprocess.run(command, capture_output=True, timeout=PATIENCE, env=os.environ | {"SSL_CERT_FILE": CA})
+    assert b"secret" not in ended.stderr
+    return ended.returncode
+
+
 def test_urls_of_the_tool(complete):
-    tool = pathlib.Path(os.environ["DISQUE_SERVER"]).with_name("disque")
-
-    def run(url):
-        ended = subprocess.run([tool, "-u", complete(url), "QLEN", "q"], capture_output=True, timeout=PATIENCE)
-        assert b"secret" not in ended.stderr
-        return ended.returncode
-
     for code, urls in {0: TABLE["urls"]["accepted"], 2: TABLE["urls"]["refused"]}.items():
-        assert {url: run(url) for url in urls} == dict.fromkeys(urls, code)
+        assert {url: run_tool(complete(url)) for url in urls} == dict.fromkeys(urls, code)
+    with encrypted_urls() as urls:
+        assert {url: run_tool(url) for url in urls} == dict.fromkeys(urls, 0)

@@ -4,8 +4,8 @@ from base64 import b64encode
 
 import pytest
 from applications import PhpError, fields, url_of
-from behaviour_table import TABLE, set_policy
-from processes import start_cluster, wait_until
+from behaviour_table import TABLE, encrypted_urls, set_policy
+from processes import CA, start_cluster, wait_until
 from relay import Relay
 from servers import free_port
 
@@ -65,3 +65,18 @@ def test_urls(laravel, node):
 
     for word, urls in {"added": TABLE["urls"]["accepted"], "invalid": TABLE["urls"]["refused"]}.items():
         assert {url: answer(url) for url in urls} == dict.fromkeys(urls, word)
+
+
+def test_urls_that_ask_for_tls(laravel):
+    laravel.environment["SSL_CERT_FILE"] = CA
+    with encrypted_urls() as urls:
+        for url in urls:
+            assert push(laravel, url, {}).startswith("D-")
+
+
+@pytest.mark.parametrize("rest", [",DISQUES://other", " rediss://other", "?queue_prefix=a,disques+redis://other"])
+def test_a_url_that_asks_for_tls_is_not_taken_for_a_queue(rest, symfony):
+    factory = "(new Disque\\Symfony\\DisqueTransportFactory())"
+    serializer = "new Symfony\\Component\\Messenger\\Transport\\Serialization\\PhpSerializer()"
+    with pytest.raises(PhpError, match="InvalidArgumentException.*disques://"):
+        symfony.php(f"{factory}->createTransport('disque://:secret@node/emails{rest}', [], {serializer})")

@@ -1,10 +1,13 @@
 """Reads behaviour/table.toml, and leads jobs through the steps of its cells."""
 
+import contextlib
 import itertools
 import tomllib
 
 from installations import ROOT
-from processes import wait_until
+from processes import CERTIFICATES, start_cluster, wait_until
+from relay import Relay
+from servers import free_port
 
 TABLE = tomllib.loads((ROOT / "tests/clients/behaviour/table.toml").read_text())
 
@@ -12,6 +15,21 @@ TABLE = tomllib.loads((ROOT / "tests/clients/behaviour/table.toml").read_text())
 def set_policy(node, queue, cell):
     if "policy" in cell:
         node.ask("QCONF", "SET", queue, *cell["policy"].split())
+
+
+@contextlib.contextmanager
+def encrypted_urls():
+    """Yield the URLs that ask for TLS. They lead to a TLS port, through a relay that must not see the password."""
+    port, down = free_port(), f"127.0.0.1:{free_port()}"
+    options = ["--tls-port", str(port), "--tls-auth-clients", "no", "--cluster-announce-tls-port", str(free_port())]
+    options += ["--tls-cert-file", CERTIFICATES / "server.crt", "--tls-key-file", CERTIFICATES / "server.key"]
+    with contextlib.ExitStack() as stack:
+        start_cluster(stack, 1, options=options)[0].ask("CONFIG", "SET", "requirepass", "secret")
+        relay = stack.enter_context(Relay(port))
+        try:
+            yield [url.replace("NODE", relay.address).replace("DOWN", down) for url in TABLE["urls"]["encrypted"]]
+        finally:
+            assert b"secret" not in relay.sent
 
 
 def follow(nodes, queue, id, steps):

@@ -50,7 +50,14 @@ def addresses(nodes: str | Iterable[str | Address]) -> list[Address]:
         found += [text] if isinstance(text, Address) else [node for url in _urls.parse(text) for node in nodes_of(url)]
     if not found:
         raise ValueError("no address was given")
-    return found
+    return with_shared_tls(found)
+
+
+def with_shared_tls(nodes: list[Address]) -> list[Address]:
+    """If one node of a list asks for TLS, all use it. They are one cluster, and get the same password."""
+    if (first := next((node for node in nodes if node.tls), None)) is None:
+        return nodes
+    return [node if node.tls else replace(node, tls=True, tls_options=first.tls_options) for node in nodes]
 
 
 def nodes_of(url: _urls.Url) -> list[Address]:

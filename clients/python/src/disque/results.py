@@ -267,3 +267,11 @@ class _ChordStore:
         ensure, command = self._backend._ensure, self._backend._command
         if (job := to_fields(ensure(command, "SHOW", "KEY", QUEUE, key))).get("body") == value:
             ensure(command, "CANCEL", job["id"])
+
+
+class TlsBackend(Backend):
+    """The backend named `disques`. For `disques+redis://`, Celery passes only the part after the plus."""
+
+    def __init__(self, app: Any, url: str | None = None, **options: Any) -> None:
+        url = url or "disques://localhost"
+        super().__init__(app, url if url.startswith("disques://") else f"disques+{url}", **options)

@@ -12,23 +12,27 @@ from urllib.parse import parse_qsl
 import redis
 
 from .._connection import _urls
-from .._nodes import DEFAULT_PORT, Address, nodes_of
+from .._nodes import DEFAULT_PORT, Address, nodes_of, with_shared_tls
 
 _TLS_OPTIONS = sorted(name for name in inspect.signature(redis.SSLConnection).parameters if name.startswith("ssl_"))
 #: Celery's reports print the backend's query, so it must not hold the password of a key.
 _QUERY_OPTIONS = ("ssl_ca_certs", "ssl_ca_path", "ssl_certfile", "ssl_keyfile", "ssl_cert_reqs", "ssl_check_hostname")
 _VERIFY_MODES = {"none": ssl.CERT_NONE, "optional": ssl.CERT_OPTIONAL, "required": ssl.CERT_REQUIRED}
 _BOOLEANS = {"true": True, "1": True, "false": False, "0": False}
+#: In `disques+redis://`, Celery takes the part before the plus for the name of the transport or backend.
+_PREFIX = re.compile(r"(?i)^disques?\+")
 
 
 def seeds(url: str, use_ssl: object) -> list[Address]:
     """The nodes in `url`. They use TLS if the scheme, the query or the `use_ssl` setting asks for it."""
     if use_ssl and not isinstance(use_ssl, (bool, Mapping)):
         raise ValueError("broker_use_ssl and redis_backend_use_ssl must be a boolean or a dict")
+    use_ssl = use_ssl or url.lower().startswith("disques+")
+    url = _PREFIX.sub("", url)
     nodes = [node for part in _urls.parse(url) for node in nodes_of(_for_client(part))]
     query = _query_options(url)
     if not use_ssl and not query:
-        return nodes
+        return with_shared_tls(nodes)
     given = {name: value for name, value in query.items() if value}
     options = _tls_options({**(use_ssl if isinstance(use_ssl, Mapping) else {}), **given})
     return [replace(node, tls=True, tls_options=options) for node in nodes]
@@ -51,24 +55,26 @@ def broker_seeds(connection: Any) -> list[Address]:
     """The nodes of a `kombu.Connection`, followed by those of its other disque URLs."""
     refuse_tls_in(connection.transport_options, "broker_use_ssl")
     nodes = _current_seeds(connection)
-    for url in filter(_is_disque_url, connection.alt):
-        known = {(node.host, node.port) for node in nodes}
-        others = _with_login(seeds(url, connection.ssl), connection.userid, connection.password)
-        nodes += [node for node in others if (node.host, node.port) not in known]
-    return nodes
+    for url in _disque_urls(connection):
+        nodes += _with_login(seeds(url, connection.ssl), connection.userid, connection.password)
+    by_place: dict[tuple[str, int], Address] = {}
+    for node in with_shared_tls(nodes):
+        by_place.setdefault((node.host, node.port), node)
+    return list(by_place.values())
 
 
 def keep_urls_whole_on_failover(connection: Any) -> None:
     """Kombu parses the next URL itself, which fails for one with several hosts and drops the TLS options of a query."""
-    switch = type(connection).switch
+    switch, urls = type(connection).switch, _disque_urls(connection)
+    transport = "disques" if broker_seeds(connection)[0].tls else "disque"
 
     def switch_to(url: str) -> None:
-        if not _is_disque_url(url):
+        if url not in urls:
             return switch(connection, url)  # type: ignore[no-any-return]
         switch(connection, "localhost")
-        connection.hostname, connection.transport_cls = url, url.partition("://")[0]
+        connection.hostname, connection.transport_cls = _PREFIX.sub("", url), transport
 
-    if connection.alt and _is_disque_url(connection.alt[0]):
+    if urls and urls[0] == connection.alt[0]:
         connection.switch = switch_to
 
 
@@ -78,8 +84,17 @@ def restore_backend_url(conf: Mapping[str, Any], redacted: str) -> str:
     return url if isinstance(url, str) and _urls.redact(url, None) == redacted else redacted
 
 
-def _is_disque_url(url: str) -> bool:
-    return url.startswith(("disque://", "disques://"))
+def _disque_urls(connection: Any) -> list[str]:
+    """Those of its failover URLs that are not for another kind of broker.
+
+    With `broker_transport` or a prefix, the present URL may have the scheme of Redis, and then so may the others.
+    """
+    schemes = {"disque", "disques", _scheme(connection.hostname or "")} - {""}
+    return [url for url in connection.alt if _PREFIX.match(url) or _scheme(url) in schemes]
+
+
+def _scheme(url: str) -> str:
+    return url.partition("://")[0].lower() if "://" in url else ""
 
 
 def _current_seeds(connection: Any) -> list[Address]:

@@ -5,7 +5,8 @@ from dataclasses import dataclass, replace
 from urllib.parse import quote, unquote
 
 _SEPARATOR = re.compile(r"[,;]\s*(?=(?:disques?|rediss?)://)")
-_NO_CREDENTIALS = re.compile(r"[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)://", re.IGNORECASE)
+#: An option, a scheme for TLS even with a typo, or a further URL of any scheme.
+_NO_CREDENTIALS = re.compile(r"(?i)[?&](?:ssl|tls|password)\w*=|(?:disques|rediss)[\w+]*:?/|[,;\s][\w+]+://")
 
 
 @dataclass(frozen=True, repr=False)

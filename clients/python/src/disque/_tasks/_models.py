@@ -270,7 +270,7 @@ def _replace_items(fields: dict[str, Any], items: dict[str, Any]) -> None:
 
 
 def _list_unset(model: Any, fields: dict[str, Any]) -> None:
-    """Name the unset fields in the only way that workers of 0.7.0 read, unless those of 0.6.0 would see the key."""
+    """Name the unset fields in a key, if the model ignores that. White space would hide `"n":1` from a search."""
     if model.model_config.get("extra") in (None, "ignore") and (unset := _unset_keys(fields)):
         plain = {str(key): each for key, each in fields.items()}
         _replace_items(fields, plain | {UNSET: [key for key in plain if key in unset]})
