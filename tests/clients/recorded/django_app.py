@@ -10,7 +10,9 @@ from django.conf import settings
 from django.tasks import default_task_backend, task
 
 url, role, *arguments = sys.argv[1:]
-backend = {"BACKEND": "disque.django.DisqueBackend", "QUEUES": [], "OPTIONS": {"url": url}}
+# With the default attempts, the case `failed` would take two hours.
+attempts = 1 if arguments in (["failed"], ["served"]) else None
+backend = {"BACKEND": "disque.django.DisqueBackend", "QUEUES": [], "OPTIONS": {"url": url, "attempts": attempts}}
 settings.configure(INSTALLED_APPS=["disque.django"], USE_TZ=True, TASKS={"default": backend})
 django.setup()
 
