@@ -35,8 +35,8 @@ from ._settings import Options, own_options, retry_rule_of
 
 #: Deliveries beyond `attempts`, for workers that die during a task.
 SPARE_DELIVERIES = 4
-#: Seconds for which the record of an unfinished task outlasts `result_ttl`, if the task has no TTL.
-UNFINISHED_TTL = 30 * 86_400
+#: Seconds for which the record of an unfinished task without a `ttl` is kept.
+UNFINISHED_RECORD_TTL = 30 * 86_400
 #: In `worker_ids`, for an attempt whose worker could not record itself.
 UNKNOWN_WORKER = "unknown"
 
@@ -219,7 +219,7 @@ class Runner(TaskRules):
         ttl = float(seconds(settings.result_ttl))
         if not result.is_finished:
             run_after = result.task.run_after
-            ttl += UNFINISHED_TTL if settings.ttl is None else seconds(settings.ttl)
+            ttl += seconds(settings.ttl or UNFINISHED_RECORD_TTL)
             ttl += max(0, run_after.timestamp() - time.time()) if run_after else 0
         try:
             self._records.put(result, ttl)
