@@ -70,10 +70,10 @@ test('paths and unescaped passwords are accepted', () => {
   }
 });
 
-test('each URL in a list keeps its scheme and password', () => {
+test('each URL in a list keeps its password, and one turns TLS on for all', () => {
   const parsed = addresses(`disque://a,disques://:${SECRET}@b`).map(({ host, tls, password }) => [host, tls, password]);
   assert.deepEqual(parsed, [
-    ['a', false, undefined],
+    ['a', true, undefined],
     ['b', true, SECRET],
   ]);
 });
