@@ -47,7 +47,7 @@ func TestALimitedPartitionHoldsUpNoOther(t *testing.T) {
 
 func TestPartitionsAndOtherTasksShareOneSlot(t *testing.T) {
 	// At one job for each timeout of a fetch, this backlog would outlast the test.
-	backlog := make([]string, 2*patience/partialTimeout)
+	backlog := make([]string, 2*patience/fetchTimeout)
 	partitioned := NewTask[string, string]("sync", Partitioned())
 	for _, isBacklogPartitioned := range []bool{true, false} {
 		t.Run("", func(t *testing.T) {
