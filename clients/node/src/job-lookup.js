@@ -69,8 +69,8 @@ const showIfPermitted = (cluster, id, deadline) =>
  * @returns {Promise<Shown | null>}
  */
 async function latest(cluster, id, deadline, { needsState = false } = {}) {
-  const job = await ask(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch(
-    (error) => (!needsState && isDenied(error) ? null : Promise.reject(error)),
+  const job = await ask(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch((error) =>
+    !needsState && isDenied(error) ? null : Promise.reject(error),
   );
   return job && Object.assign(job, { id: isSameId(job.id, id) ? id : job.id, letter: fields(job.letter ?? null) });
 }
@@ -96,9 +96,8 @@ function refuseOtherTask(job, task) {
  * @param {Deadline} deadline
  */
 async function checkTask(cluster, id, task, deadline) {
-  const job = await send(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch(
-    (error) =>
-      [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
+  const job = await send(cluster, id, ['FOLLOW', 'BRIEF'], deadline).catch((error) =>
+    [Refused, Unanswered, Unsupported].some((type) => error instanceof type) ? null : Promise.reject(error),
   );
   refuseOtherTask(job && { ...job, letter: fields(job.letter ?? null) }, task);
 }
