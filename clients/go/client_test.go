@@ -262,7 +262,7 @@ func TestErrorsAboutAKeyNameTheirRemedy(t *testing.T) {
 	checkContains(t, err, "With a Key and a Window, it is safe")
 	s.server.ask("GETJOB", "FROM", "echo")
 	_, err = echo.Enqueue(s.ctx, s.client, "b", Key("k"), Replace(), Window(time.Minute))
-	checkContains(t, err, "Add it again after that job or its window has ended")
+	checkContains(t, err, "Send it again after that job or its window has ended")
 }
 
 func TestRefusalsEndCallsAndRun(t *testing.T) {
