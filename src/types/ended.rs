@@ -44,7 +44,7 @@ reasons! {
     Dropped = "dropped",
     /// The job was added to a topic, and was replaced with one job in each bound queue.
     Distributed = "distributed",
-    /// The job was prepared, and none of its status checks led to a commit or a cancellation.
+    /// The job was prepared and never resolved, and could have no dead letter.
     Unanswered = "unanswered",
 }
 

@@ -8,17 +8,20 @@ const { CLUSTER } = require('./internal.js');
 const { show } = require('./job-lookup.js');
 
 /**
- * Rejects with `JobFailed` if the job may have ended without running. Only a job with `keep` shows how it has ended.
+ * Rejects with `JobFailed` if the job has ended before its commit, or no node knows it.
  *
  * @param {import('./client.js').Disque} disque
  * @param {string} id
  */
 async function commit(disque, id) {
-  if ((await disque.enqueue(id)) !== 0) return;
-  // ENQUEUE also returns 0 if it was forwarded or repeated. The user may not be permitted to find out.
+  const count = await disque[CLUSTER].send(['ENQUEUE', id, 'PREPARED'], { repeatable: true }).catch((error) => {
+    throw error.code === 'GONE' ? new JobFailed(id, /\((\w+)\)/.exec(error.message)?.[1] ?? 'unknown') : error;
+  });
+  if (Number(count) !== 0) return;
+  // 0 means that the commit is forwarded or repeated, or that the nodes have lost the job. The user may not be
+  // permitted to find out.
   const found = await show(disque[CLUSTER], id, Deadline.ofTask(undefined)).catch(() => undefined);
-  const ended = found?.shown === null && found.hasAllAnswers ? 'unknown' : found?.shown?.ended;
-  if (['unknown', 'expired', 'unanswered', 'cancelled'].includes(ended)) throw new JobFailed(id, ended);
+  if (found?.shown === null && found.hasAllAnswers) throw new JobFailed(id, 'unknown');
 }
 
 module.exports = { commit };

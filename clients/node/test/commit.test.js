@@ -8,7 +8,7 @@ import { single } from './setup.js';
 test('the commit of an ended job is reported, and a repeated one is not', async (t) => {
   const { disque } = await single(t);
   const ended = (reason) => (error) => error.name === 'CommitUnconfirmed' && error.cause.reason === reason;
-  const expiring = { prepared: 1000, ttl: 2000, keep: 60_000 };
+  const expiring = { prepared: 1000, ttl: 2000 };
   await assert.rejects(
     disque.prepared('q', 'x', (id) => disque.wait(id), expiring),
     ended('expired'),
@@ -16,6 +16,6 @@ test('the commit of an ended job is reported, and a repeated one is not', async 
   await disque.prepared('q', 'x', (id) => disque.enqueue(id));
   await assert.rejects(
     disque.prepared('q', 'x', (id) => disque.cancel(id)),
-    ended('unknown'),
+    ended('cancelled'),
   );
 });

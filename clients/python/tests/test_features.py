@@ -49,7 +49,8 @@ class Blocking(ServerTest):
         has_expired = self.assertRaisesRegex(disque.CommitUnconfirmed, r"\(expired\), so add it again")
         with has_expired, self.disque.prepared("q", "x", check_after=1, ttl=2, keep=60) as id:
             self.disque.wait(id, timeout=PATIENCE)
-        with self.assertRaises(disque.CommitUnconfirmed), self.disque.prepared("q", "x") as id:
+        is_cancelled = self.assertRaisesRegex(disque.CommitUnconfirmed, r"\(cancelled\), so add it again")
+        with is_cancelled, self.disque.prepared("q", "x") as id:
             self.disque.cancel(id)
         with self.assertNoLogs("disque"), self.disque.prepared("q", "x") as id:
             self.disque.enqueue(id)

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 
 use crate::command::error::CommandError;
 use crate::engine::{PartialCause, PolicyField, Refusal};
-use crate::types::counted;
 use crate::types::quoting::printable;
+use crate::types::{EndReason, counted};
 
 /// The reason in the `MISCONF` error when new jobs are refused because the disk is nearly full.
 pub(crate) const DISK_LOW: &str =
@@ -119,6 +119,12 @@ pub(super) fn dead_letter_purge_text(pattern: &[u8]) -> String {
     )
 }
 
+/// Returns the error text for a commit that comes too late. The packages read the reason between the parentheses.
+fn gone_text(why: EndReason) -> String {
+    let remedy = if why == EndReason::Dead { "redrive its dead letter" } else { "add it again" };
+    format!("GONE A prepared job has ended before its commit ({}) and will not run; {remedy}", why.word())
+}
+
 /// Returns the error text of a refusal, including its error code.
 #[expect(clippy::too_many_lines, reason = "one exhaustive table")]
 pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
@@ -187,6 +193,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::IsReplaying => IS_REPLAYING,
         Refusal::OwnerUnanswered => OWNER_UNANSWERED,
         Refusal::JobUnanswered => JOB_UNANSWERED,
+        Refusal::EndedBeforeCommit(why) => return owned(gone_text(why)),
         Refusal::MayNotCancel => "NOPERM this user may not write to the job's queue",
         Refusal::PermitInTransaction => PERMIT_IN_TRANSACTION,
         Refusal::Limited(wait) => return format!("LIMITED retry in {} ms", wait.0).into_bytes().into(),

@@ -23,7 +23,7 @@ use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::after::{awaited, is_awaiting};
-use crate::types::extras::{AFTER, BARRIER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, PREPARED};
+use crate::types::extras::{AFTER, BARRIER, DEAD_LETTER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, PREPARED};
 use crate::types::ttl::{NO_TTL, is_unlimited};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -322,7 +322,8 @@ fn derived_terms(local: &Local, job: &AddJob<'_>, terms: Terms, policy: &Policy,
     // The delivery guarantee must match the derived ID, which inherits it from the source's ID.
     // There are two exceptions: the status check of a prepared job is delivered at least once, and a topic
     // can give a bound queue an at-most-once job.
-    let is_at_most_once = (source.is_at_most_once() && source.phase != Phase::Prepared)
+    let is_status_check = source.phase == Phase::Prepared && job.extras.get(DEAD_LETTER).is_none();
+    let is_at_most_once = (source.is_at_most_once() && !is_status_check)
         || (source.phase == Phase::AwaitingFanOut && job.retry == Some(Span32::ZERO));
     let (retry, replicate) = match is_at_most_once {
         true => (Span32::ZERO, 1),

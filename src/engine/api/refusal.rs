@@ -1,7 +1,7 @@
 //! The reasons for which the engine refuses a request. `command::reply` has their texts.
 
 use super::policy::PolicyField;
-use crate::types::{Millis, NodeId};
+use crate::types::{EndReason, Millis, NodeId};
 
 /// Why the engine refused a request. `command::reply` has the error texts, which must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,6 +135,8 @@ pub enum Refusal {
     OwnerUnanswered,
     /// SHOW … GLOBAL has not found the job, and a node that may know it has not answered.
     JobUnanswered,
+    /// ENQUEUE names a prepared job that has ended before its commit, for this reason.
+    EndedBeforeCommit(EndReason),
     /// The user may read the job of CANCEL BATCH, but may not write to its queue.
     MayNotCancel,
     /// GETJOB in a transaction would have to wait for another node's permit.

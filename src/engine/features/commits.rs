@@ -2,16 +2,20 @@
 //! the whole cluster.
 //!
 //! Only a job's owner may queue it; another holder first acquires it. `prepared.rs` describes prepared jobs.
+//!
+//! The commit of a job that has already ended is refused. Its holders know that from its outcome, and other nodes ask them.
 
 mod forwarding;
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
 use super::{after, prepared};
 use crate::engine::admission::unique::resolve::is_prepared;
-use crate::engine::api::{ClientId, Effects, Hold, Reply};
+use crate::engine::api::{ClientId, Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
+use crate::engine::replication::ends::outcome::known_end;
 use crate::engine::replication::ends::responsibility::is_first_of;
 use crate::engine::replication::handoff;
+use crate::engine::store::outcomes::uncommitted::{end_before_commit, loses_work};
 use crate::engine::store::{Cause, Phase, Store};
 use crate::types::extras::{ATTRIBUTES, COMMITTED, Pairs};
 use crate::types::{EndReason, JobId};
@@ -79,7 +83,41 @@ pub(super) fn commit(cx: &mut Context<'_>, id: &JobId) -> bool {
     index.is_some_and(|index| prepared::commit_prepared(cx.local, cx.replicator, index, cx.out))
 }
 
+/// Returns why a job has ended before its commit, if this node knows that it has.
+pub(super) fn known_end_before_commit(store: &Store, id: &JobId) -> Option<EndReason> {
+    end_before_commit(&store.outcomes.get(id)?.extras).filter(|_| store.jobs.find_live(id).is_none())
+}
+
+/// Whether only other nodes can tell if a job has ended before its commit.
+pub(super) fn only_others_know(local: &Local, id: &JobId) -> bool {
+    let store = &local.store;
+    !local.nodes.is_alone()
+        && store.jobs.find_live(id).is_none()
+        && store.outcomes.get(id).is_none()
+        && known_end(store, id).is_none_or(loses_work)
+}
+
+/// Returns the result of ENQUEUE for a job that has waited for other nodes, and may have ended meanwhile.
+pub(super) fn result(store: &Store, id: &JobId, is_queued: bool) -> Reply {
+    match known_end_before_commit(store, id) {
+        Some(why) => Reply::Refused(Refusal::EndedBeforeCommit(why)),
+        None => Reply::Int(is_queued.into()),
+    }
+}
+
 impl JobCommands {
+    /// Continues an ENQUEUE after the other nodes have reported why its job ended before its commit, if it did.
+    pub(crate) fn commit_checked(
+        &mut self,
+        cx: &mut Context<'_>,
+        job: JobId,
+        client: ClientId,
+        end: Option<EndReason>,
+    ) {
+        let reply = end.map_or(Reply::Int(0), |why| Reply::Refused(Refusal::EndedBeforeCommit(why)));
+        self.answer(cx, job, Caller::Counting(client), reply);
+    }
+
     /// Sends COMMIT to the other nodes for the jobs that this node cannot act on. They may be prepared jobs, and a status
     /// check can be answered on any node.
     pub(super) fn commit_elsewhere(
@@ -124,7 +162,8 @@ impl JobCommands {
                 // The job has ended, or another holder has committed it.
                 _ => false,
             };
-        self.answer(cx, job, caller, Reply::Int(is_done.into()));
+        let reply = result(&cx.local.store, &job, is_done);
+        self.answer(cx, job, caller, reply);
     }
 
     /// Handles the COMMIT message. The owner of each prepared job commits it. If the owner may not have received the

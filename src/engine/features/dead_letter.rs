@@ -6,8 +6,8 @@
 
 use rand::Rng as _;
 
-use super::retry;
 use super::schedules::health;
+use super::{prepared, retry};
 use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
 use crate::engine::admission::costs::check_fan_out_capacity;
@@ -61,10 +61,12 @@ pub(crate) enum DeadLetterReason {
     Unmatched,
     /// The job has neither a TTL nor a delivery limit, and has been failing for a day.
     KeptFailing,
+    /// The job was prepared, and was neither committed nor cancelled in time.
+    Uncommitted,
 }
 
 impl DeadLetterReason {
-    const ALL: [DeadLetterReason; 8] = [
+    const ALL: [DeadLetterReason; 9] = [
         DeadLetterReason::MaxDeliveries,
         DeadLetterReason::Exhausted,
         DeadLetterReason::Rejected,
@@ -73,6 +75,7 @@ impl DeadLetterReason {
         DeadLetterReason::NoRoom,
         DeadLetterReason::Unmatched,
         DeadLetterReason::KeptFailing,
+        DeadLetterReason::Uncommitted,
     ];
 
     const fn word(self) -> &'static str {
@@ -83,6 +86,7 @@ impl DeadLetterReason {
             DeadLetterReason::NoRoom => "no-room",
             DeadLetterReason::Unmatched => "unmatched",
             DeadLetterReason::KeptFailing => "kept-failing",
+            DeadLetterReason::Uncommitted => "uncommitted",
         }
     }
 }
@@ -117,6 +121,30 @@ pub(super) fn dead_letter(
     true
 }
 
+/// Replaces a prepared job by its dead letter, now or once the disk has space. Returns false if it can have none.
+///
+/// The job never enters the stage of a hand-off, which its other holders would take for its commit.
+pub(super) fn dead_letter_uncommitted(
+    local: &mut Local,
+    replicator: &mut Replicator,
+    index: JobIndex,
+    out: &mut Effects,
+) -> bool {
+    if !may_have_dead_letter(&local.store, &local.store.jobs[index]) {
+        return false;
+    }
+    if handoff::follow_successor(local, index, out) {
+        return true;
+    }
+    if local.store.disk.take_for_successor(local.store.record_len(index) + DEAD_LETTER_EXTRA_BYTES) {
+        let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Uncommitted);
+        replicator.hand_off(local, index, letter, EndReason::Dead, out);
+    } else {
+        local.store.set_due(index, Due::In(MAX_JITTER));
+    }
+    true
+}
+
 /// Retries dead-lettering a job whose dead letter did not fit on the disk. Returns false for any other job.
 pub(super) fn retry_dead_letter(
     local: &mut Local,
@@ -130,7 +158,8 @@ pub(super) fn retry_dead_letter(
 }
 
 /// Creates the dead letter of an expiring job if its queue is configured for that, if the job is a barrier or has members, or if it
-/// has failed but had deliveries left. Returns whether the job gets a dead letter. The caller ends the job.
+/// has failed but had deliveries left, or if it is prepared and has had no status check to report it. Returns whether the job
+/// gets a dead letter. The caller ends the job.
 ///
 /// The job expires on all holders at once, and the responsible holder may be down or have no replica. The others
 /// therefore create their own replicas of the dead letter, and queue it unless they learn that another node has.
@@ -143,7 +172,10 @@ pub(super) fn dead_letter_expired(
 ) -> bool {
     let job = &local.store.jobs[index];
     let extras = local.store.jobs.extras_at(index);
-    let is_expected = local.store.queues.policy(job.queue).dead_letters_expired(extras, job.is_spent())
+    let is_unchecked = prepared::is_unchecked(extras);
+    let why = if is_unchecked { DeadLetterReason::Uncommitted } else { DeadLetterReason::Expired };
+    let is_expected = is_unchecked
+        || local.store.queues.policy(job.queue).dead_letters_expired(extras, job.is_spent())
         || extras.get(DEAD_LETTER_PENDING).is_some();
     let is_limited = retry::retry_rules(&local.store, index).is_limited();
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
@@ -151,7 +183,7 @@ pub(super) fn dead_letter_expired(
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))
         // Expiry is how a stored result normally ends, so `dead-expired` for all queues must not keep it.
         && !(is_result_queue(local.store.queues.name(job.queue)) && extras.get(KEY).is_some())
-        && can_dead_letter(&local.store, job)
+        && (can_dead_letter(&local.store, job) || is_unchecked && may_have_dead_letter(&local.store, job))
         && !local.store.is_purged(job)
         && !handoff::is_replaced(&local.store, &job.id);
     if !is_wanted || !is_responsible && job.is_at_most_once() {
@@ -162,14 +194,14 @@ pub(super) fn dead_letter_expired(
     // lease announcement waits for the owner.
     let may_know_alone = !is_expected && !has_failed && (job.phase == Phase::Leased || !is_recent);
     if is_responsible || may_know_alone {
-        let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
+        let letter = admit_dead_letter(local, replicator, index, why);
         let letter = replicator.create_successor(local, letter, out);
         replica_sender::send_to_unconfirmed(local, letter, out);
     } else if is_recent {
         // Create only a standby replica of the dead letter, which this node queues after `TAKEOVER_DELAY` at the
         // earliest.
         let confirmed = job.replicas().confirmed();
-        let letter = admit_dead_letter(local, replicator, index, DeadLetterReason::Expired);
+        let letter = admit_dead_letter(local, replicator, index, why);
         let letter = local.make(letter);
         let holders = confirmed.intersection(local.store.jobs[letter].holders());
         local.store.confirm_replicas(letter, holders.union(NodeSet::only(NodeIndex::MYSELF)));
@@ -249,16 +281,19 @@ fn replace_in_topic(
     replicator.hand_off(local, index, next, EndReason::Moved, out);
 }
 
-/// Whether a job may become a dead letter: it is not one already, is committed, and its queue's name fits in the
-/// metadata.
+/// Whether a job may become a dead letter for any reason. A prepared job may only with the reason `uncommitted`, which warns
+/// the operator that a redrive delivers what its producer may have rolled back.
 pub(super) fn can_dead_letter(store: &Store, job: &Job) -> bool {
+    store.jobs.extras(job).get(PREPARED).is_none() && may_have_dead_letter(store, job)
+}
+
+/// Whether a job is no dead letter itself, and its queue's name fits in the metadata.
+fn may_have_dead_letter(store: &Store, job: &Job) -> bool {
     let queue = store.queues.name(job.queue);
     // A dead letter that passed through an RC1 node has lost its metadata, and is recognized by its queue.
     let is_letter = store.jobs.extras(job).get(DEAD_LETTER).is_some()
         || (queue.ends_with(DEAD_SUFFIX) && store.queues.policy(job.queue).dead_queue == DeadQueue::Default);
-    // A redrive would deliver a job that its producer never committed.
-    let is_uncommitted = store.jobs.extras(job).get(PREPARED).is_some();
-    !is_letter && !is_uncommitted && queue.len() <= extras::MAX_DEAD_FROM_BYTES
+    !is_letter && queue.len() <= extras::MAX_DEAD_FROM_BYTES
 }
 
 /// Returns the retry time that a redrive restores. For a topic job this comes from its bound queues, because its own
@@ -288,7 +323,10 @@ fn admit_dead_letter(
         | DeadLetterReason::OutOfTime
         | DeadLetterReason::KeptFailing => true,
         DeadLetterReason::Expired => job.stage() == Stage::Leased,
-        DeadLetterReason::Exhausted | DeadLetterReason::NoRoom | DeadLetterReason::Unmatched => false,
+        DeadLetterReason::Exhausted
+        | DeadLetterReason::NoRoom
+        | DeadLetterReason::Unmatched
+        | DeadLetterReason::Uncommitted => false,
     };
     let deliveries = store.jobs.failures_with(index, is_failing).to_string();
     let added = job.ctime.millis().0.to_string();
@@ -317,7 +355,7 @@ fn admit_dead_letter(
     // A holder that was down expires the job late. The others may have this dead letter already, and a fan-out under
     // later bindings would end theirs.
     let is_bound_later = |stamp: Stamp| stamp.clock.millis() > job.expires_at();
-    if why == DeadLetterReason::Expired
+    if matches!(why, DeadLetterReason::Expired | DeadLetterReason::Uncommitted)
         && store.queues.policies.first_binding(&to).is_some_and(is_bound_later)
     {
         extras.set(NO_FAN_OUT, b"");

@@ -10,17 +10,18 @@ use std::collections::BTreeMap;
 
 use super::commits::{ForwardedCommits, Scope};
 use super::fencing::{self, Options, WorkerCommand};
+use super::query::status::StatusQueries;
 use super::{FeatureSet, commits, replacing, retry, worker};
 use crate::engine::admission::owned::OwnedThen;
 use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::request::fenced::FencedAct;
 use crate::engine::api::request::{Attempt, Failure, WorkerRequest};
-use crate::engine::api::{ClientId, Effects, Reply};
+use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::WaitsFor;
 use crate::engine::store::details::job_ids;
-use crate::types::{ArgList, JobId, KeyMark, Millis, NodeId};
+use crate::types::{ArgList, EndReason, JobId, KeyMark, Millis, NodeId};
 
 /// What a command does to one job.
 #[derive(Debug)]
@@ -71,6 +72,17 @@ struct Tally {
     count: i64,
     /// How many jobs have no result yet.
     open: usize,
+    /// Why one of the jobs of an ENQUEUE has ended before its commit.
+    end_before_commit: Option<EndReason>,
+}
+
+impl Tally {
+    fn reply(&self) -> Reply {
+        match self.end_before_commit {
+            Some(why) => Reply::Refused(Refusal::EndedBeforeCommit(why)),
+            None => Reply::Int(self.count),
+        }
+    }
 }
 
 impl Context<'_> {
@@ -147,10 +159,26 @@ impl JobCommands {
         }
     }
 
-    /// Handles ENQUEUE. Replies with the number of jobs that were queued or committed.
-    fn enqueue(&mut self, cx: &mut Context<'_>, client: ClientId, ids: ArgList<'_>, scope: Scope) {
+    /// Handles ENQUEUE. Replies with the number of jobs that were queued or committed, or with an error if one of them
+    /// has ended before its commit.
+    fn enqueue(
+        &mut self,
+        cx: &mut Context<'_>,
+        statuses: &mut StatusQueries,
+        client: ClientId,
+        ids: ArgList<'_>,
+        scope: Scope,
+    ) {
         self.commit_elsewhere(cx.local, job_ids(ids), cx.out);
-        let mut tally = Tally::default();
+        let end_before_commit =
+            job_ids(ids).find_map(|id| commits::known_end_before_commit(&cx.local.store, &id));
+        let mut tally = Tally { end_before_commit, ..Tally::default() };
+        for id in job_ids(ids) {
+            if commits::only_others_know(cx.local, &id) {
+                statuses.check_commit(cx.local, client, id, cx.out);
+                tally.open += 1;
+            }
+        }
         for id in job_ids(ids).filter(|id| scope.includes(&cx.local.store, id)).collect::<Vec<_>>() {
             // The outer `None` means that the job is being acquired, and the inner one that its key is being resolved.
             let result = cx.has_job(&id).then(|| commits::enqueue(cx, &id, scope, Some(client), false));
@@ -168,7 +196,7 @@ impl JobCommands {
     /// Replies with the count if all jobs have their result. Otherwise blocks the client until they do.
     fn begin_tally(&mut self, cx: &mut Context<'_>, client: ClientId, tally: Tally) {
         if tally.open == 0 {
-            return cx.out.reply(client, Reply::Int(tally.count));
+            return cx.out.reply(client, tally.reply());
         }
         cx.local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.tallies.insert(client, tally);
@@ -204,9 +232,13 @@ impl JobCommands {
             if let Caller::Client(client) | Caller::Counting(client) = caller { Some(client) } else { None };
         let reply = match act {
             Act::Enqueue(scope) => {
-                commits::enqueue(cx, &id, scope, client, true).map(|is_queued| Reply::Int(is_queued.into()))
+                let is_queued = commits::enqueue(cx, &id, scope, client, true);
+                is_queued.map(|is_queued| commits::result(&cx.local.store, &id, is_queued))
             }
-            Act::Commit => Some(Reply::Int(commits::commit(cx, &id).into())),
+            Act::Commit => {
+                let is_committed = commits::commit(cx, &id);
+                Some(commits::result(&cx.local.store, &id, is_committed))
+            }
             Act::Worker(command) => Some(command.run(cx, id)),
             Act::Then(request) => {
                 let client = client.filter(|client| cx.local.rt.blocked.remove(*client).is_some());
@@ -223,10 +255,14 @@ impl JobCommands {
             Caller::Client(client) => cx.local.rt.blocked.answer(client, reply, cx.out),
             Caller::Counting(client) => {
                 let Some(tally) = self.tallies.get_mut(&client) else { return };
-                tally.count += if let Reply::Int(count) = reply { count } else { 0 };
+                match reply {
+                    Reply::Int(count) => tally.count += count,
+                    Reply::Refused(Refusal::EndedBeforeCommit(why)) => tally.end_before_commit = Some(why),
+                    _ => {}
+                }
                 tally.open -= 1;
                 if tally.open == 0 {
-                    cx.local.rt.blocked.answer(client, Reply::Int(tally.count), cx.out);
+                    cx.local.rt.blocked.answer(client, tally.reply(), cx.out);
                     self.tallies.remove(&client);
                 }
             }
@@ -239,7 +275,7 @@ impl JobCommands {
     /// Answers the clients that wait for a count, after a flush has removed all jobs and the searches for their keys.
     pub(super) fn flush(&mut self, local: &mut Local, out: &mut Effects) {
         for (client, tally) in std::mem::take(&mut self.tallies) {
-            local.rt.blocked.answer(client, Reply::Int(tally.count), out);
+            local.rt.blocked.answer(client, tally.reply(), out);
         }
     }
 }
@@ -247,10 +283,10 @@ impl JobCommands {
 impl FeatureSet {
     /// Dispatches a client's command that must run on the owner of its jobs.
     pub(crate) fn job_command(&mut self, cx: &mut Context<'_>, client: ClientId, request: WorkerRequest<'_>) {
-        let commands = &mut self.commands;
+        let (commands, statuses) = (&mut self.commands, &mut self.statuses);
         match request {
-            WorkerRequest::Enqueue { ids } => commands.enqueue(cx, client, ids, Scope::Any),
-            WorkerRequest::Commit { ids } => commands.enqueue(cx, client, ids, Scope::Prepared),
+            WorkerRequest::Enqueue { ids } => commands.enqueue(cx, statuses, client, ids, Scope::Any),
+            WorkerRequest::Commit { ids } => commands.enqueue(cx, statuses, client, ids, Scope::Prepared),
             WorkerRequest::Nack { ids, failure, attempt } => commands.nack(cx, client, ids, failure, attempt),
             WorkerRequest::Working { id, lease, progress } => {
                 commands.working(cx, client, id, lease, progress.as_deref())

@@ -9,8 +9,11 @@
 //! the job does not repeat a check. Until the commit, the job's `additional_deliveries` counts the checks that were
 //! added.
 //!
+//! A job that nobody resolves for a day becomes a dead letter, so that it frees its group and an operator can decide.
+//!
 //! A job's owner runs its timer, and announces changes to the other holders.
 
+use super::dead_letter::dead_letter_uncommitted;
 use super::topics::fan_out;
 use crate::bus::Counts;
 use crate::engine::admission::add;
@@ -35,8 +38,8 @@ const MAX_CHECK_INTERVAL: Millis = Millis(3_600_000);
 
 /// The attribute by which a producer declares that nobody answers status checks. Its job then gets none.
 const UNCHECKED: (&[u8], &[u8]) = (b"disque-checks", b"none");
-/// How long such a job waits for its commit.
-const UNCHECKED_LIFETIME: Millis = Millis(86_400_000);
+/// How long a job waits for its commit. One with a TTL and with status checks waits until that TTL ends instead.
+const MAX_WAIT: Millis = Millis(86_400_000);
 
 /// A status check that is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +72,18 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Stat
         }
     }
     unreachable!("the pause doubles until it is the longest")
+}
+
+/// Whether a job is prepared, and gets no status checks.
+pub(super) fn is_unchecked(extras: &Extras<'_>) -> bool {
+    extras.get(PREPARED).is_some()
+        && Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).any(|pair| pair == UNCHECKED)
+}
+
+/// Returns how many status checks fall due within `MAX_WAIT`, and at least one. Counting checks instead of time leaves out
+/// the job's delay, and any time in which the cluster was down.
+fn max_checks(created: UnixMillis, first: Millis) -> u32 {
+    last_due(created, first, created + MAX_WAIT).0.map_or(1, |check| check.number + 1)
 }
 
 /// Commits a prepared job, checking its key only against what this node knows. Returns false if the job is still
@@ -117,14 +132,22 @@ pub(crate) fn check_on_prepared(
 ) {
     let job = &local.store.jobs[index];
     let Some(first) = local.store.jobs.extras(job).number(PREPARED).map(Millis) else { return };
-    if Pairs::new(local.store.jobs.extras(job).get(ATTRIBUTES).unwrap_or_default())
-        .any(|pair| pair == UNCHECKED)
-    {
-        return match (job.ctime.millis() + UNCHECKED_LIFETIME).since(local.store.now) {
-            Millis(0) => _ = replicator.end_known(local, index, EndReason::Unanswered, out),
-            left => local.store.set_due(index, Due::In(left)),
-        };
+    let left = (job.ctime.millis() + MAX_WAIT).since(local.store.now);
+    if is_unchecked(local.store.jobs.extras(job)) {
+        if left > Millis(0) {
+            local.store.set_due(index, Due::In(left));
+        } else if !dead_letter_uncommitted(local, replicator, index, out) {
+            replicator.end_known(local, index, EndReason::Unanswered, out);
+        }
+        return;
     }
+    let is_given_up = left == Millis(0)
+        && !job.has_ttl(local.store.now)
+        && u32::from(job.additional_deliveries()) >= max_checks(job.ctime.millis(), first);
+    if is_given_up && dead_letter_uncommitted(local, replicator, index, out) {
+        return;
+    }
+    let job = &local.store.jobs[index];
     let (check_due, next_at) = last_due(job.ctime.millis(), first, local.store.now);
     let asked = u32::from(job.additional_deliveries());
     // A timer that a former owner set can fire early by this node's clock, while the previous check is still the latest

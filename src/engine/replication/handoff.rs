@@ -77,11 +77,14 @@ impl Replicator {
             self.create_successor(local, successor, out);
             return local.store.queues.release(queue);
         }
-        let id = job.id;
-        local.store.begin_hand_off(source, HAND_OFF_TIMEOUT);
-        // Send the new stage to the holders. `Counts::NONE` means that it counts as neither a NACK nor a delivery.
-        ownership::announce(local, &id, Counts::NONE, out);
-        send::flush_outbox(local, out);
+        // No holder delivers a prepared job, but each would take a new stage for its commit.
+        if job.phase != Phase::Prepared {
+            let id = job.id;
+            local.store.begin_hand_off(source, HAND_OFF_TIMEOUT);
+            // Send the new stage to the holders. `Counts::NONE` means that it counts as neither a NACK nor a delivery.
+            ownership::announce(local, &id, Counts::NONE, out);
+            send::flush_outbox(local, out);
+        }
         self.create_successor(local, successor, out);
         end_source(local, source, why, out);
     }
@@ -262,8 +265,11 @@ pub(super) fn keep_until_replaced(
     if !lacks_successor(local, job) {
         return false;
     }
-    local.store.emit(Event::BecameReplica(id));
-    local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
+    // A prepared job stays as it is, because any other stage would commit it.
+    if job.phase != Phase::Prepared {
+        local.store.emit(Event::BecameReplica(id));
+        local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
+    }
     if local.nodes.is_leaving() {
         holders::give_up_replica(local, index, out);
         send::send_notice(local, sender, id, Notice::GotAck { known: true }, out);

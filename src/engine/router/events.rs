@@ -104,6 +104,7 @@ impl Engine {
             }
             Event::Acquired(_)
             | Event::KeyResolved { .. }
+            | Event::CommitChecked { .. }
             | Event::SuspendForKey { .. }
             | Event::Followed(_)
             | Event::ResumeSuspended(..) => {
@@ -289,6 +290,7 @@ fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) 
     match event {
         Event::Acquired(job) => features.commands.job_acquired(cx, job),
         Event::KeyResolved { job, client, holder } => features.commands.key_resolved(cx, job, holder, client),
+        Event::CommitChecked { job, client, end } => features.commands.commit_checked(cx, job, client, end),
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
         Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
         Event::Followed(job) => features.note_follower(cx, job),

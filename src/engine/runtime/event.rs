@@ -46,6 +46,8 @@ pub(crate) enum Event {
     /// The search for the key of a prepared job that is being committed has finished. `holder` is another job
     /// that has the key and keeps it, if any.
     KeyResolved { job: JobId, client: Option<ClientId>, holder: Option<JobId> },
+    /// The other nodes have answered whether a job that `client` has enqueued had ended before its commit, and why.
+    CommitChecked { job: JobId, client: ClientId, end: Option<EndReason> },
     /// The job of a `SHOW KEY … GLOBAL` was found, and the request now has its ID.
     KeyedJobFound { client: ClientId, show: Box<ShowGlobal> },
     /// The job with a key is about to be replaced, so its owner must suspend it.

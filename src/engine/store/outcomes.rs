@@ -2,7 +2,7 @@
 //!
 //! The job's own record is removed as usual. Its outcome is stored on every node that held the job, and in the AOF. A
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
-//! with a result or a successor, or if a client is waiting for its end.
+//! with a result or a successor, if it ended before its commit, or if a client is waiting for its end.
 //!
 //! An outcome's contents are extras. An outcome with `RETAINED` *retains* the job with its body, which may be spilled
 //! to a file. `WINDOW` says how long the deduplication key stays reserved.
@@ -12,6 +12,7 @@ mod expiry;
 mod purge;
 mod renewal;
 mod rows;
+pub(crate) mod uncommitted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -38,6 +39,7 @@ pub(super) use eviction::EvictedFor;
 use expiry::{Expiry, ExpiryInfo};
 pub(super) use rows::KEY_ENTRY_BYTES;
 use rows::{ROW_BYTES, Rows};
+use uncommitted::{UNCOMMITTED_KEEP, loses_work};
 
 /// How long an outcome is kept if no KEEP was given.
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
@@ -372,7 +374,9 @@ impl Store {
         if why == EndReason::Deleted && job.is_shared() {
             return;
         }
-        if !is_waited_for && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT, SUCCESSOR]) {
+        let prepared = extras.get(PREPARED).filter(|_| loses_work(why));
+        let is_needed = is_waited_for || prepared.is_some();
+        if !is_needed && !tags.has_any(&[KEEP, WINDOW, REPEATABLE, RESULT, SUCCESSOR]) {
             return;
         }
         let result = extras.get(RESULT);
@@ -381,8 +385,8 @@ impl Store {
         {
             return;
         }
-        let keep = self.jobs.keep_of(index, self.now);
-        if keep.is_none() && !tags.has_any(&[RESULT, SUCCESSOR]) && !is_waited_for {
+        let keep = self.jobs.keep_of(index, self.now).max(prepared.map(|_| UNCOMMITTED_KEEP));
+        if keep.is_none() && !tags.has_any(&[RESULT, SUCCESSOR]) && !is_needed {
             return;
         }
         if why == EndReason::Purged
@@ -393,6 +397,7 @@ impl Store {
             return;
         }
         let mut outcome = end_at(self.now, why, result);
+        prepared.into_iter().for_each(|first_check| outcome.set(PREPARED, first_check));
         if tags.has_any(&[SUCCESSOR, REPLACED_BY]) {
             let links = extras.iter().filter(|(tag, _)| [SUCCESSOR, REPLACED_BY].contains(tag));
             links.for_each(|(tag, job)| outcome.set(tag, job));

@@ -98,7 +98,7 @@ extras! {
     17: pub(crate) COST, Inherited, Individual, shown(26, "cost", Integer, 8, Observers);
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
     20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
-    /// In a prepared job that is not committed yet: the time until its transaction status check.
+    /// In a prepared job that is not committed yet, and in its outcome: the time until its transaction status check.
     21: pub PREPARED, Dropped, Common, shown(13, "prepared", Span, 8, Observers);
     /// In an outcome: the retained job, if its queue retains bodies.
     22: pub(crate) RETAINED, Inherited, Individual;

@@ -1,9 +1,9 @@
-//! How long prepared jobs wait: for their status checks, and after their commit.
+//! How long prepared jobs wait for their status checks and their commit, and what a commit that comes too late is told.
 
 use disque::types::Millis;
 
 use crate::net::Net;
-use crate::support::pairs;
+use crate::support::{assert_error, each, pairs};
 
 const HOUR: u64 = 3_600_000;
 
@@ -199,4 +199,110 @@ fn a_repeated_commit_leaves_a_running_job_with_its_worker_and_is_then_forgotten(
     };
     assert_ne!(commits_after_new_link(0), 0);
     assert_eq!(commits_after_new_link(60_000), 0);
+}
+
+#[test]
+fn each_node_refuses_the_commit_of_a_job_that_has_ended_even_hours_later() {
+    let jobs = ["REPLICATE 1", "REPLICATE 2", "REPLICATE 2 DEDUP key", "REPLICATE 1 RETRY 0"];
+    each(pairs(&jobs, &[0, 1, 2]), |(options, canceller)| {
+        let (mut net, job, _) = with_prepared_job(options);
+        net.call(canceller, &format!("CANCEL {job}"));
+        for wait in [10, 3 * HOUR] {
+            net.skip(Millis(wait));
+            net.run(Millis(2000));
+            for (node, form) in pairs(&[0, 1, 2], &["", " PREPARED"]) {
+                let reply = net.call(node, &format!("ENQUEUE {job}{form}"));
+                assert_error(&reply, "GONE A prepared job has ended before its commit (cancelled)");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_commit_is_refused_after_all_nodes_have_restarted() {
+    let mut net = Net::cluster(3);
+    net.enable_aof(&[0, 1, 2]);
+    let job = net.add_job(0, "ADDJOB q x 0 REPLICATE 2 PREPARED 1m");
+    net.call(0, &format!("CANCEL {job}"));
+    net.run(Millis(2000));
+    (0..3).for_each(|node| net.kill(node));
+    let nodes = [0, 1, 2].map(|node| net.restart_from_file(node));
+    net.run(Millis(5000));
+    nodes.into_iter().for_each(|node| assert_error(&net.call(node, &format!("ENQUEUE {job}")), "GONE"));
+}
+
+#[test]
+fn no_node_refuses_a_repeated_commit_or_an_unknown_job() {
+    each(
+        pairs(&["ACKJOB", "CANCEL", "FASTACK"], &["REPLICATE 2", "REPLICATE 2 KEEP 1h"]),
+        |(end, options)| {
+            let (mut net, job, outsider) = with_prepared_job(options);
+            assert_eq!(net.call(0, &format!("ENQUEUE {job}")), ":1");
+            net.run(Millis(10));
+            net.call(outsider, &format!("{end} {job}"));
+            net.run(Millis(100));
+            for node in 0..3 {
+                assert_eq!(
+                    net.call(node, &format!("ENQUEUE {job} D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-05a1")),
+                    ":0"
+                );
+            }
+        },
+    );
+}
+
+/// Lets the hours pass one by one, so that each status check is added.
+fn pass_hours(net: &mut Net, hours: u64) {
+    for _ in 0..hours {
+        net.skip(Millis(HOUR));
+        net.run(Millis(3000));
+    }
+}
+
+#[test]
+fn an_unresolved_job_becomes_a_dead_letter_that_a_redrive_delivers() {
+    let jobs = [
+        "REPLICATE 2",
+        "REPLICATE 1 RETRY 0",
+        "REPLICATE 2 ATTR disque-checks none",
+        "REPLICATE 2 TTL 23h ATTR disque-checks none",
+    ];
+    each(jobs, |options| {
+        let (mut net, _, outsider) = with_prepared_job(options);
+        pass_hours(&mut net, 22);
+        assert_eq!(net.take(0, "q.dead"), None);
+        pass_hours(&mut net, 4);
+        let letter = net.only_job("q.dead");
+        let reason = net.field_of(letter.place, &format!("SHOW {}", letter.id), "reason");
+        assert_eq!((reason.as_deref(), net.bodies("q").len()), (Some("uncommitted"), 0));
+        assert_eq!(net.call(outsider, "ENQUEUE IN q STATE dead"), ":1");
+        net.run(Millis(100));
+        assert_eq!(net.bodies("q"), ["hello"]);
+    });
+}
+
+#[test]
+fn an_unresolved_job_frees_its_group_after_a_day_of_status_checks() {
+    let mut net = Net::of(1);
+    net.add_job(0, "ADDJOB q first 0 GROUP g PREPARED 1h");
+    let second = net.add_job(0, "ADDJOB q second 0 GROUP g");
+    // No check is answered while the node does not run, so that time does not count.
+    net.skip(Millis(48 * HOUR));
+    pass_hours(&mut net, 22);
+    assert_eq!(net.take(0, "q"), None);
+    pass_hours(&mut net, 4);
+    assert_eq!(net.take(0, "q"), Some(second));
+}
+
+#[test]
+fn a_holder_that_cannot_store_the_dead_letter_never_delivers_the_job() {
+    let mut net = Net::cluster(2);
+    net.add_job(0, "ADDJOB q x 0 REPLICATE 2 RETRY 5 PREPARED 1h ATTR disque-checks none");
+    pass_hours(&mut net, 23);
+    net.set_disk_failing(1, true);
+    pass_hours(&mut net, 1);
+    net.kill(0);
+    net.set_disk_failing(1, false);
+    pass_hours(&mut net, 2);
+    assert_eq!((net.call(1, "QLEN q"), net.call(1, "QLEN q.dead")), (":0".to_owned(), ":1".to_owned()));
 }

@@ -166,7 +166,13 @@ fn a_prepared_job_follows_its_transaction() -> Result<(), Error> {
         Err::<(), _>(Error::Invalid("rollback"))
     });
     assert!(matches!(rolled_back, Err(Error::Invalid("rollback"))));
-    assert_eq!(client.enqueue(&ids)?, 0);
+    assert!(matches!(client.enqueue(&ids), Err(Error::Refused { code, .. }) if code == "GONE"));
+    let Err(Error::CommitUnconfirmed { cause, .. }) =
+        client.prepared(("q", "x"), &options, hour, |id| observer.cancel(&[id]))
+    else {
+        panic!("the commit of a cancelled job is confirmed");
+    };
+    assert!(matches!(&*cause, Error::JobFailed { reason, .. } if reason == "cancelled"), "{cause:?}");
     assert_eq!(bodies(&mut client, "q"), ["committed"]);
     let delayed = client.prepared(("q", "x"), &AddOptions::new().delay(hour), hour, Ok);
     assert!(matches!(delayed, Err(Error::Invalid(_))));

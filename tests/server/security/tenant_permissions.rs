@@ -96,6 +96,29 @@ fn a_producer_commits_its_prepared_job_and_only_bulk_enqueues_are_audited() {
     );
 }
 
+#[test]
+fn a_producer_needs_no_further_permission_to_commit_with_prepared() {
+    let (server, mut operator, _) = start(&[]);
+    operator.run("ACL SETUSER producer on >pw %W~shop.* +@produce +@connection");
+    operator.run("ACL SETUSER worker on >pw ~* +@consume +@connection");
+    let [mut producer, mut worker] = ["producer", "worker"].map(|name| {
+        let mut client = server.connect();
+        client.run(&format!("AUTH {name} pw"));
+        client
+    });
+    let id = text(&producer.run("ADDJOB shop.a x 0 PREPARED 1m"));
+    let foreign = text(&operator.run("ADDJOB other x 0 PREPARED 1m"));
+    let commit = format!("ENQUEUE {id} PREPARED");
+    assert_denied(&mut worker, &[&commit]);
+    let others: [&str; 3] = [
+        &format!("ENQUEUE {id}"),
+        &format!("ENQUEUE {foreign} PREPARED"),
+        "ENQUEUE IN shop.a STATE dead FIND PREPARED",
+    ];
+    assert_denied(&mut producer, &others);
+    assert_eq!([producer.run(&commit), producer.run(&commit)], [Value::Int(1), Value::Int(0)]);
+}
+
 /// Three nodes, an operator at the first, and at the second a tenant and a producer. Jobs with `REPLICATE 1` stay on the first.
 fn apart_from_the_holder() -> (Vec<Member>, [Connection; 3]) {
     let members = Member::three();

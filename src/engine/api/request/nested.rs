@@ -183,6 +183,8 @@ pub enum ShowPurpose {
     Brief,
     /// To cancel it and its open members.
     CancelBatch,
+    /// To tell ENQUEUE whether it has ended before its commit.
+    Commit,
 }
 
 /// The KEY form of a command.

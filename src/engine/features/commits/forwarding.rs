@@ -1,6 +1,6 @@
 //! Forwards commits to the other nodes, and repeats them if a link or a node may have lost them.
 //!
-//! ENQUEUE at a node without a replica is answered at once, and COMMIT has no reply. A link loses nothing unless it breaks, so
+//! ENQUEUE at a node without a replica does not wait for the commit, and COMMIT has no reply. A link loses nothing unless it breaks, so
 //! the node keeps its recent commits, and sends all of them again when a link or a member has changed. That is harmless,
 //! because COMMIT acts only on jobs that are still prepared.
 

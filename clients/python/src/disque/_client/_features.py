@@ -10,7 +10,7 @@ from .._connection import _deadline
 from .._connection._protocol import Call, ConnectionFailed, Request, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, ReplyLost, Unreachable
+from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _captured, _lookup, _partitioned, _tracing
 from ._options import AddOptions, Duration, add_timeout, checked_cost, duration, milliseconds, option_words
@@ -85,20 +85,26 @@ def prepare(
 
 def commit(core: Core, id: str) -> Call[None]:
     try:
-        if not (yield from core.on_jobs("ENQUEUE", [id])):
-            yield from _raise_if_ended(core, id)
+        if reason := (yield from _send_commit(core, id)):
+            raise JobFailed(id, reason)
     except DisqueError as error:
         raise CommitUnconfirmed(id) from error
 
 
-def _raise_if_ended(core: Core, id: str) -> Call[None]:
-    """ENQUEUE also returns 0 if it was forwarded or repeated. Only a job with `keep` shows how it has ended."""
+def _send_commit(core: Core, id: str) -> Call[str | None]:
+    """Returns why the job will not run, if that is known."""
     try:
-        fields = yield from _lookup.show(core, id)
+        if (yield from core.command(["ENQUEUE", id, "PREPARED"], repeatable=True)):
+            return None
+    except Refused as error:
+        if error.code != "GONE":
+            raise
+        return str(error).partition("(")[2].partition(")")[0]
+    # 0 means that the commit is forwarded or repeated, or that the nodes have lost the job.
+    try:
+        return None if (yield from _lookup.show(core, id)) else "unknown"
     except DisqueError:  # The user may not run SHOW, or a node is silent.
-        return
-    if not fields or fields.get("ended") in (b"expired", b"unanswered", b"cancelled"):
-        raise JobFailed(id, to_text(fields.get("ended", b"unknown")))
+        return None
 
 
 def roll_back(core: Core, id: str) -> Call[None]:

@@ -10,6 +10,7 @@
 //! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another *round*.
 //!
 //! With BRIEF, and for CANCEL BATCH, an inquiry that finds a job with members goes on to their tally (`tallies.rs`).
+//! ENQUEUE makes an inquiry too, about a job that this node does not know (`commits.rs`).
 
 mod findings;
 mod tallies;
@@ -24,10 +25,11 @@ use crate::engine::api::request::{ShowGlobal, ShowPurpose};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::WaitsFor;
+use crate::engine::runtime::{Event, WaitsFor};
+use crate::engine::store::outcomes::uncommitted::end_before_commit;
 use crate::types::extras::{AFTER, FOLLOWS, HISTORY, MEMBERS};
 use crate::types::job_view::{Detail, JobView};
-use crate::types::{JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
+use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
 use findings::{Finding, may_have_been_missed, may_know};
 pub(crate) use tallies::answer_shows;
 use tallies::{Poll, Tallies};
@@ -62,6 +64,8 @@ enum Step {
     /// Ends with this report. The nodes might have known better.
     Found(Box<StatusReport>, NodeSet),
     Reply(Reply),
+    /// Tells ENQUEUE why the job ended before its commit, if it did.
+    CommitChecked(Option<EndReason>),
 }
 
 impl Inquiry {
@@ -69,7 +73,21 @@ impl Inquiry {
         self.request.restriction.as_ref().is_none_or(|user| user.may_read(view.queue()))
     }
 
+    /// A node that does not answer cannot undo the commit, which was forwarded, so its silence is no error.
+    fn next_step_of_commit(&self, local: &Local) -> Step {
+        let found = self.views.iter().find(|view| view.details.id == self.first && view.is_conclusive());
+        let awaited = local.nodes.current_members().intersection(local.nodes.query_recipients());
+        let awaited = awaited.without(self.answered);
+        if found.is_none() && !awaited.is_empty() && local.store.now < self.deadline {
+            return Step::Ask(awaited);
+        }
+        Step::CommitChecked(found.and_then(|view| end_before_commit(&view.details.extras)))
+    }
+
     fn next_step(&self, local: &Local) -> Step {
+        if self.request.purpose == ShowPurpose::Commit {
+            return self.next_step_of_commit(local);
+        }
         let own_views = local_views(local, self.first, self.request.follows, self.detail);
         // Of equal views the last counts, and this node's is the freshest.
         let views = self.views.iter().chain(&own_views).filter(|view| self.may_see(view));
@@ -111,7 +129,7 @@ impl Inquiry {
                 _ if !may_know(local, missing, self.first).is_empty() => {
                     Reply::Refused(Refusal::JobUnanswered)
                 }
-                ShowPurpose::CancelBatch => Reply::Int(0),
+                ShowPurpose::CancelBatch | ShowPurpose::Commit => Reply::Int(0),
                 ShowPurpose::Whole | ShowPurpose::Brief => Reply::NoSuchJob,
             });
         };
@@ -140,6 +158,26 @@ impl StatusQueries {
         oldest.into_iter().chain(self.tallies.next_deadline()).min()
     }
 
+    /// Asks the other nodes whether a job has ended before its commit. [`Event::CommitChecked`] has the answer.
+    pub(crate) fn check_commit(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        job: JobId,
+        out: &mut Effects,
+    ) {
+        let request = ShowGlobal {
+            purpose: ShowPurpose::Commit,
+            key: None,
+            id: Some(job),
+            worker: false,
+            history: false,
+            follows: false,
+            restriction: None,
+        };
+        self.begin(local, client, request, (job, Detail::Fate), out);
+    }
+
     /// Handles `SHOW … GLOBAL` and `CANCEL BATCH`.
     pub(crate) fn show_global(
         &mut self,
@@ -154,8 +192,19 @@ impl StatusQueries {
             _ if self.tallies.has(&first) => Detail::Brief,
             _ => Detail::WithMembers,
         };
-        let (deadline, [asked, answered]) = (local.store.now + TIMEOUT, [NodeSet::EMPTY; 2]);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
+        self.begin(local, client, request, (first, detail), out);
+    }
+
+    fn begin(
+        &mut self,
+        local: &mut Local,
+        client: ClientId,
+        request: ShowGlobal,
+        (first, detail): (JobId, Detail),
+        out: &mut Effects,
+    ) {
+        let (deadline, [asked, answered]) = (local.store.now + TIMEOUT, [NodeSet::EMPTY; 2]);
         self.begun += 1;
         let inquiry = Inquiry {
             client,
@@ -194,6 +243,10 @@ impl StatusQueries {
                 }
                 Step::Found(report, missing) => return self.finish(local, inquiry, *report, missing, out),
                 Step::Reply(reply) => return local.rt.blocked.answer(inquiry.client, reply, out),
+                Step::CommitChecked(end) => {
+                    let (job, client) = (inquiry.first, inquiry.client);
+                    return local.store.emit(Event::CommitChecked { job, client, end });
+                }
             }
         }
     }

@@ -10,7 +10,8 @@ use crate::engine::local::Local;
 use crate::engine::store::outcomes::Outcome;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{
-    AFTER, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, MEMBERS, REDRIVEN, RETAINED, SPILLED, SUCCESSOR, Tag,
+    AFTER, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, MEMBERS, PREPARED, REDRIVEN, RETAINED, SPILLED, SUCCESSOR,
+    Tag,
 };
 use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
 use crate::types::ownership::Stage;
@@ -142,7 +143,7 @@ fn local_view(local: &Local, id: JobId, detail: Detail) -> Option<View> {
 
 /// Returns the details of a job or its outcome. Copies no extra that is not wanted, since a list of members is long.
 fn details_of(local: &Local, id: JobId, detail: Detail) -> Option<JobDetails> {
-    const OF_FATE: [Tag; 6] = [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER, REDRIVEN, SUCCESSOR];
+    const OF_FATE: [Tag; 7] = [ENDED, ENDED_AT, ENDED_IN, DEAD_LETTER, PREPARED, REDRIVEN, SUCCESSOR];
     let is_wanted = |(tag, _): &(Tag, &[u8])| match detail {
         Detail::Fate => OF_FATE.contains(tag),
         _ => ![AFTER, MEMBERS, RETAINED].contains(tag),

@@ -343,9 +343,15 @@ impl Generator {
             session.connections = self.rng.between(2, 8) as u32;
         }
         if session.command.words().any(|word| word == "PREPARED") {
-            // The producer of a prepared job stays silent, rolls back, commits, or commits twice.
-            let answers: [&[&str]; 5] =
-                [&[], &["CANCEL"], &["ENQUEUE"], &["ENQUEUE PREPARED"], &["ENQUEUE", "ENQUEUE PREPARED"]];
+            // The producer of a prepared job stays silent, rolls back, commits, commits twice, or commits too late.
+            let answers: [&[&str]; 6] = [
+                &[],
+                &["CANCEL"],
+                &["ENQUEUE"],
+                &["ENQUEUE PREPARED"],
+                &["ENQUEUE", "ENQUEUE PREPARED"],
+                &["CANCEL", "ENQUEUE"],
+            ];
             for answer in self.rng.pick(&answers) {
                 let (name, option) = answer.split_once(' ').unwrap_or((answer, ""));
                 let next = self.follow_up(Command::of(format!("{name} $job {option}").trim_end()), 4000, 200);

@@ -9,7 +9,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, PROPAGATION};
-use super::super::history::{Call, Sample, ms, rate_interval};
+use super::super::history::{Call, Reply, Sample, ms, rate_interval};
 use super::families::Source;
 use super::{Delivery, Model, SKEW, Tracked};
 
@@ -29,6 +29,7 @@ impl<'a> Model<'a> {
             }
             self.check_falls_due(job);
             self.check_enqueue_in(job);
+            self.check_late_commit(job);
         }
     }
 
@@ -271,6 +272,29 @@ impl<'a> Model<'a> {
                 job.born(),
                 family.due_from(family.finished).max(ready),
             );
+        }
+    }
+
+    /// Checks that the first commit of a job is refused if the job was cancelled before it. The opposite mistake, the
+    /// refusal of a job that runs, is reported as a delivery without a commit.
+    fn check_late_commit(&self, job: &Tracked<'a>) {
+        let family = self.family(job);
+        // With a key, the job may have been discarded for another one.
+        let is_plain = job.is_root() && family.id.is_some() && family.has("PREPARED") && !family.has("DEDUP");
+        let Some(commit) = job.effective(&["ENQUEUE"]).next().filter(|_| is_plain) else { return };
+        let is_cancelled = job.effective(&["CANCEL"]).any(|call| {
+            call.reply() == Some(&Reply::Int(1))
+                && call.word(1) == job.id
+                && self.settled(call) <= commit.sent
+        });
+        if is_cancelled
+            && commit.word(1) == job.id
+            && commit.succeeded()
+            && job.effective(&["ACKJOB", "FASTACK"]).next().is_none()
+            && self.timeline.is_quiet(family.sent, commit.finished)
+        {
+            let text = format!("n{} accepted the commit of {}, which was cancelled", commit.node, job.id);
+            self.report("late-commit-accepted", commit.sent, &job.body, text);
         }
     }
 
