@@ -15,7 +15,7 @@ from disque.testing import capture
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
-from django.tasks import TaskResult, task, task_backends
+from django.tasks import task, task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued
 from django.test import override_settings
@@ -99,10 +99,8 @@ class Transactions(BackendTest):
             values.append("too late")
             results.append(disque.django.after(results, summarize).enqueue())
             self.assertRaises(TypeError, echo.enqueue, object())
-            self.assertEqual((self.disque.queue("default"), announced), (None, []))
-        self.assertEqual((self.disque.length("default"), announced), (2, [each.id for each in results]))
-        self.assertEqual((self.backend.status(results[2].id).state, results[2].status), ("delayed", "READY"))
-        self.assertIs(type(results[0]), TaskResult)
+            self.assertEqual((self.disque.length("default"), announced), (0, []))
+        self.assertEqual((self.disque.length("default"), announced), (3, [each.id for each in results]))
         self.start()
         self.assertEqual(finished(results[2]).return_value, [[1], 2])
 
@@ -125,7 +123,7 @@ class Transactions(BackendTest):
         dependent = disque.django.after([failing], summarize, only_if_succeeded=True).enqueue()
         incomplete = disque.django.after([good, unsent], summarize, only_if_succeeded=True).enqueue()
         self.start()
-        for result, text in ((failing, bad.id), (dependent, failing.id), (incomplete, "is not known")):
+        for result, text in ((failing, bad.id), (dependent, failing.id), (incomplete, unsent.id)):
             self.assertEqual((finished(result).status, result.attempts), ("FAILED", 0))
             self.assertIn(text, result.errors[0].traceback)
         with capture(eager=True):
@@ -139,7 +137,7 @@ class Transactions(BackendTest):
                 self.assertEqual(self.disque.length("default"), 0)
             self.assertEqual(self.disque.length("default"), length)
 
-    def test_an_id_that_is_read_before_the_commit_is_that_of_the_job(self):
+    def test_a_task_has_its_id_before_the_commit(self):
         self.start()
         eventually(lambda: self.disque.queue("default"), "the worker has created the queue by waiting on it")
         with transaction.atomic():
@@ -148,14 +146,14 @@ class Transactions(BackendTest):
         self.assertEqual((result.id, finished(echo.get_result(id)).return_value), (id, 1))
         with rolled_back():
             id = echo.enqueue(2).id
-        eventually(lambda: self.backend.status(id).state in ("cancelled", "unknown"), "its job is cancelled")
+        self.assertEqual(self.backend.status(id).state, "cancelled")
         self.assertEqual(self.disque.queue("default")["jobs-in"], 1)
 
     def test_a_capture_follows_the_transaction(self):
         with capture(eager=True) as tasks:
             with transaction.atomic():
                 results = [echo.enqueue(1), echo.enqueue(2)]
-                self.assertEqual(echo.get_result(results[0].id).status, "READY")
+                self.assertEqual((echo.get_result(results[0].id).status, tasks.enqueued), ("READY", []))
             with rolled_back():
                 echo.enqueue(3)
             self.assertEqual([finished(each).return_value for each in results], [1, 2])
@@ -232,7 +230,7 @@ class Policies(BackendTest):
     def test_a_task_that_waits_for_a_commit_declares_that_nobody_answers_status_checks(self):
         self.configure()
         with transaction.atomic():
-            self.assertEqual(self.disque.show(echo.enqueue(1).id)["attributes"], ["disque-checks", "none"])
+            self.assertEqual(self.disque.show(echo.enqueue(1).id)["attributes"][-2:], ["disque-checks", "none"])
 
     def test_options_win_over_the_policy_and_that_over_the_defaults(self):
         self.disque.set_policy("default", max_deliveries=7, backoff="1ms..1ms", retry=9, ttl="2d")

@@ -118,6 +118,8 @@ class Capture:
         self._is_starting = False
         #: The records of Django's failed tasks, by ID.
         self._records: dict[str, bytes] = {}
+        #: The tasks of Django's transactions, by ID. They are listed in `enqueued` only from their commit on.
+        self._prepared: dict[str, EnqueuedTask] = {}
 
     def calls(self, task: Any) -> list[Mapping[str, Any]]:
         """The arguments of each job of this task."""
@@ -190,7 +192,7 @@ class Capture:
             raise failures[0][1]
 
     def _add(self, task: Runnable, queue: str, body: str | bytes, options: Mapping[str, Any]) -> str:
-        id = f"D-00000000-{len(self.enqueued):024}-0001"
+        id = f"D-00000000-{len(self.enqueued) + len(self._prepared):024}-0001"
         data = body.encode() if isinstance(body, str) else body
         job = Job(id, queue, data, attributes=options.get("attributes") or {})._with_cost(options.get("cost"))
         job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
@@ -203,7 +205,10 @@ class Capture:
                 raise Refused(_NOT_REPLACED)
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
-        self.enqueued.append(entry)
+        if entry._snapshot.state == "prepared":
+            self._prepared[id] = entry
+        else:
+            self.enqueued.append(entry)
         return entry.id
 
     def _take_key(self, entry: EnqueuedTask) -> EnqueuedTask | None:
@@ -228,7 +233,7 @@ class Capture:
         return holder
 
     def _find(self, id: str) -> EnqueuedTask | None:
-        return next((entry for entry in self.enqueued if entry.id == id), None)
+        return next((entry for entry in self.enqueued if entry.id == id), self._prepared.get(id))
 
     def _look(self, id: str) -> Snapshot:
         if not (entry := self._find(id)):
@@ -275,8 +280,7 @@ class Capture:
     def _commit(self, id: str) -> None:
         if (entry := self._find(id)) and entry._snapshot.state == "prepared":
             entry._snapshot = entry._snapshot._replace(state="waiting")
-            if self._eager:
-                self.run()
+            self.enqueued.append(entry)
 
     def _waiting(self) -> Iterator[EnqueuedTask]:
         # The list grows while tasks run, and a callback can be older than a member's successor.

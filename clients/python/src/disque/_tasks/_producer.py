@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager
+from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any, NamedTuple
 
 from .. import _async_client as aio
@@ -11,16 +11,19 @@ from .._client import _features
 from .._client._options import Duration, add_timeout
 from .._client._plan import Plan
 from .._connection import _deadline
-from .._connection._protocol import Call
+from .._connection._protocol import SENDINGS, Call
 from .._core import Core
+from ..errors import ReplyLost
 from ..jobs import Job
 from . import _capture
-from ._capture import Runnable
+from ._capture import Runnable, UntilCommit
 
 #: For so many recent groups, a producer remembers in which queues they have jobs.
 GROUPS = 1000
 #: The server's window for the keys of a batch, in seconds.
 BATCH_WINDOW = 3 * 3600
+#: They tell the server that a plain ENQUEUE is no repeated commit, and that nobody answers status checks.
+PREPARED_ATTRIBUTES = {"disque-commit": "prepared", "disque-checks": "none"}
 
 #: One key for each job of a batch, if it has any.
 Keys = Iterable[str] | None
@@ -31,6 +34,14 @@ class Jobs(NamedTuple):
 
     bodies: Sequence[str]
     costs: Sequence[int] | None = None
+
+
+class Prepared(NamedTuple):
+    """A prepared job, and the functions that resolve it, given its ID."""
+
+    id: str
+    commit: Callable[[str], object]
+    cancel: Callable[[str], object]
 
 
 def deadline(enqueue_timeout: Duration | None, waiting: float = 0.0) -> AbstractContextManager[None]:
@@ -114,12 +125,26 @@ class Producer:
             await capture.arun()
         return ids
 
-    def commit(self, id: str) -> None:
-        """Queue a prepared job."""
+    def prepare(self, task: Runnable, queue: str, body: str, options: Mapping[str, Any]) -> Prepared:
+        """Add a job that waits for its commit, and gets no status check."""
+        options = {**options, "prepared": UntilCommit(3600), "attributes": PREPARED_ATTRIBUTES}
         if capture := _capture.active:
-            return capture._commit(id)
+            return Prepared(capture._add(task, queue, body, options), capture._commit, capture._cancel)
+        for _ in range(SENDINGS - 1):
+            # The job of a lost reply is never committed, so it cannot run beside the next one.
+            with suppress(ReplyLost):
+                return self._prepared(self.add(task, queue, body, options), options)
+        return self._prepared(self.add(task, queue, body, options), options)
+
+    def _prepared(self, id: str, options: Mapping[str, Any]) -> Prepared:
         blocking = self.blocking()
-        return blocking._run(_features.commit(blocking._core, id))
+
+        def run(call: Call[object]) -> None:
+            with deadline(options.get("timeout")):
+                blocking._run(call)
+
+        core = blocking._core
+        return Prepared(id, lambda id: run(_features.commit(core, id)), lambda id: run(core.on_jobs("CANCEL", [id])))
 
     def check_group(self, task: str, queue: str, options: Mapping[str, Any], predecessor: Job | None) -> None:
         """Note the group of a job. Refuse a barrier whose group is known to have jobs that it would not wait for.

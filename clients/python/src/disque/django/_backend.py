@@ -1,11 +1,10 @@
 """Enqueues Django's tasks as jobs, and reads their results. A result's ID is that of its job."""
 
-import copy
 import functools
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 from django.conf import settings as django_settings
 from django.core.exceptions import ImproperlyConfigured
@@ -22,21 +21,16 @@ from .._client._options import Default, seconds
 from .._client._status import Snapshot
 from .._nodes import Tls
 from .._tasks import _batches, _capture
-from .._tasks._batches import Batch, Member
+from .._tasks._batches import Batch
 from .._tasks._periodic import Periodic
 from .._tasks._producer import Producer, deadline
 from ..client import Disque
-from ..errors import CommitUnconfirmed, JobFailed
+from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
 from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options, hide_secrets
-
-#: An ID that no job has.
-NEVER_ADDED = "D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-0001"
-#: Nobody answers the status checks of a task, so the server ends its job if the commit does not come within a day.
-NO_STATUS_CHECKS = {"disque-checks": "none"}
 
 #: The periodic tasks that the application has declared, by the alias of their backend.
 schedules: dict[str, dict[str, Periodic]] = {}
@@ -46,18 +40,6 @@ schedules: dict[str, dict[str, Periodic]] = {}
 def _client(nodes: str | tuple[str, ...], tls: Tls | None) -> Disque:
     """Django makes a backend for each thread."""
     return Disque(nodes, tls=tls)
-
-
-class ResultBatch(NamedTuple):
-    """What a callback waits for. In a transaction, the results may have no IDs yet."""
-
-    results: Sequence[TaskResult]
-    only_if_succeeded: bool
-
-    def of_jobs(self) -> Batch:
-        """A member that was rolled back has no ID. There is nothing to wait for, but it has not succeeded either."""
-        results = [each for each in self.results if each.id or self.only_if_succeeded]
-        return Batch([Member(each.task.queue_name, each.id or NEVER_ADDED) for each in results], self.only_if_succeeded)
 
 
 class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
@@ -140,13 +122,28 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             worker._taking_turns.update(prefixed)  # QUEUES has no order, so they take turns.
         return worker
 
-    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: ResultBatch | None) -> TaskResult:
+    def _enqueue(self, task: Task, args: Any, kwargs: Any, batch: Batch | None) -> TaskResult:
         result = self._new_result(task, args, kwargs, timezone.now())
-        outbox = _Outbox(self, result, batch)
+        body = _records.encode(result)
+        # The body needs the markers in the arguments, and the application must not see them.
+        if _arguments.conversion(task.func).has_fields:
+            args, kwargs = _markers.loads_plain(_markers.dumps([result.args, result.kwargs]).encode())
+            _records.update(result, args=args, kwargs=kwargs)
+        job = CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body)
+        options = self._job_options(task)
+
+        def announce() -> None:
+            task_enqueued.send(type(self), task_result=result)
+
         if self._settings.enqueue_on_commit and _transactions.open_transactions():
-            return _transactions.enqueue_on_commit(result, outbox, outbox.announce)
-        _records.update(result, id=outbox.send())
-        outbox.announce(result)
+            with deadline(options["timeout"]):
+                prepared = self._producer.prepare(*job, options)
+            _records.update(result, id=prepared.id)
+            _transactions.follow_transactions(prepared, announce)
+            return result
+        with deadline(options["timeout"]):
+            _records.update(result, id=self._producer.add(*job, options, _records.summary(body)))
+        announce()
         return self.get_result(result.id) if _capture.active and _capture.active._eager else result
 
     def _new_result(self, task: Task, args: Any, kwargs: Any, enqueued_at: datetime | None) -> TaskResult:
@@ -194,46 +191,6 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             return _capture.active._look(id)
         # Django has no status for a task that may exist, and `TaskResultDoesNotExist` would say that it is gone.
         return self.disque._run(_status.look(self.disque._core, id, if_unanswered="waiting"))
-
-
-class _Outbox:
-    """Sends one task, at once or when its transaction commits."""
-
-    def __init__(self, backend: DisqueBackend, result: TaskResult, batch: ResultBatch | None) -> None:
-        self._backend = backend
-        # The body needs the markers in the arguments, and the application must not see them.
-        self._result = copy.copy(result)
-        if _arguments.conversion(result.task.func).has_fields:
-            args, kwargs = _markers.loads_plain(_markers.dumps([result.args, result.kwargs]).encode())
-            _records.update(result, args=args, kwargs=kwargs)
-        self._batch = batch
-        self._timeout = backend._settings.of(result.task).enqueue_timeout
-
-    def send(self, prepared: float | None = None) -> str:
-        backend, task = self._backend, self._result.task
-        batch = self._batch.of_jobs() if self._batch else None
-        with deadline(self._timeout):
-            body, options = _records.encode(self._result), backend._job_options(task)
-            label, runnable = _records.summary(body), CapturedTask(task, backend._runner)
-            body = _batches.wrap(batch, body)
-            if prepared:
-                options |= {"prepared": prepared, "attributes": NO_STATUS_CHECKS}
-            return backend._producer.add(runnable, backend._queue(task), body, options, label)
-
-    def commit(self, id: str) -> None:
-        try:
-            with deadline(self._timeout):
-                self._backend._producer.commit(id)
-        except CommitUnconfirmed as error:
-            # Django's tasks have no handler for status checks, so the application itself has cancelled this one.
-            if not (isinstance(error.__cause__, JobFailed) and error.__cause__.reason == "cancelled"):
-                raise
-
-    def cancel(self, id: str) -> None:
-        self._backend.cancel(id)
-
-    def announce(self, result: TaskResult) -> None:
-        task_enqueued.send(type(self._backend), task_result=result)
 
 
 def _apply(job: Snapshot, result: TaskResult) -> TaskResult:

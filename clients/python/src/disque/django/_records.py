@@ -15,8 +15,6 @@ from .._results import LONGEST_RESULT
 from .._tasks import _batches, _capture
 from ..client import Disque
 
-#: Without this `format` in a body, workers of 0.12.0 also store its result as an unfinished job.
-FORMAT = 2
 #: The server's limit for a DEDUP key, less the rest of a generated key.
 LONGEST_SUMMARY = 1024 - 32
 _TIMES = ("enqueued_at", "started_at", "last_attempted_at", "finished_at")
@@ -36,7 +34,6 @@ def encode(result: TaskResult) -> str:
         "errors": [[error.exception_class_path, error.traceback] for error in result.errors],
         "worker_ids": result.worker_ids,
         "return_value": result._return_value,
-        "format": FORMAT,
     }
     return _markers.dumps(fields | {name: each and each.isoformat() for name, each in times.items()})
 
@@ -73,7 +70,7 @@ def decode(fields: dict[str, Any], id: str, alias: str) -> TaskResult:
 
 def summary(body: str) -> str:
     """What names the task in its job's key. The outcome of a cancelled job may keep the key, but not the body."""
-    fields = {name: value for name, value in json.loads(body).items() if value and name not in ("status", "format")}
+    fields = {name: value for name, value in json.loads(body).items() if value and name != "status"}
     if len(text := json.dumps(fields, separators=(",", ":"))) <= LONGEST_SUMMARY:
         return text
     return json.dumps({name: fields[name] for name in fields if name not in ("args", "kwargs")}, separators=(",", ":"))

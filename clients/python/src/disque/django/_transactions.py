@@ -1,38 +1,24 @@
-"""Holds a task back until the database transactions around its `enqueue` have committed."""
+"""Adds a task as a prepared job inside the transactions around its `enqueue`, and resolves it when they end."""
 
 import threading
 import weakref
 from collections.abc import Callable
-from contextlib import suppress
-from dataclasses import fields
-from typing import Any, Protocol
 
 from django.db import connections
-from django.tasks import TaskResult
 
-from .._tasks._capture import UntilCommit
-from ..errors import DisqueError
+from .._tasks import _capture
+from .._tasks._producer import Prepared
+from . import _resolving
+from ._connections import Connection, Ending, observer_of
 
-#: Seconds after which a server of 0.12.0 adds a status check for a prepared job.
-CHECK_AFTER = UntilCommit(3600)
 #: A transaction that reads the state of its own task more often is waiting for it.
 MOST_READS = 5
 
-#: The jobs that were added before their commit, by their transaction's thread and their ID.
-_prepared: weakref.WeakValueDictionary[tuple[int, str], PendingJob] = weakref.WeakValueDictionary()
+#: The jobs of open transactions, by their transaction's thread and their ID.
+_pending: weakref.WeakValueDictionary[tuple[int, str], PendingJob] = weakref.WeakValueDictionary()
 
 
-class Outbox(Protocol):
-    """The ways to send one task."""
-
-    def send(self, prepared: float | None = None) -> str: ...
-
-    def commit(self, id: str) -> None: ...
-
-    def cancel(self, id: str) -> None: ...
-
-
-def open_transactions() -> list[Any]:
+def open_transactions() -> list[Connection]:
     """This thread's connections that are inside `atomic`. The blocks of a `TestCase` never commit, and do not count."""
     return [
         connection
@@ -41,100 +27,65 @@ def open_transactions() -> list[Any]:
     ]
 
 
-def enqueue_on_commit(result: TaskResult, outbox: Outbox, on_enqueued: Callable[[TaskResult], None]) -> TaskResult:
-    """Return a copy of `result` that gets its ID at the commit, or when the ID is first read."""
-    pending = PendingResult(**{field.name: getattr(result, field.name) for field in fields(result) if field.init})
-    _ID.__set__(pending, job := PendingJob(outbox))
-    transactions = open_transactions()
-
-    def on_commit() -> None:
-        transactions.pop()
-        if not transactions:
-            _ID.__set__(pending, job.commit())
-            object.__setattr__(pending, "__class__", TaskResult)
-            on_enqueued(pending)
-
-    # Django has no hook for a rollback, but it drops its callbacks then.
-    job.watch(on_commit)
-    for connection in list(transactions):
-        connection.on_commit(on_commit)
-    return pending
+def follow_transactions(job: Prepared, announce: Callable[[], None]) -> None:
+    """Commit the job and call `announce` once all open transactions have committed. Cancel it if one rolls back."""
+    pending = _pending[threading.get_ident(), job.id] = PendingJob(job, announce)
+    for connection in list(pending.awaited):
+        observer_of(connection, _end).add(pending)
+        # `captureOnCommitCallbacks` calls this in place of a commit.
+        connection.on_commit(pending.hook(connection))
 
 
 def refuse_polling(id: str) -> None:
     """Raise if this thread keeps reading the state of a task that waits for this thread's commit."""
-    if job := _prepared.get((threading.get_ident(), id)):
-        job.count_read()
+    if pending := _pending.get((threading.get_ident(), id)):
+        pending.count_read()
 
 
 class PendingJob:
-    """The job of a task whose transaction has not committed yet.
+    """A prepared job, and the connections whose transactions it waits for."""
 
-    Only the server can make a job's ID. So if the ID is needed before the commit, the job is added as prepared.
-    """
-
-    def __init__(self, outbox: Outbox) -> None:
-        self._outbox = outbox
-        self._id: str | None = None
-        self._is_open = True
-        self._thread = threading.get_ident()
+    def __init__(self, job: Prepared, announce: Callable[[], None]) -> None:
+        self.job = job
+        self.awaited = set(open_transactions())
+        self._announce = announce
+        self._needs_announcing = False
         self._reads = 0
 
-    def id(self) -> str:
-        """Empty if the transaction was rolled back before anything was sent."""
-        if self._id is None and self._is_open:
-            self._id = self._outbox.send(prepared=CHECK_AFTER)
-            _prepared[self._thread, self._id] = self
-        return self._id or ""
+    def end(self, connection: Connection, ending: Ending) -> bool:
+        """Note how a transaction has ended. Returns whether that decides the job."""
+        if connection not in self.awaited:
+            return False
+        self.awaited = self.awaited - {connection} if ending is Ending.COMMITTED else set()
+        self._needs_announcing = ending is Ending.COMMITTED and not self.awaited
+        return not self.awaited
+
+    def hook(self, connection: Connection) -> Callable[[], None]:
+        """A callback for `on_commit`. It does what may use the database, which cannot happen in the commit itself."""
+
+        def on_commit() -> None:
+            if self.end(connection, Ending.COMMITTED):
+                _resolving.resolve([self.job], Ending.COMMITTED)
+            if self._needs_announcing:
+                self._needs_announcing = False
+                self._announce()
+                if _capture.active and _capture.active._eager:
+                    _capture.active.run()
+
+        return on_commit
 
     def count_read(self) -> None:
         self._reads += 1
-        if self._is_open and self._reads > MOST_READS:
+        if self.awaited and self._reads > MOST_READS:
             raise RuntimeError(
-                f"task {self._id} starts only when this transaction commits. Wait for it after the atomic block, "
+                f"task {self.job.id} starts only when this transaction commits. Wait for it after the atomic block, "
                 "or set enqueue_on_commit to False in the backend's OPTIONS"
             )
 
-    def commit(self) -> str:
-        self._is_open = False
-        if self._id is None:
-            self._id = self._outbox.send()
-        else:
-            self._outbox.commit(self._id)
-        return self._id
 
-    def watch(self, callback: Callable[[], None]) -> None:
-        """Treat it as a rollback if `callback` is dropped before the commit."""
-        weakref.finalize(callback, self._roll_back).atexit = False
-
-    def _roll_back(self) -> None:
-        was_open, self._is_open = self._is_open, False
-        if was_open and self._id is not None:
-            # The garbage collector may call this anywhere, even while this thread holds a lock of the client.
-            threading.Thread(target=self._cancel, args=[self._id], name="disque-rollback").start()
-
-    def _cancel(self, id: str) -> None:
-        with suppress(DisqueError):  # It is never queued, and ends after a day.
-            self._outbox.cancel(id)
-
-
-#: The slot in which a result stores its ID. That of a `PendingResult` holds its `PendingJob`.
-_ID: Any = vars(TaskResult)["id"]
-
-
-class PendingResult(TaskResult):  # type: ignore[misc]
-    """The result of a task until its transaction commits. Then it becomes a plain `TaskResult`."""
-
-    __slots__ = ()
-
-    @property
-    def id(self) -> str:
-        job: PendingJob | str = _ID.__get__(self)
-        return job if isinstance(job, str) else job.id()
-
-    @id.setter
-    def id(self, id: str) -> None:
-        _ID.__set__(self, id)
-
-    def __repr__(self) -> str:
-        return f"<TaskResult of {self.task.module_path}, which is enqueued on commit>"
+def _end(connection: Connection, ending: Ending, jobs: list[PendingJob]) -> None:
+    decided = [pending for pending in jobs if pending.end(connection, ending)]
+    _resolving.resolve([pending.job for pending in decided], ending)
+    if ending is Ending.COMMITTED:
+        # Django skips the callbacks behind one that raises, so these go ahead of the application's.
+        connection.run_on_commit[:0] = [(set(), pending.hook(connection), False) for pending in decided]

@@ -8,10 +8,11 @@ from django.conf import settings
 from django.tasks import Task, TaskResult, task_backends
 
 from .._tasks import _batches, _periodic
+from .._tasks._batches import Batch, Member
 from .._tasks._periodic import Periodic, Timing
 from .._work import current_job
 from . import _records
-from ._backend import DisqueBackend, ResultBatch, schedules
+from ._backend import DisqueBackend, schedules
 from ._runner import backend_of
 
 
@@ -38,7 +39,7 @@ class Callback:
 
     def __init__(self, task: Task, batch: list[TaskResult], *, only_if_succeeded: bool) -> None:
         self._task = task
-        self._batch = ResultBatch(batch, only_if_succeeded)
+        self._batch = Batch([Member(each.task.queue_name, each.id) for each in batch], only_if_succeeded)
 
     def enqueue(self, /, *args: Any, **kwargs: Any) -> TaskResult:
         return self._task.get_backend()._enqueue(self._task, args, kwargs, self._batch)
