@@ -8,6 +8,7 @@ namespace Disque;
  * One ADDJOB, with a random key that makes it safe to resend after a lost reply.
  *
  * The framework's own job ID cannot be the key: `queue:retry` sends the same ID again, and would add nothing.
+ * A prepared job needs none, because the job of a lost reply is never committed.
  *
  * @internal
  */
@@ -36,6 +37,7 @@ final class AddRequest
         private readonly string $body,
         private readonly array $options,
         private readonly ?Delivery $finished = null,
+        private readonly bool $isPrepared = false,
     ) {
     }
 
@@ -46,7 +48,8 @@ final class AddRequest
             return $connection->repeat($this->attempt(...), $connection->dispatchTimeout());
         } catch (Refused | Unavailable $error) {
             $warning = '. A reply was lost, so the job may have been added.';
-            throw $this->isReplyLost ? new Unavailable($error->getMessage() . $warning, previous: $error) : $error;
+            $mayRun = $this->isReplyLost && !$this->isPrepared;
+            throw $mayRun ? new Unavailable($error->getMessage() . $warning, previous: $error) : $error;
         }
     }
 
@@ -60,11 +63,11 @@ final class AddRequest
     {
         // The server looks up a key with this prefix only if the command has WITHSTATE, which a resend needs.
         $lookup = $this->key === null ? [] : ['WITHSTATE'];
-        $this->key ??= 'disque-resend:' . strtr(base64_encode(random_bytes(12)), '+/', '-_');
+        $this->key ??= $this->isPrepared ? null : 'disque-resend:' . strtr(base64_encode(random_bytes(12)), '+/', '-_');
         $timeout = self::replicationTimeout($deadline);
         $command = ['ADDJOB', $this->queue, $this->body, (int) ($timeout * 1000), ...$this->options];
         $window = max(self::KEY_WINDOW, (int) (2 * $deadline->secondsLeft()));
-        $command = [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup];
+        $command = $this->key ? [...$command, 'DEDUP', $this->key, 'WINDOW', $window, ...$lookup] : $command;
         $replyDeadline = $deadline->within($timeout + self::REPLY_TIMEOUT);
         $predecessor = [];
         try {
@@ -86,7 +89,7 @@ final class AddRequest
             }
             Headroom::noteRefusal($refusal);
             $this->isReplyLost = $this->isReplyLost || $refusal->startsWith('IOERR');
-            if ($refusal->startsWith('NOREPL Timeout') || $refusal->startsWith('NOREPL job removed')) {
+            if ($this->key && preg_match('/^NOREPL (Timeout|job removed)/', $refusal->getMessage())) {
                 $this->withdraw($socket, $deadline->within(self::REPLY_TIMEOUT));
             }
             throw $refusal;

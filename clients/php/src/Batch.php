@@ -8,9 +8,9 @@ use Closure;
 use Generator;
 
 /**
- * Adds many jobs to one queue, all or none: it stores them as prepared jobs, and then commits them with ENQUEUE.
+ * Adds jobs, all or none: it stores them as prepared jobs, and then commits them with ENQUEUE.
  *
- * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and end after a day.
+ * Both steps are safe to resend without keys. The jobs of a lost reply are never committed, and become dead letters.
  *
  * @internal
  */
@@ -21,49 +21,72 @@ final class Batch
     private const PART_BYTES = 1 << 20;
     /** The most IDs in one command, which is also the server's limit for a batch. */
     private const MOST_IDS = 10_000;
-    private const FIRST_STATUS_CHECK = '5m';
     /** Tells the server that every commit has the option PREPARED, so that a plain ENQUEUE may run the job early. */
     private const COMMIT_ATTRIBUTE = ['ATTR', 'disque-commit', 'prepared'];
-    /** Tells the server that nobody answers status checks, so that it ends the jobs of an abandoned batch. */
+    /** Tells the server that nobody answers status checks, so that it dead-letters the jobs of an abandoned batch. */
     private const CHECKS_ATTRIBUTE = ['ATTR', 'disque-checks', 'none'];
+    private const OPTIONS = ['PREPARED', '5m', ...self::COMMIT_ATTRIBUTE, ...self::CHECKS_ATTRIBUTE];
+    /** The most IDs in the text of an error. */
+    private const MOST_NAMED = 20;
     /** Seconds in which a node takes over the jobs of a silent one. */
     private const TAKEOVER_TIMEOUT = 8;
 
-    /** @var list<string> */
-    private array $ids = [];
+    /** The refusal of a commit, because one of the jobs had already ended. */
+    private ?Refused $gone = null;
 
-    public function __construct(private readonly Connection $connection, private readonly string $queue)
-    {
-    }
-
-    /** Whether the user has the permissions. QSTAT shows that it may read the queue, as a repeated commit requires. */
-    public function isPermitted(): bool
-    {
-        return $this->connection->repeat(function (Socket $socket, Deadline $deadline): bool {
-            $commands = [['ENQUEUE'], ['CANCEL'], ['QSTAT', $this->queue]];
-            $refusal = self::refusalAmong($socket->pipeline($commands, $deadline->within(Connection::REPLY_TIMEOUT)));
-            return $refusal?->isTemporary() ? throw $refusal : !$refusal;
-        }, $this->connection->dispatchTimeout());
+    /** @param list<string> $ids */
+    private function __construct(
+        private readonly Connection $connection,
+        private readonly string $queue,
+        private array $ids,
+        private bool $isBulk,
+    ) {
     }
 
     /**
-     * Stores the jobs, which no worker gets yet. Each round trip has the time of one dispatch.
+     * Stores jobs, which no worker gets yet. Each round trip has the time of one dispatch.
      *
      * @param non-empty-list<string> $bodies
      * @param Closure(int): list<string|int> $options returns the options of ADDJOB for a body's index
      */
-    public function prepare(array $bodies, Closure $options): void
+    public static function prepare(Connection $connection, string $queue, array $bodies, Closure $options): self
     {
-        $this->connection->reviewSilentNodes();
+        $batch = new self($connection, $queue, [], true);
+        $connection->reviewSilentNodes();
         try {
             foreach (self::parts($bodies, $options) as $part) {
-                $attempt = fn (Socket $socket, Deadline $deadline): array => $this->store($part, $socket, $deadline);
-                array_push($this->ids, ...$this->connection->repeat($attempt, $this->connection->dispatchTimeout()));
+                $attempt = fn (Socket $socket, Deadline $deadline): array => $batch->store($part, $socket, $deadline);
+                array_push($batch->ids, ...$connection->repeat($attempt, $connection->dispatchTimeout()));
             }
         } catch (Refused | Unavailable $error) {
-            $this->cancel();
+            $batch->cancel();
             throw $error;
         }
+        return $batch;
+    }
+
+    /** @param list<string|int> $options */
+    public static function prepareOne(Connection $connection, string $queue, string $body, array $options): self
+    {
+        $request = new AddRequest($queue, $body, [...self::OPTIONS, ...$options], isPrepared: true);
+        return new self($connection, $queue, [$request->send($connection)], false);
+    }
+
+    /**
+     * Returns one batch for each connection, so that an outage is waited for only once.
+     *
+     * @param array<self> $batches
+     * @return array<self>
+     */
+    public static function merge(array $batches): array
+    {
+        $merged = [];
+        foreach ($batches as $each) {
+            $sum = $merged[spl_object_id($each->connection)] ??= new self($each->connection, $each->queue, [], false);
+            array_push($sum->ids, ...$each->ids);
+            $sum->isBulk = $sum->isBulk || $each->isBulk;
+        }
+        return $merged;
     }
 
     /** Returns the ID of a prepared job. */
@@ -75,33 +98,43 @@ final class Batch
     /** Queues the jobs. It waits as long as a worker does, because giving up leaves the outcome unknown. */
     public function commit(): void
     {
-        [$all, $this->ids] = [$this->ids, []];
         $timeout = max(Connection::WORKER_DEADLINE, $this->connection->dispatchTimeout());
         try {
-            foreach (array_chunk($all, self::MOST_IDS) as $ids) {
+            foreach (array_chunk($this->ids, self::MOST_IDS) as $ids) {
                 if (!$this->connection->repeat(fn (Socket $node): bool => $this->enqueue($ids, $node), $timeout)) {
                     // The node may be cut off, and its commit would be lost with it.
                     $this->connection->atEachNode(
-                        fn (Socket $node): array => self::sendCommit($ids, [], $node, self::TAKEOVER_TIMEOUT),
+                        fn (Socket $node): array => $this->sendCommit($ids, [], $node, self::TAKEOVER_TIMEOUT),
                     );
                 }
             }
         } catch (Refused | Unavailable $error) {
-            throw new Unavailable($error->getMessage() . '. The batch may have been added.', previous: $error);
+            $message = "{$error->getMessage()}. The batch may have been added. {$this->adviceIfUnresolved()}";
+            throw new Unavailable($message, previous: $error);
+        }
+        if ($this->gone) {
+            throw $this->gone;
         }
     }
 
-    /** Removes the jobs, unless their commit has begun. That only frees their memory, so a failure is ignored. */
+    /** Removes the jobs. No worker gets them anyway, so a failure is only logged. */
     public function cancel(): void
     {
-        [$all, $this->ids] = [$this->ids, []];
         try {
-            foreach (array_chunk($all, self::MOST_IDS) as $ids) {
+            foreach (array_chunk($this->ids, self::MOST_IDS) as $ids) {
                 $this->connection->call(['CANCEL', ...$ids]);
             }
-        } catch (Refused | Unavailable) {
-            return;
+        } catch (Refused | Unavailable $error) {
+            error_log("disque: jobs are rolled back, but not cancelled: {$error->getMessage()}. "
+                . $this->adviceIfUnresolved());
         }
+    }
+
+    public function adviceIfUnresolved(): string
+    {
+        $others = count($this->ids) - self::MOST_NAMED;
+        return 'Unless they are resolved with ENQUEUE or CANCEL, these jobs become dead letters within a day: '
+            . implode(' ', array_slice($this->ids, 0, self::MOST_NAMED)) . ($others > 0 ? " and $others more" : '');
     }
 
     /**
@@ -124,23 +157,25 @@ final class Batch
 
     /**
      * Returns the IDs. Jobs with different options each get an ADDJOB, because a node replicates those concurrently,
-     * but several ADDJOBS one after another.
+     * but several ADDJOBS one after another. So do those of a user who may not run ADDJOBS.
      *
      * @param list<array{body: string, options: list<string|int>}> $part
      * @return list<string>
      */
-    private function store(array $part, Socket $socket, Deadline $deadline): array
+    private function store(array $part, Socket $socket, Deadline $deadline, bool $singly = false): array
     {
         $timeout = AddRequest::replicationTimeout($deadline);
-        $attributes = [...self::COMMIT_ATTRIBUTE, ...self::CHECKS_ATTRIBUTE];
-        $common = [(int) ($timeout * 1000), 'PREPARED', self::FIRST_STATUS_CHECK, ...$attributes];
+        $common = [(int) ($timeout * 1000), ...self::OPTIONS];
         $single = fn (array $job): array => ['ADDJOB', $this->queue, $job['body'], ...$common, ...$job['options']];
-        $commands = array_filter($part, fn (array $job): bool => $job['options'] !== $part[0]['options'])
+        $commands = $singly || array_filter($part, fn (array $job): bool => $job['options'] !== $part[0]['options'])
             ? array_map($single, $part)
             : [['ADDJOBS', $this->queue, ...$common, ...$part[0]['options'], 'BODIES', ...array_column($part, 'body')]];
         $replies = $socket->pipeline($commands, $deadline->within($timeout + AddRequest::REPLY_TIMEOUT));
         $ids = is_array($replies[0]) ? $replies[0] : array_filter($replies, is_string(...));
         $refusal = self::refusalAmong($replies);
+        if ($refusal?->startsWith('NOPERM') && $commands[0][0] === 'ADDJOBS') {
+            return $this->store($part, $socket, $deadline, singly: true);
+        }
         if ($refusal) {
             $socket->pipeline([['CANCEL', ...$ids]], $deadline->within(AddRequest::REPLY_TIMEOUT));
             throw $refusal;
@@ -153,13 +188,17 @@ final class Batch
      * committed every job itself and a majority knows it.
      *
      * ENQUEUE does not wait for the others. But CANCEL KEY asks each of them for an unknown key, on the same links.
+     * Single jobs are spared that wait if the node has committed them itself.
      *
      * @param list<string> $ids
      */
     private function enqueue(array $ids, Socket $socket): bool
     {
+        if (!$this->isBulk && $this->sendCommit($ids, [], $socket, Connection::REPLY_TIMEOUT)[0] === count($ids)) {
+            return true;
+        }
         $checks = [['CANCEL', 'KEY', $this->queue, 'disque-commit:' . bin2hex(random_bytes(8))], ['HELLO']];
-        [$count, $confirmation, $hello] = self::sendCommit($ids, $checks, $socket, Connection::REPLY_TIMEOUT);
+        [$count, $confirmation, $hello] = $this->sendCommit($ids, $checks, $socket, Connection::REPLY_TIMEOUT);
         if (!$confirmation instanceof Refused) {
             return true;
         }
@@ -176,10 +215,14 @@ final class Batch
      * @param list<list<string>> $after
      * @return list<mixed>
      */
-    private static function sendCommit(array $ids, array $after, Socket $socket, float $timeout): array
+    private function sendCommit(array $ids, array $after, Socket $socket, float $timeout): array
     {
         $replies = $socket->pipeline([['ENQUEUE', ...$ids, 'PREPARED'], ...$after], new Deadline($timeout));
-        return $replies[0] instanceof Refused ? throw $replies[0] : $replies;
+        if ($replies[0] instanceof Refused) {
+            // After GONE, the other jobs are committed all the same.
+            $this->gone = $replies[0]->startsWith('GONE') ? $replies[0] : throw $replies[0];
+        }
+        return $replies;
     }
 
     /** @param list<mixed> $replies */

@@ -95,13 +95,6 @@ final class Connection
         }
     }
 
-    /** Whether the node in use lets a job without a TTL expire. Connects, unless a node is in use. */
-    public function needsTtl(): bool
-    {
-        return $this->socket?->needsTtl
-            ?? $this->repeat(fn (Socket $socket): bool => $socket->needsTtl, $this->dispatchTimeout());
-    }
-
     /** Returns the seconds after which this process gives up adding a job. */
     public function dispatchTimeout(): float
     {

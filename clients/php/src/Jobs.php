@@ -15,8 +15,6 @@ use Throwable;
  */
 final class Jobs
 {
-    /** For a server of 0.12.0, where a job without a TTL would expire after a day. */
-    private const OLD_SERVER_TTL = 30 * 86400;
     /** The least delay of a copy until its NACK sets the real one. A worker that got it earlier would lose it again. */
     private const HOLD_SECONDS = 30;
     /** The least delay of a job that returns to the front of its queue, so that workers reach the jobs behind it. */
@@ -51,25 +49,22 @@ final class Jobs
     }
 
     /**
-     * Stores jobs that no worker gets before their commit. Returns null, and stores none, without the permissions.
+     * Stores jobs that no worker gets before their commit.
      *
      * @param non-empty-list<string> $bodies
      * @param non-empty-list<int> $delays one for each body
      */
-    public function prepare(string $queue, array $bodies, array $delays): ?Batch
+    public function prepare(string $queue, array $bodies, array $delays): Batch
     {
-        $batch = new Batch($this->connection, $this->serverName($queue));
-        if (!$batch->isPermitted()) {
-            return null;
-        }
         $undelayed = $this->addOptions(0);
         $options = fn (int $index): array => $delays[$index] > 0 ? $this->addOptions($delays[$index]) : $undelayed;
-        try {
-            $batch->prepare($bodies, $options);
-            return $batch;
-        } catch (Refused $refusal) {
-            return $refusal->startsWith('NOPERM') ? null : throw $refusal;
-        }
+        return Batch::prepare($this->connection, $this->serverName($queue), $bodies, $options);
+    }
+
+    /** Stores one job that no worker gets before its commit. Like `add`, this works for a worker of a full cluster. */
+    public function prepareOne(string $queue, string $body, int $delay): Batch
+    {
+        return Batch::prepareOne($this->connection, $this->serverName($queue), $body, $this->addOptions($delay));
     }
 
     /**
@@ -184,7 +179,7 @@ final class Jobs
     {
         $maxDeliveries = $this->maxDeliveries > 0 ? $this->maxDeliveries + $extraDeliveries : 0;
         $options = ['MAXDELIVERIES', $maxDeliveries, 'RETRY', self::duration($this->lease)];
-        $ttl = $this->settings->ttl ?? ($this->connection->needsTtl() ? self::OLD_SERVER_TTL : null);
+        $ttl = $this->settings->ttl;
         $options = $ttl === null ? $options : [...$options, 'TTL', self::duration($ttl + max(0, $delay))];
         return $delay > 0 ? [...$options, 'DELAY', self::duration($delay)] : $options;
     }

@@ -13,9 +13,7 @@ final class ServerVersion
 {
     /** Part of each handshake. Its reply has the server's version. */
     public const COMMAND = ['HELLO', 2];
-    private const OLDEST = '0.12.0';
-    /** Before this version, a job without a TTL expires after a day. */
-    private const FIRST_WITHOUT_TTL = '0.13.0';
+    private const OLDEST = '0.14.0';
     private const RC1 = '1.0-rc1';
     private const WARNING = 'the server at %s runs version %s, but this package needs %s or later; upgrade the server';
 
@@ -25,9 +23,8 @@ final class ServerVersion
     public static function check(Socket $socket, Deadline $deadline): void
     {
         $version = self::receive($socket, $deadline);
-        $isBefore = fn (string $next): bool => $version === self::RC1 || version_compare($version ?? $next, $next, '<');
-        $socket->needsTtl = $isBefore(self::FIRST_WITHOUT_TTL);
-        if ($isBefore(self::OLDEST) && !self::$hasWarned) {
+        $isOld = $version === self::RC1 || version_compare($version ?? self::OLDEST, self::OLDEST, '<');
+        if ($isOld && !self::$hasWarned) {
             self::$hasWarned = true;
             error_log('disque: ' . sprintf(self::WARNING, $socket->peer, $version, self::OLDEST));
         }

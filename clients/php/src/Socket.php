@@ -27,8 +27,6 @@ final class Socket
     public readonly string $peer;
     /** Whether CLIENT SETNAME was sent. */
     public bool $isNamed = false;
-    /** Whether the server lets a job without a TTL expire, as 0.12.0 does. */
-    public bool $needsTtl = false;
     /** @var resource PHP closes it together with this object. */
     private mixed $stream;
 

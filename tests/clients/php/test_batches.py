@@ -42,21 +42,20 @@ def test_a_batch_on_sqlite_finishes_beside_an_idle_worker(laravel, node, rules):
 def test_a_refusal_in_the_middle_leaves_no_job(laravel, node, cleanup):
     proxy = cleanup.enter_context(Proxy(node.port))
     proxy.before('700\\";', 1, lambda: node.ask("PAUSE", "default", "in"))
-    node.ask("ACL", "SETUSER", "app", "on", ">right", "~default", "+@produce", "+@connection", "+enqueue", "+qstat")
+    node.ask("ACL", "SETUSER", "app", "on", ">right", "~default", "+@produce", "+@connection")
     laravel.use(url_of(proxy, login="app:right@"))
     with pytest.raises(PhpError, match="Refused: PAUSED"):
         laravel.php(f"Bus::batch({jobs(1200, '$n % 2')})->dispatch()")
     assert node.unfinished("default") == []
 
 
-def test_a_batch_finishes_although_some_jobs_that_are_added_singly_are_refused(laravel, node):
-    node.ask("ACL", "SETUSER", "default", "-enqueue")
-    node.ask("QCONF", "SET", "default", "max-length", 2)
+def test_a_batch_finishes_although_further_jobs_are_refused(laravel, node):
+    node.ask("QCONF", "SET", "default", "max-length", 1)
     laravel.php("$batch = Bus::batch([new Job('a')])->dispatch()")
     with pytest.raises(PhpError, match="Refused: FULL"):
         laravel.php("$batch->add([new Job('b'), new Job('c'), [new Job('d'), new Job('e')]])")
-    laravel.artisan("queue:work", "--max-jobs=2")
-    assert laravel.php("return [$batch->fresh()->totalJobs, $batch->fresh()->finished()]") == [2, True]
+    laravel.artisan("queue:work", "--max-jobs=1")
+    assert laravel.php("return [$batch->fresh()->totalJobs, $batch->fresh()->finished()]") == [1, True]
 
 
 def test_a_listener_that_throws_leaves_no_job(laravel, node):
@@ -98,8 +97,7 @@ def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, f
 
     proxies = [cleanup.enter_context(Proxy(node.port)) for node in nodes]
     for proxy, node in zip(proxies, nodes, strict=True):
-        # Only a commit has arguments after ENQUEUE.
-        proxy.before(*(("ADDJOBS", 2) if moment == "ADDJOBS" else ("ENQUEUE\r\n$", 1)), partial(hit, node))
+        proxy.before(*(("ADDJOBS", 2) if moment == "ADDJOBS" else ("ENQUEUE", 1)), partial(hit, node))
     laravel.use(url_of(*proxies), "probe_timeout=1")
     laravel.php(f"Queue::bulk({jobs(1200)}); posix_kill(file('{pid_file}')[0], {int(fault)})")
     [victim] = victims
@@ -116,7 +114,7 @@ def test_a_failover_neither_fails_nor_doubles_a_batch(laravel, cleanup, count, f
 )
 def test_a_pause_or_a_drain_just_before_the_commit_loses_no_job(laravel, nodes, cleanup, command, on, off):
     proxy = cleanup.enter_context(Proxy(nodes[0].port))
-    proxy.before("ENQUEUE", 2, lambda: nodes[0].ask(*f"{command} {on}".split()))
+    proxy.before("ENQUEUE", 1, lambda: nodes[0].ask(*f"{command} {on}".split()))
     laravel.use(url_of(proxy, *nodes[1:]), "probe_timeout=2")
     laravel.php(f"Queue::bulk({jobs(600)})")
     nodes[0].ask(*f"{command} {off}".split())

@@ -187,14 +187,14 @@ def test_an_unreachable_cluster_is_reported_with_the_cause_at_each_node(laravel,
 
 
 @pytest.mark.short
-@pytest.mark.parametrize(("version", "count"), [("0.11.0", 1), ("0.12.0", 0)])
+@pytest.mark.parametrize(("version", "count"), [("0.13.0", 1), ("0.14.0", 0)])
 def test_an_older_server_gets_one_warning_and_the_jobs(laravel, node, cleanup, version, count):
     proxy = cleanup.enter_context(Proxy(node.port))
     own = fields(node.ask("HELLO", 2))["version"]
     proxy.replacement = b"$%d\r\n%s\r\n" % (len(own), own), b"$6\r\n%s\r\n" % version.encode()
     for _ in range(2):
         push(laravel, url_of(proxy))
-    warning = f"the server at {proxy.address} runs version {version}, but this package needs 0.12.0 or later"
+    warning = f"the server at {proxy.address} runs version {version}, but this package needs 0.14.0 or later; upgrade"
     assert (laravel.producer.log.read_text().count(warning), node.ask("QLEN", "default")) == (count, 2)
 
 

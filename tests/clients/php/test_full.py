@@ -105,3 +105,11 @@ def test_a_message_that_the_failure_transport_refuses_becomes_a_dead_letter(symf
     [letter] = wait_until(lambda: node.unfinished("emails.dead"), "there is a dead letter")
     symfony.stop(worker)
     assert fields(node.ask("SHOW", letter))["last-error"].startswith(b"RuntimeException: a is broken")
+
+
+def test_a_running_job_dispatches_another_in_a_transaction_while_producers_are_refused(laravel, nodes):
+    laravel.use(url_of(*nodes))
+    laravel.dispatch(["a"])
+    fill(nodes)
+    laravel.php("Queue::pop(); DB::transaction(function () { Job::dispatch('b'); })")
+    assert sum(node.ask("QLEN", "default") for node in nodes) == 1

@@ -6,7 +6,6 @@ import pytest
 from applications import PhpError, fields, guide, url_of
 from processes import PATIENCE, wait_until
 from proxy import Proxy
-from relay import Relay
 
 pytestmark = pytest.mark.short
 # After an empty round, a worker with this option sleeps for longer than a test waits.
@@ -105,14 +104,6 @@ def test_the_ttl_counts_from_the_end_of_the_delay(laravel, node):
     laravel.use(f"{url_of(node)}/0?ttl={3 * day}")
     job = fields(node.ask("SHOW", laravel.php(later)))
     assert (job["delay"], round(job["ttl"] / day), job["retry"]) == (40 * day, 43, 90)
-
-
-def test_a_server_of_0_12_0_gets_a_ttl_of_30_days(laravel, node):
-    with Relay(node.port) as relay:
-        relay.replacements = {rb"version\r\n\$\d+\r\n[\d.]+": b"version\r\n$6\r\n0.12.0"}
-        laravel.use(f"disque://{relay.address}")
-        job = fields(node.ask("SHOW", laravel.php("return Queue::push(new Job('a'))")))
-    assert round(job["ttl"] / 86400) == 30
 
 
 def test_bulk_gives_each_job_its_own_delay(laravel):
@@ -217,18 +208,3 @@ def test_the_next_step_of_a_chain_replaces_the_finished_one(laravel, node):
         laravel.use(url_of(proxy))
         laravel.artisan("queue:work", "--max-jobs=2")
         assert (laravel.names(), 10 - proxy.count) == (["a", "b"], 1)
-
-
-def test_a_job_waits_for_the_commit_by_default(laravel):
-    laravel.php("DB::beginTransaction(); Job::dispatch('x'); Bus::batch([new Job('y')])->dispatch(); DB::rollBack()")
-    laravel.php("DB::beginTransaction(); Job::dispatch('b'); Bus::batch([new Job('c')])->dispatch()")
-    assert laravel.php("Job::dispatch('a')->beforeCommit(); return Queue::size()") == 1
-    laravel.php("DB::commit()")
-    first, *committed = laravel.finish(laravel.work())
-    # A batch has a nested transaction, whose callbacks newer versions of Laravel run first.
-    assert (first, sorted(committed)) == ("a", ["b", "c"])
-
-
-def test_after_commit_can_be_turned_off(laravel):
-    laravel.php("config(['queue.connections.disque.after_commit' => false])")
-    assert laravel.php("DB::beginTransaction(); Job::dispatch('a'); return Queue::size()") == 1

@@ -14,7 +14,7 @@ use UnitEnum;
 /** Laravel's queue on disque. Parameters are `mixed` where Laravel's interfaces declare no type. */
 final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
 {
-    use AddsBatches;
+    use AddsJobs;
 
     private const BLOCK_SECONDS = 1;
 
@@ -28,24 +28,6 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
     public function __construct(private readonly Jobs $jobs, private readonly mixed $default, bool $afterCommit)
     {
         $this->dispatchAfterCommit = $afterCommit;
-    }
-
-    public function push(mixed $job, mixed $data = '', mixed $queue = null): mixed
-    {
-        return $this->later(null, $job, $data, $queue);
-    }
-
-    public function later(mixed $delay, mixed $job, mixed $data = '', mixed $queue = null): mixed
-    {
-        $payload = $this->createPayload($job, $this->getQueue($queue), $data, $delay);
-        $add = fn (string $payload): string => $this->add($payload, $queue, $this->secondsUntil($delay ?? 0));
-        return $this->enqueueUsing($job, $payload, $queue, $delay, $add);
-    }
-
-    /** @param array<mixed> $options */
-    public function pushRaw(mixed $payload, mixed $queue = null, array $options = []): string
-    {
-        return $this->add($payload, $queue, 0);
     }
 
     /**
@@ -121,12 +103,6 @@ final class DisqueQueue extends Queue implements QueueContract, ClearableQueue
         $queue = $queue ?: $this->default;
         $name = (string) ($queue instanceof UnitEnum ? $queue->value ?? $queue->name : $queue);
         return method_exists($this, 'resolveQueue') ? $this->resolveQueue($name) : $name;
-    }
-
-    private function add(string $payload, mixed $queue, int $delay): string
-    {
-        $finished = $this->isWorker ? WorkerState::finishedStep()?->deliveryFrom($this->jobs) : null;
-        return $this->jobs->add($this->getQueue($queue), $payload, $delay, $finished);
     }
 
     private function statistics(mixed $queue): Statistics
