@@ -27,7 +27,7 @@ fn a_prepared_job_gets_hourly_status_checks_until_its_ttl_ends() {
     assert!(net.take(0, "q.check").is_some());
     assert_eq!(net.show(0, &job, "additional-deliveries").as_deref(), Some("70"));
     net.run(Millis(2 * HOUR));
-    assert_eq!(net.holders(&job), 0);
+    assert_eq!(net.show(0, &job, "ended").as_deref(), Some("expired"));
 }
 
 #[test]
