@@ -208,7 +208,8 @@ describe('methods', { concurrency: true, timeout: 60_000 }, () => {
     let id;
     const rollBack = (prepared) => ((id = prepared), Promise.reject(new RangeError()));
     await assert.rejects(disque.prepared('q', 'rolled back', rollBack), RangeError);
-    assert.deepEqual([await texts(disque, 'q'), await disque.enqueue(id)], [['committed'], 0]);
+    assert.deepEqual(await texts(disque, 'q'), ['committed']);
+    await assert.rejects(disque.enqueue(id), { code: 'GONE' });
     await assert.rejects(
       disque.prepared('q', 'x', () => {}, { delay: 1000 }),
       TypeError,

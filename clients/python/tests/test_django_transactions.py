@@ -328,7 +328,7 @@ class Cases(TransactionTest):
         with mock.patch("disque.django._resolving.resolve"), commit():
             id = self.order()
         eventually(lambda: self.disque.length("default.dead"), "there is a dead letter")
-        self.assertEqual([letter.cause for letter in self.disque.dead_letters("default")], ["uncommitted"])
+        self.assertEqual([letter.reason for letter in self.disque.dead_letters("default")], ["uncommitted"])
         self.assertEqual(ship.get_result(id).status, "FAILED")
         self.worker = self.backend.worker(threads=1)
         self.start()

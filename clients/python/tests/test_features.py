@@ -42,7 +42,7 @@ class Blocking(ServerTest):
         with self.assertRaises(KeyError), self.disque.prepared("q", "rolled back") as cancelled:
             raise KeyError
         self.assertEqual([job.id for job in self.disque.fetch("q", count=9)], [id])
-        self.assertIsNone(self.disque.show(cancelled))
+        self.assertEqual(self.disque.show(cancelled)["ended"], "cancelled")
         self.assertRaises(ValueError, self.disque.prepared("q", "x", key="k").__enter__)
 
     def test_commit_of_an_ended_job_is_reported(self):
