@@ -183,18 +183,22 @@ impl Client {
 
     /// Queues a prepared job. Fails with [`Error::JobFailed`] if it may have ended without running.
     pub(super) fn commit(&mut self, id: JobId) -> Result<(), Error> {
-        let reason = match self.number(&super::words(&[b"ENQUEUE", &id.text(), b"PREPARED"]), Resend::Safe) {
+        match self.number(&super::words(&[b"ENQUEUE", &id.text(), b"PREPARED"]), Resend::Safe) {
             Err(Error::Refused { code, text, .. }) if code == "GONE" => {
-                text.split(['(', ')']).nth(1).unwrap_or("unknown").to_owned()
+                let reason = text.split(['(', ')']).nth(1).unwrap_or("unknown").to_owned();
+                return Err(Error::JobFailed { id, reason });
             }
-            // 0 means that the commit is forwarded or repeated, or that the nodes have lost the job. The user may not
-            // be permitted to find out.
-            Ok(0) if matches!(self.show_global(&id, Follow::Nothing), Ok(Answer::Unknown)) => {
-                "unknown".to_owned()
-            }
+            Ok(0) => {}
             outcome => return outcome.map(drop),
+        }
+        // The commit is forwarded or repeated, or the job is lost. The user may not be permitted to find out.
+        let reason = match self.show_global(&id, Follow::Nothing) {
+            Ok(Answer::Job(shown)) => shown.text("ended").unwrap_or_default(),
+            Ok(Answer::Unknown) => "unknown".to_owned(),
+            Err(_) => return Ok(()),
         };
-        Err(Error::JobFailed { id, reason })
+        let is_lost = matches!(&*reason, "unknown" | "expired" | "cancelled");
+        if is_lost { Err(Error::JobFailed { id, reason }) } else { Ok(()) }
     }
 
     /// CRON SET: creates a schedule that adds this job periodically.

@@ -8,7 +8,7 @@ const { CLUSTER } = require('./internal.js');
 const { show } = require('./job-lookup.js');
 
 /**
- * Rejects with `JobFailed` if the job has ended before its commit, or no node knows it.
+ * Rejects with `JobFailed` if the job may have ended without running.
  *
  * @param {import('./client.js').Disque} disque
  * @param {string} id
@@ -21,7 +21,8 @@ async function commit(disque, id) {
   // 0 means that the commit is forwarded or repeated, or that the nodes have lost the job. The user may not be
   // permitted to find out.
   const found = await show(disque[CLUSTER], id, Deadline.ofTask(undefined)).catch(() => undefined);
-  if (found?.shown === null && found.hasAllAnswers) throw new JobFailed(id, 'unknown');
+  const ended = found?.shown === null && found.hasAllAnswers ? 'unknown' : found?.shown?.ended;
+  if (['unknown', 'expired', 'cancelled'].includes(ended)) throw new JobFailed(id, ended);
 }
 
 module.exports = { commit };

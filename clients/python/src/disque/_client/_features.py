@@ -102,9 +102,11 @@ def _send_commit(core: Core, id: str) -> Call[str | None]:
         return str(error).partition("(")[2].partition(")")[0]
     # 0 means that the commit is forwarded or repeated, or that the nodes have lost the job.
     try:
-        return None if (yield from _lookup.show(core, id)) else "unknown"
+        fields = yield from _lookup.show(core, id)
     except DisqueError:  # The user may not run SHOW, or a node is silent.
         return None
+    reason = to_text(fields.get("ended", b"")) if fields else "unknown"
+    return reason if reason in ("unknown", "expired", "cancelled") else None
 
 
 def roll_back(core: Core, id: str) -> Call[None]:
