@@ -38,7 +38,7 @@ pub(super) const DECLARED: [(&[&str], &str); 10] = [
          client|id client|info client|getname client|setname client|setinfo client|reply client|no-evict \
          client|no-touch client|tracking client|maint_notifications acl|whoami acl|cat acl|genpass acl|help",
     ),
-    // Only `+@all` and the command's name allow it. In a category, it would change the rules of the users that 0.12.0 has stored.
+    // Only `+@all` and the command's name allow it. In a category, it would change the rules of the users that are stored.
     (&[], "limit limit|take limit|charge"),
     // Managing queues.
     (&["admin", "read"], "pause|state qconf|get qconf|list"),

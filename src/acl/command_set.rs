@@ -48,8 +48,7 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
 /// Whether a command has no permission of its own, and needs that of HELLO.
 ///
 /// The commands of Sentinel mode reveal only the addresses that HELLO lists. Stored users name their commands one
-/// by one, so those of earlier releases would lack a new permission. Their unchanged lines in the ACL file would
-/// also look edited, which restores deleted users.
+/// by one, so those of earlier releases would lack a new permission.
 pub(super) fn is_part_of_hello(spec: &CommandSpec) -> bool {
     matches!(spec.runs, Runs::InShell(ShellCommand::Discovery(_)))
 }

@@ -13,6 +13,7 @@
 
 mod category;
 mod command_set;
+mod edit;
 mod merge;
 pub(crate) mod needs;
 pub(crate) mod quotes;
@@ -29,11 +30,11 @@ mod users;
 pub(crate) use category::names_in;
 pub use category::{CATEGORIES, commands_of};
 pub(crate) use command_set::Form;
+pub(crate) use edit::Edit;
 pub(crate) use merge::merge_edit;
 pub(crate) use needs::schedule_of;
 pub use needs::{Need, Right, needs, shell_needs};
 pub(crate) use revocation::Revocation;
-pub(crate) use upgrade::migrate_file_users;
 pub use user::{Denied, User};
 pub(crate) use users::without_final_newline;
 pub use users::{LogEntry, Users, Verified};

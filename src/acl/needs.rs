@@ -130,6 +130,7 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         | QueueRequest::FindQueues(_)
         | QueueRequest::CheckPurge(_)
         | QueueRequest::CheckedPurge(_)
+        | QueueRequest::ResumingWithin { .. }
         | QueueRequest::SparingBoundQueues(_) => see(Need::AllQueues),
     }
 }

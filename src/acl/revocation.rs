@@ -52,12 +52,14 @@ impl Revocation {
             // A rotation must not lock the user out. But a user who is exactly as before may have had the rotation undone.
             let is_locked_out = user.passwords.is_empty() && !current.passwords.is_empty();
             if is_locked_out && !self.is_outdated && current != *before {
-                user.passwords.clone_from(&after.passwords);
+                user.passwords.extend(after.passwords.iter().filter(|new| !before.passwords.contains(new)));
             }
         }
         // The edit may also be meant to take back what a command has granted.
-        if !is_changed_later {
-            user.narrow_to(after);
+        match &self.before {
+            _ if is_changed_later => {}
+            Some(before) => user.follow_replacements(before, after),
+            None => user.narrow_to(after),
         }
         if user == current { rules.map(Box::from) } else { Some(user.stored_rules().into_bytes().into()) }
     }
@@ -70,7 +72,7 @@ impl User {
     }
 
     /// Whether the user has this rule, or a wider one.
-    fn has_rule(&self, rule: &QueueRule) -> bool {
+    pub(super) fn has_rule(&self, rule: &QueueRule) -> bool {
         self.queues.contains(rule) || self.has_right(&rule.pattern, rule.right)
     }
 
@@ -99,6 +101,17 @@ impl User {
         self.commands.set(lost, false);
     }
 
+    /// Removes what commands have granted in place of the passwords and queues that an edit replaces.
+    fn follow_replacements(&mut self, before: &User, after: &User) {
+        let lacks = |one: &User, other: &User| other.passwords.iter().any(|it| !one.passwords.contains(it));
+        let is_rotation = lacks(before, after) && (before.needs_no_password || lacks(after, before));
+        if is_rotation && !lacks(self, after) {
+            self.passwords.clone_from(&after.passwords);
+        }
+        let removed = Vec::from_iter(before.queues.iter().filter(|rule| !after.has_rule(rule)));
+        self.queues.retain(|rule| after.has_rule(rule) || !removed.iter().any(|old| old.overlaps(rule)));
+    }
+
     /// Takes over each part of `other` that gives nothing that this user lacks. A part that differs in both directions is
     /// more likely outdated, as a password is after a rotation.
     fn narrow_to(&mut self, other: &User) {
@@ -117,11 +130,11 @@ impl User {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::acl::Users;
 
-    fn stored(rules: &str) -> Option<Box<[u8]>> {
+    pub(in crate::acl) fn stored(rules: &str) -> Option<Box<[u8]>> {
         let mut users = Users::default();
         users.set(b"ann", rules.split_whitespace().map(str::as_bytes)).unwrap();
         users.rules().remove(b"ann".as_slice()).filter(|_| !rules.is_empty())
@@ -144,6 +157,9 @@ mod tests {
             ("", "on >a ~q +ping", "on >a >b ~q ~r +@all", false, "on >a ~q +ping"),
             ("", "on >a ~q +ping", "on >a >b ~q ~r +@all", true, "on >a >b ~q ~r +@all"),
             ("", "on >a ~q +ping", "on >b ~r +info", false, "on >b ~r +info"),
+            ("on >a >b", "on >a", "on >b ~q", false, "on ~q"),
+            ("on >a ~q", "on >b ~q", "on >b >c ~q ~r +ping", false, "on >b ~q ~r +ping"),
+            ("on >a ~q ~r", "on >a ~q", "on >a >c ~q ~r* ~s", false, "on >a >c ~q ~s"),
             ("", line, "", false, ""),
             (line, "", "on >c ~* +@all", false, ""),
             (line, "", "on >a >c ~* +@all", true, ""),

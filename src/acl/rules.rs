@@ -1,12 +1,10 @@
 //! Parses and prints the ACL rules of a user, such as `on >password ~tenant1.* +@produce`.
 
-use std::fmt::Write as _;
-
 use super::category::members;
 use super::command_set::{CommandSet, Form, commands_in_rules, is_part_of_hello};
 use super::needs::Right;
 use super::redis::{is_only_in_redis, is_sentinel_form};
-use super::user::{PasswordHash, QueueRule, User, hash};
+use super::user::{PasswordHash, QueueRule, User, hash, hexadecimal};
 use crate::command::{CommandSpec, lookup};
 
 impl User {
@@ -106,23 +104,12 @@ impl User {
 
     /// Returns the hashes of the user's passwords, in hexadecimal.
     pub fn password_hashes(&self) -> impl Iterator<Item = String> {
-        self.passwords.iter().map(|hash| {
-            let mut text = String::new();
-            hash.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a String takes everything"));
-            text
-        })
+        self.passwords.iter().map(hexadecimal)
     }
 
     /// Returns the rules for the user's queue permissions.
     pub fn queue_rules(&self) -> impl Iterator<Item = String> {
-        self.queues.iter().map(|rule| {
-            let right = match rule.right {
-                Right::Both => "",
-                Right::Read => "%R",
-                Right::Write => "%W",
-            };
-            format!("{right}~{}", String::from_utf8_lossy(&rule.pattern))
-        })
+        self.queues.iter().map(QueueRule::text)
     }
 
     /// Returns the rules for the user's command permissions.

@@ -1,8 +1,10 @@
 //! The form in which ACL users are stored in `nodes.conf` and sent between nodes.
 //!
-//! The text is a list of rules with categories expanded. Nodes before 0.2.0 know no subcommands: they disable a user
-//! whose rules contain `|`, and skip unknown commands made of letters. So each command is first allowed or denied
-//! as a whole, and the exceptions follow in letters only: `+qconfXget`, or `-clientX` for the main form.
+//! The text is a list of rules with categories expanded. Each command is first allowed or denied as a whole, and the
+//! exceptions follow in letters only: `+qconfXget`, or `-clientX` for the main form.
+//!
+//! The spelling must not change. A start compares it with the stored record of the ACL file, so after a downgrade 0.13.0
+//! would take each line for an edit, and restore the passwords that commands have revoked.
 
 use super::command_set::{CommandSet, Form};
 use super::user::User;
@@ -11,8 +13,11 @@ use crate::command::{CommandSpec, lookup};
 impl User {
     /// Returns the user's rules as they are stored and sent to other nodes.
     pub(super) fn stored_rules(&self) -> String {
-        let commands = self.write_commands(|spec| self.is_allowed_at_older_nodes(spec), stored_name);
-        format!("{} {commands}", self.rules_without_commands())
+        format!("{} {}", self.rules_without_commands(), self.stored_commands())
+    }
+
+    pub(super) fn stored_commands(&self) -> String {
+        self.write_commands(|spec| self.is_stored_as_allowed(spec), stored_name)
     }
 
     /// Returns the user that a row describes. Without a row there is none, except for the initial default user.
@@ -40,11 +45,8 @@ impl User {
         user
     }
 
-    /// Returns whether allowing the whole command grants no more than the user has. On every version, users
-    /// without CONFIG can use only the `@connection` subcommands of CLIENT and ACL.
-    fn is_allowed_at_older_nodes(&self, spec: &CommandSpec) -> bool {
-        // For such a user, only the `@connection` subcommands matter: an older node refuses the others
-        // anyway.
+    /// Whether the user has all forms of a command. Of CLIENT and ACL, only operators can use more than those of `@connection`.
+    fn is_stored_as_allowed(&self, spec: &CommandSpec) -> bool {
         let is_guarded = matches!(spec.name, "client" | "acl") && !self.is_operator();
         let mut usable = Form::all_of(spec).iter().filter(|form| !is_guarded || form.is_in("connection"));
         usable.all(|form| self.commands.contains(form))

@@ -1,7 +1,7 @@
 //! An ACL user, and the checks of its permissions for commands and queues. `rules.rs` parses and prints its
 //! rules.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use sha2::{Digest as _, Sha256};
 
@@ -45,6 +45,8 @@ pub enum Denied {
     Queue(Vec<u8>),
     /// The request needs all permissions on all queues.
     AllQueues,
+    /// The request would lift this field of a name, which the user may not set.
+    Lifting(&'static str, Vec<u8>),
     /// The request needs an operator.
     Operator,
 }
@@ -61,6 +63,10 @@ impl Denied {
             }
             Denied::Queue(_) => "No permissions to access a key".to_owned(),
             Denied::AllQueues => "this is about all queues, and the user has a right to some only".to_owned(),
+            Denied::Lifting(field, name) => format!(
+                "this would lift the {field} of '{}', which needs permission for that name",
+                String::from_utf8_lossy(name)
+            ),
             Denied::Operator => {
                 "this is for operators: users with all queues and the command CONFIG".to_owned()
             }
@@ -77,6 +83,12 @@ impl fmt::Debug for User {
 
 pub(super) fn hash(password: &[u8]) -> PasswordHash {
     Sha256::digest(password).into()
+}
+
+pub(super) fn hexadecimal(hash: &PasswordHash) -> String {
+    let mut text = String::new();
+    hash.iter().for_each(|byte| write!(text, "{byte:02x}").expect("a String takes everything"));
+    text
 }
 
 impl User {
@@ -274,6 +286,21 @@ impl QueueRule {
             right,
             is_prefix: pattern.strip_suffix(b"*").is_some_and(is_literal),
         }
+    }
+
+    /// Returns the rule as it is written.
+    pub(super) fn text(&self) -> String {
+        let right = match self.right {
+            Right::Both => "",
+            Right::Read => "%R",
+            Right::Write => "%W",
+        };
+        format!("{right}~{}", String::from_utf8_lossy(&self.pattern))
+    }
+
+    /// Whether one of the two patterns includes the other.
+    pub(super) fn overlaps(&self, other: &QueueRule) -> bool {
+        self.pattern == other.pattern || self.covers(&other.pattern) || other.covers(&self.pattern)
     }
 
     fn gives(&self, right: Right) -> bool {

@@ -3,6 +3,8 @@
 //! SLOWLOG, MONITOR and the logs all use these rules. Once an argument fails to parse, the rest are redacted too,
 //! because a password may have been typed in the wrong position.
 
+use crate::types::pem::is_key_text;
+
 /// The placeholder that replaces a secret.
 pub const REDACTED: &[u8] = b"(redacted)";
 
@@ -10,7 +12,8 @@ pub const REDACTED: &[u8] = b"(redacted)";
 /// [`REDACTED`]. `args` begins with the command name as it was sent.
 ///
 /// Redacts all arguments of AUTH, the rules of ACL SETUSER, the command of ACL DRYRUN, the user and password of HELLO's
-/// AUTH option, and everything after `requirepass` or `cluster-secret` in CONFIG SET.
+/// AUTH option, and everything after `requirepass` or `cluster-secret` in CONFIG SET. The path of a file of secrets is
+/// redacted too, since the file's contents may have been given instead.
 pub fn redacted<'a, I>(command: &str, args: I) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a, I>
 where
     I: ExactSizeIterator<Item = &'a [u8]>,
@@ -32,11 +35,14 @@ where
 }
 
 /// Returns whether this parameter's value is secret. Parts of the name are enough, since it may be
-/// misspelled. A parameter that ends in `-file` holds only a path.
+/// misspelled.
 fn names_secret(parameter: &[u8]) -> bool {
     let name = String::from_utf8_lossy(parameter).to_ascii_lowercase();
-    !name.ends_with("-file") && (name.contains("pass") || name.contains("secret"))
+    name.contains("pass") || name.contains("secret")
 }
+
+/// The parameters that name a file of secrets.
+const SECRET_FILES: [&[u8]; 4] = [b"tls-key-file", b"requirepass-file", b"cluster-secret-file", b"aclfile"];
 
 /// The subcommands of ACL whose arguments may be shown. Any other may be a misspelled SETUSER.
 const OPEN_ACL_WORDS: [&[u8]; 5] = [b"getuser", b"deluser", b"cat", b"log", b"genpass"];
@@ -61,6 +67,8 @@ enum Next {
     ConfigWord,
     /// A parameter name or value of CONFIG SET.
     ConfigSetWord,
+    /// The value of a parameter that names a file of secrets.
+    SecretPath,
     /// The subcommand of ACL.
     AclWord,
     /// The user name of ACL SETUSER or DRYRUN.
@@ -72,6 +80,11 @@ fn classify(expected: Next, arg: &[u8]) -> (bool, Next) {
     match expected {
         Next::Open => (true, Next::Open),
         Next::Secrets => (false, Next::Secrets),
+        Next::ConfigWord | Next::ConfigSetWord | Next::SecretPath if is_key_text(arg) => {
+            (false, Next::Secrets)
+        }
+        // A client has sent several arguments as one.
+        Next::ConfigWord | Next::AclWord if arg.contains(&b' ') => (false, Next::Secrets),
         Next::HelloVersion if arg.iter().all(u8::is_ascii_digit) => (true, Next::HelloOption),
         Next::HelloOption if arg.eq_ignore_ascii_case(b"auth") => (true, Next::HelloUser),
         Next::HelloOption if arg.eq_ignore_ascii_case(b"setname") => (true, Next::HelloName),
@@ -86,6 +99,8 @@ fn classify(expected: Next, arg: &[u8]) -> (bool, Next) {
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"set") => (true, Next::ConfigSetWord),
         Next::ConfigWord if arg.eq_ignore_ascii_case(b"get") => (true, Next::Open),
         Next::AclWord | Next::ConfigWord => (true, Next::Secrets),
+        Next::ConfigSetWord if is_among(arg, &SECRET_FILES) => (true, Next::SecretPath),
+        Next::SecretPath => (false, Next::ConfigSetWord),
         Next::ConfigSetWord if names_secret(arg) => (true, Next::Secrets),
         Next::ConfigSetWord => (true, Next::ConfigSetWord),
     }
@@ -115,6 +130,11 @@ mod tests {
             ("config", "CONFIG SET requirepass pw", "CONFIG SET requirepass *"),
             ("config", "config set loglevel debug RequirePass pw", "config set loglevel debug RequirePass *"),
             ("config", "CONFIG SET cluster-secret s hz 5", "CONFIG SET cluster-secret * * *"),
+            (
+                "config",
+                "CONFIG SET tls-key-file k tls-cert-file c",
+                "CONFIG SET tls-key-file * tls-cert-file c",
+            ),
             ("config", "CONFIG SET maxmemory 1gb", "CONFIG SET maxmemory 1gb"),
             ("config", "CONFIG GET requirepass", "CONFIG GET requirepass"),
             ("config", "CONFIG GET set requirepass x", "CONFIG GET set requirepass x"),

@@ -91,8 +91,12 @@ fn loop_stats(target: &mut Target) -> Result<LoopStats, Fault> {
         return Ok(LoopStats { max_micros: None, histogram: String::new() });
     };
     let max_micros = control.info("loop_turn_max_usec")?;
-    let rows = control.ask([b"DEBUG", b"LOOP-HISTOGRAM"])?;
-    Ok(LoopStats { max_micros, histogram: histogram_text(&rows) })
+    let histogram = match control.ask([b"DEBUG", b"LOOP-HISTOGRAM"]) {
+        // By default, a server refuses DEBUG from other machines.
+        Err(Fault::Refused(_)) => String::new(),
+        rows => histogram_text(&rows?),
+    };
+    Ok(LoopStats { max_micros, histogram })
 }
 
 /// Formats rows of upper bound and count as space-separated `bound:count` pairs.

@@ -6,6 +6,7 @@ use std::fmt;
 
 use crate::engine::{PolicyField, TimingError};
 use crate::types::FilterError;
+use crate::types::pem::is_key_text;
 use crate::types::value::ValueError;
 
 /// Why a command is rejected before it runs: its arguments are invalid, or a check in dispatch fails.
@@ -242,6 +243,9 @@ impl CommandError {
     #[expect(clippy::too_many_lines, reason = "one exhaustive table")]
     pub fn text(&self) -> Cow<'static, [u8]> {
         let text = match self {
+            CommandError::UnknownCommand(name) if is_key_text(name) => {
+                return echo(&[b"ERR unknown command '(not shown)'"]);
+            }
             CommandError::UnknownCommand(name) => return echo(&[b"ERR unknown command '", name, b"'"]),
             CommandError::WrongArity(name) => {
                 return echo(&[b"ERR wrong number of arguments for '", name.as_bytes(), b"' command"]);

@@ -184,6 +184,7 @@ fn show(request: &Request<'_>) -> String {
             | QueueRequest::ReleaseKeys { .. }
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)
+            | QueueRequest::ResumingWithin { .. }
             | QueueRequest::SparingBoundQueues(_)),
         ) => {
             format!("{request:?}")

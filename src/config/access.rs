@@ -1,8 +1,10 @@
 //! CONFIG GET and CONFIG SET. They keep RC1's behaviour.
 
 use super::error::SetError;
+use super::load::{first_word, without_value};
 use super::{Change, Configuration, Setting};
 use crate::types::glob;
+use crate::types::pem::is_key_text;
 use crate::types::value::ValueError;
 
 /// The parameters that CONFIG GET lists first, in their released order. All others follow in the order of the table.
@@ -76,6 +78,7 @@ const ORDER: &[Setting] = &[
 const PASSWORD_HIDDEN: &[u8] = b"(set; ask for requirepass by name)";
 /// The placeholder for a secret that the client may not read.
 const SECRET_HIDDEN: &[u8] = b"(set)";
+const KEY_IN_FILE: &str = "put the key or certificate into a file, and give the path of that file";
 
 impl Configuration {
     /// Returns the parameters whose names match the glob `pattern`, ignoring case, with their values.
@@ -140,7 +143,13 @@ impl Configuration {
     /// clone, and keep the clone only on success.
     pub fn set(&mut self, name: &[u8], value: &[u8]) -> Result<Setting, SetError> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        let parameter = Setting::named(name).ok_or_else(|| SetError::Unsupported { name: text(name) })?;
+        let Some(parameter) = Setting::named(name) else {
+            // A name such as `requirepass=x` may contain a secret.
+            let is_word = first_word(name) == name && !is_key_text(name);
+            return Err(SetError::Unsupported {
+                name: if is_word { text(name) } else { without_value(name) },
+            });
+        };
         if parameter.change() == Change::AtStart {
             return Err(SetError::NeedsRestart { name: text(name) });
         }
@@ -156,10 +165,15 @@ impl Configuration {
             return Ok(parameter); // RC1 takes an empty list as no change.
         }
         self.assign(parameter, &words).map_err(|error| match error {
+            _ if is_key_text(value) => SetError::Unavailable {
+                name: text(name),
+                value: "(not shown)".to_owned(),
+                remedy: KEY_IN_FILE,
+            },
             ValueError::Unavailable(remedy) => {
                 SetError::Unavailable { name: text(name), value: text(value), remedy }
             }
-            _ if matches!(parameter, Setting::RequirePass | Setting::ClusterSecret) => {
+            _ if Setting::OF_SECRETS.contains(&parameter) => {
                 SetError::Invalid { name: text(name), value: "(not shown)".to_owned() }
             }
             _ => SetError::Invalid { name: text(name), value: text(value) },

@@ -28,6 +28,11 @@ impl BindAddresses {
         BindAddresses(vec![BindAddress { ip: IpAddr::V4(Ipv4Addr::LOCALHOST), optional: false }])
     }
 
+    /// Whether this listens on all addresses of a family, and so on whichever networks the machine is connected to.
+    pub(super) fn has_wildcard(&self) -> bool {
+        self.0.is_empty() || self.0.iter().any(|address| address.ip.to_canonical().is_unspecified())
+    }
+
     /// The addresses, as they were given. Empty: all addresses, IPv4 and IPv6.
     pub fn addresses(&self) -> &[BindAddress] {
         &self.0

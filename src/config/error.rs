@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::PathBuf;
 
+use crate::types::pem::shown_path;
 use crate::types::value::ValueError;
 
 /// Where lines come from.
@@ -19,7 +20,7 @@ pub enum Source {
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Source::File(path) => write!(f, "'{}'", path.display()),
+            Source::File(path) => write!(f, "'{}'", shown_path(path)),
             Source::StandardInput => f.write_str("the standard input"),
             Source::CommandLine => f.write_str("the command line"),
         }

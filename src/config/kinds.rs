@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use super::words::quote;
 use crate::engine::EvictionPolicy;
 use crate::types::limits::MAX_PASSWORD_LEN;
+use crate::types::pem::is_key_text;
 use crate::types::value::{ByteSize, Number, Seconds, Value, ValueError, digits, one};
 
 /// Implements [`Value`] for an enum whose variants are each one case-insensitive keyword.
@@ -60,6 +61,19 @@ pub enum LogFormat {
 }
 
 one_of!(LogFormat, "one of plain, json", "plain" => Plain, "json" => Json);
+
+/// Which clients may run DEBUG.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DebugClients {
+    /// None.
+    Nobody,
+    /// Those of this machine.
+    Local,
+    /// All.
+    Anybody,
+}
+
+one_of!(DebugClients, "one of no, local, yes", "no" => Nobody, "local" => Local, "yes" => Anybody);
 
 /// When the append-only file is synced to disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -168,6 +182,9 @@ fn path(words: &[&[u8]]) -> Result<PathBuf, ValueError> {
     let word = one(words, EXPECTED)?;
     if word.contains(&0) {
         return Err(ValueError::Expected(EXPECTED));
+    }
+    if is_key_text(word) {
+        return Err(ValueError::Expected("the path of a file, not the text of a key or certificate"));
     }
     Ok(PathBuf::from(OsString::from_vec(word.to_vec())))
 }

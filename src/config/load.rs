@@ -14,6 +14,7 @@ use super::value_warnings;
 use super::words::{has_trailing_comment, has_typographic_quotes, normalize_spaces, quote};
 use super::{Configuration, Setting};
 use crate::resp::{command_lines, split_quoted};
+use crate::types::pem::is_key_text;
 use crate::types::value::digits;
 use crate::types::{nearest, text};
 
@@ -301,8 +302,8 @@ impl<'a, 'r> Loader<'a, 'r> {
         let names = Setting::ALL.iter().map(|parameter| parameter.name());
         let nearest = nearest(name, names.chain(retired::DIRECTIVES.iter().copied()));
         // A name such as `requirepass=x` may contain a secret, which `shown` hides.
-        let shown_name = if first_word(name) == name { truncate(name) } else { shown(name) };
-        Err(Problem::UnknownDirective { name: shown_name, nearest })
+        let is_word = first_word(name) == name && !is_key_text(name);
+        Err(Problem::UnknownDirective { name: if is_word { truncate(name) } else { shown(name) }, nearest })
     }
 
     /// Runs the checks that need the complete configuration.
@@ -342,21 +343,30 @@ impl Configuration {
 /// Formats a line for an error message. Truncates a long line, and shows only the first word if the rest may hold a
 /// secret.
 fn shown(line: &[u8]) -> String {
-    let secrets = [Setting::RequirePass, Setting::ClusterSecret].map(Setting::name);
+    let secrets = Setting::OF_SECRETS.map(Setting::name);
     let (name, lower) = (first_word(line), String::from_utf8_lossy(line).to_lowercase());
     // Exclude a known parameter name from the search: `cluster-auth` contains "auth", but its value is not secret.
     let is_known = Setting::named(name).is_some() && line.starts_with(name);
     let rest = if is_known { &lower[name.len()..] } else { &lower };
     // `nearest` also catches a misspelt name of a secret.
-    if nearest(name, secrets.into_iter()).is_some() || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
-        return format!("{} (not shown)", truncate(name));
+    let is_of_secret = nearest(name, secrets.into_iter()).is_some() || is_key_text(line);
+    if is_of_secret || SECRET_HINTS.iter().any(|hint| rest.contains(hint)) {
+        return without_value(line);
     }
     truncate(line)
 }
 
+/// Formats a text that should begin with a parameter's name, and leaves out all that follows the name.
+pub(super) fn without_value(text: &[u8]) -> String {
+    let name = first_word(text);
+    // The names of the parameters for keys have dashes, which base64 lacks.
+    let is_of_key = is_key_text(text) && !name.contains(&b'-');
+    if is_of_key { "(not shown)".to_owned() } else { format!("{} (not shown)", truncate(name)) }
+}
+
 /// Returns the first word. It ends at any byte that cannot be part of a name, since people also write `name=value` and
 /// paste non-breaking spaces.
-fn first_word(line: &[u8]) -> &[u8] {
+pub(super) fn first_word(line: &[u8]) -> &[u8] {
     let mut words = line.split(|byte| !byte.is_ascii_alphanumeric() && !b"-_".contains(byte));
     words.find(|word| !word.is_empty()).unwrap_or_default()
 }

@@ -44,8 +44,8 @@ pub use bind::{BindAddress, BindAddresses};
 pub use client_memory::ClientMemory;
 pub use error::{ConfigError, Place, Problem, SetError, Source, Warning};
 pub use kinds::{
-    Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel, OutputLimit,
-    Password, SlowerThan,
+    DebugClients, Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel,
+    OutputLimit, Password, SlowerThan,
 };
 pub use load::{Invocation, ReadSource, RenamedCommand, Startup, parse};
 #[cfg(feature = "internals")]
@@ -79,9 +79,15 @@ impl Configuration {
         }
     }
 
-    /// Whether protected mode refuses remote clients, because neither a password nor `bind` is set.
+    /// Whether protected mode refuses remote clients, because there is no password and `bind` has a wildcard.
     pub fn refuses_other_machines(&self) -> bool {
-        self.protected_mode && self.requirepass.bytes().is_none() && self.bind.addresses().is_empty()
+        self.protected_mode && self.requirepass.bytes().is_none() && self.bind.has_wildcard()
+    }
+
+    /// Whether protected mode refuses them on the HTTP port, which a wildcard in `http-bind` exposes too.
+    pub(crate) fn refuses_other_machines_over_http(&self) -> bool {
+        let has_wildcard = self.bind.has_wildcard() || self.http_bind.has_wildcard();
+        self.protected_mode && self.requirepass.bytes().is_none() && has_wildcard
     }
 
     /// The cluster bus port. `None` if there is no TCP client port, since a node without an address cannot join a

@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 use super::bind::BindAddresses;
 use super::client_memory::ClientMemory;
 use super::kinds::{
-    Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel, OutputLimit,
-    Password, SlowerThan,
+    DebugClients, Directory, FileMode, FileName, FilePath, Fsync, Hertz, KeepAlive, LogFormat, LogLevel,
+    OutputLimit, Password, SlowerThan,
 };
 use super::prefixes::QueuePrefixes;
 use super::secret::{ClusterAuth, ClusterName, ClusterSecret};
@@ -74,11 +74,16 @@ parameters! {
     }
 
     "Access" {
-        /// Refuse remote clients and dashboard visitors while neither a password nor bind is set.
+        /// Refuse remote clients while there is no password, and bind is empty or has a wildcard such as 0.0.0.0.
+        /// On http-port, a wildcard in http-bind counts too, and only /health/* stays open.
         /// Without a cluster-secret, also refuse remote nodes that are no members, unless CLUSTER MEET or cluster-seeds
         /// has named them here.
         /// Disable it only if something else restricts access, such as a container network.
         ProtectedMode = "protected-mode", protected_mode: bool = true, AtRunTime;
+
+        /// Which clients may run DEBUG, which can delete all jobs or crash the server: no, local or yes.
+        /// Local clients connect from a loopback address or through the Unix socket.
+        EnableDebugCommand = "enable-debug-command", enable_debug_command: DebugClients = DebugClients::Local, AtStart;
 
         /// The password for AUTH, up to 512 bytes; empty means none.
         /// Use a long random one. Without TLS it is sent in plaintext. A change affects only connections that have
@@ -90,7 +95,7 @@ parameters! {
         RequirePassFile = "requirepass-file", requirepass_file: Option<PathBuf> = None, AtStart;
 
         /// A file of users. It must exist. While it is empty and nothing else restricts access, protected-mode refuses
-        /// remote clients even if bind is set.
+        /// remote clients whatever bind is.
         /// ACL SAVE writes it, ACL LOAD reads it, and startup applies edited lines. If it has users but no line for
         /// default, only requirepass admits that user.
         AclFile = "aclfile", aclfile: Option<PathBuf> = None, AtStart;
@@ -366,6 +371,15 @@ parameters! {
 const _: () = assert!(Setting::ALL.len() <= 128);
 
 impl Setting {
+    /// The parameters that hold a secret, or name a file of secrets whose contents may be given by mistake.
+    pub(super) const OF_SECRETS: [Setting; 5] = [
+        Setting::RequirePass,
+        Setting::RequirePassFile,
+        Setting::ClusterSecret,
+        Setting::ClusterSecretFile,
+        Setting::TlsKeyFile,
+    ];
+
     /// The parameter called `name`, in any case.
     pub fn named(name: &[u8]) -> Option<Setting> {
         Setting::ALL.iter().find(|parameter| parameter.name().as_bytes().eq_ignore_ascii_case(name)).copied()

@@ -86,6 +86,7 @@ pub use store::disk::DiskBudget;
 pub(crate) use store::footprint::Footprint;
 pub use store::journal::Walk;
 pub use store::memory::{MemoryLevel, MemoryUse};
+pub(crate) use store::policy::map::restrictions::Permissions;
 pub use store::restore::Requeueing;
 pub(crate) use stored::RowWalk;
 pub(crate) use timeouts::MAX_RANGE_DELAY;

@@ -64,6 +64,11 @@ impl<'a> Stored<'a> {
         self.0.policies.users.has_lost_rules(name, rules)
     }
 
+    /// Whether a user has lost one rule, or a list of command rules, since its line in the ACL file last changed.
+    pub(crate) fn has_lost_right(self, name: &[u8], right: &[u8]) -> bool {
+        self.0.policies.users.has_lost_right(name, right)
+    }
+
     /// Whether a user had these rules until its latest change.
     pub(crate) fn had_rules_last(self, name: &[u8], rules: Option<&[u8]>) -> bool {
         self.0.policies.users.had_rules_last(name, rules)

@@ -25,6 +25,7 @@ use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::MemoryUse;
 use crate::engine::store::policy::map::PolicyMap;
+use crate::engine::store::policy::map::restrictions::{Lifted, Permissions};
 use crate::engine::stored::Stored;
 use crate::types::JsonBody;
 use crate::types::{Ended, Filter, HeldBy, JobId, NodeId, UnixMillis};
@@ -291,6 +292,11 @@ impl PolicyView<'_> {
     /// Whether a pause of the output of `name` may hold back a bound queue that passes `test`.
     pub(crate) fn may_hold_back(&self, name: &[u8], test: impl Fn(&[u8]) -> bool) -> bool {
         self.0.store.queues.policies.queues_following(name).any(test)
+    }
+
+    /// Returns a pause or limit that a request would lift, although its user may not set it.
+    pub(crate) fn lifted_by(&self, request: &QueueRequest<'_>, user: Permissions<'_>) -> Option<Lifted> {
+        self.0.store.queues.policies.lifted_by(request, user)
     }
 
     /// Whether a request may weaken a pause that holds back a bound queue which passes `test`.

@@ -16,6 +16,7 @@ mod machine_defaults;
 mod peers;
 mod process;
 mod reactor;
+mod secret_path;
 mod security;
 mod server;
 

@@ -34,10 +34,32 @@ pub(crate) fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String>
 
 /// Returns a file's path for an error, unless the contents of the file were given in its place.
 pub(crate) fn shown_path(path: &Path) -> Cow<'_, str> {
-    match path.to_string_lossy() {
-        shown if shown.contains(BEGIN) => "(PEM text in place of the path of a file)".into(),
-        shown => shown,
+    let bytes = path.as_os_str().as_encoded_bytes();
+    // A directory may have been put before the text.
+    let mut tails = memchr::memchr_iter(b'/', bytes).map(|at| &bytes[at + 1..]).chain([bytes]);
+    match tails.any(is_key_text) {
+        true => "(PEM text in place of the path of a file)".into(),
+        false => path.to_string_lossy(),
     }
+}
+
+/// Whether a value holds a key or a certificate: as PEM text, as that text in base64, which Kubernetes shows, or as the
+/// base64 between its BEGIN and END lines.
+pub(crate) fn is_key_text(value: &[u8]) -> bool {
+    const MARKS: [&str; 3] = ["---BEGIN", "PRIVATE KEY", "LS0tLS1CRUdJTi"];
+    /// The length of an Ed25519 key, which is the shortest.
+    const SHORTEST_BODY: usize = 64;
+    // The body is an ASN.1 sequence, whose first two characters depend on its length.
+    let is_body = |word: &[u8]| {
+        matches!(word, [b'M', b'C'..=b'I', ..])
+            && word.get(..SHORTEST_BODY).is_some_and(|start| start.iter().all(is_base64))
+    };
+    MARKS.iter().any(|mark| memchr::memmem::find(value, mark.as_bytes()).is_some())
+        || value.split(|byte| !is_base64(byte) || *byte == b'=').any(is_body)
+}
+
+pub(crate) fn is_base64(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || b"+/=".contains(byte)
 }
 
 /// Decodes a file. Its lines may be indented, and may have been joined by concatenating files without a final line ending.

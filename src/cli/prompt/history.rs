@@ -3,6 +3,9 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use crate::types::nearest;
+use crate::types::pem::{is_base64, is_key_text};
+
 /// How many lines the history keeps.
 pub(super) const LINES_MAX: usize = 1000;
 
@@ -15,17 +18,25 @@ pub(super) fn file(named: Option<OsString>, home: Option<OsString>) -> Option<Pa
     }
 }
 
-/// Whether the words hold a password, which must not end up in a file.
+/// No command has a longer name. A longer first word in base64 is a line of a key that was pasted.
+const LONGEST_COMMAND: usize = 16;
+
+/// Whether the words hold a password or a key, which must not end up in a file. The command may be mistyped.
 pub(super) fn is_secret(words: &[Vec<u8>]) -> bool {
     let lower: Vec<_> = words.iter().map(|word| word.to_ascii_lowercase()).collect();
     let has = |part: &[u8]| lower.iter().any(|word| word.windows(part.len()).any(|window| window == part));
     // A repeat count may stand before the command.
-    let command = lower.iter().find(|word| !word.iter().all(u8::is_ascii_digit)).map(Vec::as_slice);
-    match command {
-        Some(b"auth") => true,
-        Some(b"acl") => has(b"setuser") || has(b"dryrun"),
-        Some(b"hello") => has(b"auth"),
-        Some(b"config") => has(b"pass") || has(b"auth") || has(b"secret"),
+    let Some(command) = lower.iter().find(|word| !word.iter().all(u8::is_ascii_digit)) else { return false };
+    let is_line_of_key =
+        command.iter().all(is_base64) && (command.len() > LONGEST_COMMAND || command.ends_with(b"="));
+    if is_line_of_key || is_key_text(&words.join(&b' ')) {
+        return true;
+    }
+    match nearest(command, ["auth", "acl", "hello", "config"].into_iter()) {
+        Some("auth") => true,
+        Some("acl") => has(b"setuser") || has(b"dryrun") || has(b">") || has(b"<"),
+        Some("hello") => has(b"auth"),
+        Some("config") => has(b"pass") || has(b"auth") || has(b"secret") || has(b"key") || has(b"aclfile"),
         _ => false,
     }
 }
@@ -44,7 +55,20 @@ mod tests {
             assert!(secret(line), "{line}");
         }
         assert!(secret("CONFIG SET maxmemory 1 cluster-secret x"));
-        for line in ["hello 3", "addjob auth password 0", "config get maxmemory", "", "3"] {
+        for line in [
+            "config set tls-key-file x",
+            "CONFIG SET tls-cert-file -----BEGIN PRIVATE KEY----- x",
+            "set tls-key-file LS0tLS1CRUdJTiBQ",
+            "hkjOPQIBBggqhkjOPQMBBwRtMGsCAQEEIB+/",
+            "confg set requirepass x",
+            "acl setusr a >x",
+            "auht x",
+        ] {
+            assert!(secret(line), "{line}");
+        }
+        for line in
+            ["bgrewriteaof", "acl list", "hello 3", "addjob auth password 0", "config get maxmemory", "", "3"]
+        {
             assert!(!secret(line), "{line}");
         }
     }

@@ -43,6 +43,7 @@ fn value(parameter: Setting) -> BoxedStrategy<String> {
         P::MaxMemoryClients => prop_oneof![size(), (0..=100u8).prop_map(|part| format!("{part}%"))].boxed(),
         P::MaxMemoryPolicy => prop_oneof!["acks", "noeviction"].boxed(),
         P::LogFormat => prop_oneof!["plain", "JSON"].boxed(),
+        P::EnableDebugCommand => prop_oneof!["no", "Local", "yes"].boxed(),
         P::HttpPort => number(0..65_536),
         P::HttpPage | P::TlsHttp | P::CoreDumps | P::HttpCommands | P::ProtectedMode => yes_no(),
         P::HttpMetricsPrefixes => {

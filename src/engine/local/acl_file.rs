@@ -3,10 +3,12 @@
 //! A line counts as edited if it differs from the file as this node last read or wrote it. That alone does not make the
 //! edit new. Say that an operator adds a user to the file of every node, runs ACL LOAD at another node, and later changes
 //! the user's password by a command. This node has never read the line, yet applying it would restore the old password. So
-//! the node also remembers the rules that the cluster has replaced since.
+//! the node also remembers the rules that the cluster has replaced since, and each *right* that was lost with them: `on`,
+//! `nopass`, a password, a queue pattern, or the list of command rules.
 //!
 //! Both are stored in the node table, as rows without a stamp.
 
+use std::collections::BTreeSet;
 use std::ops::Bound;
 
 use crate::engine::api::input::UserRules;
@@ -15,10 +17,10 @@ use crate::types::policy::RowRef;
 
 /// How many rows one batch of an iteration visits.
 const BATCH_SIZE: usize = 1000;
-/// The most users whose replaced rules are remembered, and the most rules of each. Beyond that, only the time of the file
+/// The most users whose replaced rules are remembered, and the most digests of each. Beyond that, only the time of the file
 /// shows that an edit is old.
 const MAX_USERS: usize = 10_000;
-const MAX_REPLACED: usize = 32;
+const MAX_REPLACED: usize = 128;
 /// The length of the text that [`digest`] returns.
 const DIGEST_LEN: usize = 8;
 
@@ -29,7 +31,7 @@ pub(super) struct AclFile {
     is_used: bool,
     /// The users of the file when this node last read or wrote it.
     lines: UserRules,
-    /// For each user, the digests of the rules that it has had and lost since its line last changed, oldest first.
+    /// For each user, the digests of the rules and rights that it has had and lost since its line last changed, oldest first.
     replaced: UserRules,
     /// The changed rows that are not saved yet.
     unsaved: Vec<PolicyRow>,
@@ -53,7 +55,7 @@ impl AclFile {
         &self.lines
     }
 
-    /// Whether the user has had these rules since its line last changed. `None` stands for a user that does not exist.
+    /// Whether the user has lost these rules, or this right, since its line last changed. `None` stands for a user that does not exist.
     pub(super) fn was_replaced(&self, name: &[u8], rules: Option<&[u8]>) -> bool {
         let digest = digest(rules);
         self.replaced.get(name).is_some_and(|all| all.chunks(DIGEST_LEN).any(|one| one == digest.as_bytes()))
@@ -64,22 +66,24 @@ impl AclFile {
         self.replaced.get(name).is_some_and(|all| all.ends_with(digest(rules).as_bytes()))
     }
 
-    /// Records that the user has lost these rules. An unchanged line is no edit, so its rules are recorded only to keep
-    /// others from looking like the latest.
-    pub(super) fn note_replaced(&mut self, name: &[u8], rules: Option<&[u8]>) {
+    /// Records that the user has lost `rules` for `new_rules`. An unchanged line is no edit, so its rules are recorded only
+    /// to keep others from looking like the latest.
+    pub(super) fn note_replaced(&mut self, name: &[u8], rules: Option<&[u8]>, new_rules: Option<&[u8]>) {
         if !self.is_used || (self.line(name) == rules && !self.replaced.contains_key(name)) {
             return;
         }
-        let (earlier, latest) = (self.replaced.remove(name).unwrap_or_default(), digest(rules));
-        let mut digests = Vec::from_iter(
-            earlier.chunks(DIGEST_LEN).filter(|one| *one != latest.as_bytes()).flatten().copied(),
-        );
-        if digests.len() >= MAX_REPLACED * DIGEST_LEN {
-            // The oldest rules stay, because an edit of the file usually comes first in a series of changes.
-            let middle = MAX_REPLACED / 2 * DIGEST_LEN;
-            digests.drain(middle..middle + DIGEST_LEN);
+        let kept = BTreeSet::from_iter(rights_in(new_rules));
+        let lost = rights_in(rules).filter(|right| !kept.contains(right)).take(MAX_REPLACED / 4);
+        // The digest of the whole rules comes last, for `was_replaced_last`.
+        let latest = Vec::from_iter(lost.map(Some).chain([rules]).map(digest));
+        let earlier = self.replaced.remove(name).unwrap_or_default();
+        let others = earlier.chunks(DIGEST_LEN).filter(|one| latest.iter().all(|new| new.as_bytes() != *one));
+        let mut digests = Vec::from_iter(others.flatten().copied().chain(latest.concat().into_bytes()));
+        // The oldest rules stay, because an edit of the file usually comes first in a series of changes.
+        let (middle, most) = (MAX_REPLACED / 2 * DIGEST_LEN, MAX_REPLACED * DIGEST_LEN);
+        if digests.len() > most {
+            digests.drain(middle..middle + digests.len() - most);
         }
-        digests.extend(latest.bytes());
         if self.replaced.len() >= MAX_USERS
             && let Some(other) = self.replaced.keys().next().cloned()
         {
@@ -157,6 +161,15 @@ fn rows_after<'a>(
 
 fn local_row<'a>(name: &'a [u8], field: &'static [u8], value: Option<&'a [u8]>) -> RowRef<'a> {
     RowRef { queue: name.into(), field, value, stamp: None }
+}
+
+/// Splits stored rules into rights. The command rules come last, and begin with `+@all` or `-@all`.
+fn rights_in(rules: Option<&[u8]>) -> impl Iterator<Item = &[u8]> {
+    let rules = rules.unwrap_or_default();
+    let start =
+        rules.windows(3).position(|word| matches!(word, b" +@" | b" -@")).map_or(rules.len(), |at| at + 1);
+    let (others, commands) = rules.split_at(start);
+    others.split(|byte| *byte == b' ').chain([commands]).filter(|right| !right.is_empty())
 }
 
 /// Returns a checksum of a user's rules, in hexadecimal. A user that does not exist has empty rules.

@@ -117,6 +117,11 @@ impl UserRows {
         self.map.value(name, PolicyRow::USER) != rules && self.file.was_replaced(name, rules)
     }
 
+    /// Whether a user has lost a right (`acl_file.rs`) since its line last changed. It may have got it back.
+    pub(crate) fn has_lost_right(&self, name: &[u8], right: &[u8]) -> bool {
+        self.file.was_replaced(name, Some(right))
+    }
+
     /// Whether a user had these rules until its latest change.
     pub(crate) fn had_rules_last(&self, name: &[u8], rules: Option<&[u8]>) -> bool {
         self.file.was_replaced_last(name, rules)
@@ -176,7 +181,7 @@ impl Policies {
         let earlier = self.users.map.value(&row.queue, PolicyRow::USER).map(Box::from);
         if self.users.map.insert(row) {
             if earlier != row.value {
-                self.users.file.note_replaced(&row.queue, earlier.as_deref());
+                self.users.file.note_replaced(&row.queue, earlier.as_deref(), row.value.as_deref());
             }
             self.users.version += 1;
             self.users.changed.insert(row.queue.clone());

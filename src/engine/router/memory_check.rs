@@ -45,9 +45,11 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             | QueueRequest::Topic(..)
             | QueueRequest::Cron(_),
         ) => qconf::check_memory(local, request),
-        Request::Queue(QueueRequest::CheckedPurge(inner) | QueueRequest::SparingBoundQueues(inner)) => {
-            check(local, inner)
-        }
+        Request::Queue(
+            QueueRequest::CheckedPurge(inner)
+            | QueueRequest::SparingBoundQueues(inner)
+            | QueueRequest::ResumingWithin { request: inner, .. },
+        ) => check(local, inner),
         // These reserve memory when they block.
         Request::GetJob(_) | Request::GetFromSources(_) | Request::WaitJob(..) => Ok(()),
         // The coordinator checks the memory for a new budget.

@@ -396,6 +396,7 @@ impl Engine {
         guard: Guard,
         out: &mut Effects,
     ) {
+        let request = qconf::resuming::prepare(&mut self.local, request, out);
         match topics::pauses::prepare(&mut self.local, request, out) {
             Ok(request) if versions::is_too_new(&self.local, &request) => {
                 out.reply(client, Reply::Refused(Refusal::MemberTooOld));
@@ -415,7 +416,9 @@ impl Engine {
     ) {
         let Engine { local, replicator, searches, features, .. } = self;
         let reply = match request {
-            QueueRequest::SparingBoundQueues(_) => unreachable!("the caller has unwrapped it"),
+            QueueRequest::SparingBoundQueues(_) | QueueRequest::ResumingWithin { .. } => {
+                unreachable!("the caller has unwrapped it")
+            }
             QueueRequest::Cron(request) => {
                 return features.schedules.cron(local, replicator, searches, client, &request, out);
             }

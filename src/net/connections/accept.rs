@@ -3,6 +3,7 @@
 //! In protected mode, a server without a password serves only clients on its own machine.
 
 use std::io::{self, Write as _};
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,12 @@ use crate::net::reactor::tokens;
 use crate::net::socket::stream::Stream;
 
 const ACCEPTS_PER_EVENT: usize = 1000;
+
+/// Whether a client's address, as it was accepted, is a TCP address other than loopback. The socket cannot be asked, since it
+/// forgets its peer when that resets the connection.
+pub(in crate::net) fn is_other_machine(peer: &str) -> bool {
+    peer.parse::<SocketAddr>().is_ok_and(|address| !address.ip().to_canonical().is_loopback())
+}
 
 impl Connections {
     /// Accepts up to `ACCEPTS_PER_EVENT` connections on the listener at index `offset`. If more may be waiting, the
@@ -61,7 +68,9 @@ impl Connections {
             let _ = stream.write(b"-ERR max number of clients reached\r\n");
             return None;
         }
-        if (self.is_local_only || self.is_protected(config)) && stream.is_from_outside() {
+        // The HTTP thread has already admitted the sessions that it relays through a Unix socket.
+        let is_remote = !matches!(stream, Stream::Unix(_)) && is_other_machine(&peer);
+        if is_remote && (self.is_local_only || self.is_protected(config)) {
             traffic.count_rejected();
             self.deny(stream, &peer);
             return None;

@@ -29,9 +29,9 @@ const IDLE_CHECK: Millis = Millis(1000);
 const KEEP_EMPTY_BUFFERS: Millis = Millis(100);
 
 /// The error for remote clients in protected mode.
-const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine only, since it has neither a password nor an \
-    address in bind. On that machine, set one of: requirepass, a long random password; bind, the addresses to listen on; \
-    protected-mode no, if nobody else can reach the port\r\n";
+const DENIED: &[u8] = b"-DENIED This server takes clients of its own machine only, since it has no password and listens \
+    on all addresses. On that machine, set one of: requirepass, a long random password; bind, specific addresses instead of \
+    a wildcard such as 0.0.0.0; protected-mode no, if nobody else can reach the port\r\n";
 
 /// The error for remote clients while `aclfile` defines no user.
 const NO_USERS: &[u8] = b"-DENIED This server takes clients of its own machine only, since its aclfile defines no user. \

@@ -57,6 +57,7 @@ use crate::resp::{Output, Protocol, Value, write};
 use crate::types::{NodeId, UnixMillis};
 use client::{ClientDetails, InputState, PendingReply, ReplyMode};
 
+pub(super) use accept::is_other_machine;
 pub(super) use addresses::Addresses;
 pub(super) use client::{Client, Closing};
 pub(super) use commands::BAD_NAME;
@@ -528,9 +529,13 @@ impl Connections {
         self.demands_login = demands_login;
     }
 
-    /// Whether protected mode is in force because nothing restricts access: no password, user or `bind`.
+    /// Whether protected mode is in force because nothing restricts access: no password, user or specific `bind`.
     pub(in crate::net) fn is_protected(&self, config: &Configuration) -> bool {
         !self.demands_login && config.refuses_other_machines()
+    }
+
+    pub(in crate::net) fn is_http_protected(&self, config: &Configuration) -> bool {
+        !self.demands_login && config.refuses_other_machines_over_http()
     }
 
     pub(in crate::net) fn set_local_only(&mut self, is_local_only: bool) {

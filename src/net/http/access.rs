@@ -11,6 +11,8 @@ const ACTION_HEADER: &str = "x-disque-action";
 /// The `SameSite=Strict` cookie in which the dashboard repeats the header's value.
 const TOKEN_COOKIE: &[u8] = b"disque-csrf=";
 const MIN_TOKEN_LEN: usize = 16;
+pub(super) const NEEDS_PASSWORD: &str =
+    "NOAUTH commands from other machines need a password; set requirepass";
 
 /// Returns the 401 response to an unauthenticated request.
 pub(super) fn ask_for_password() -> Response {
@@ -19,16 +21,13 @@ pub(super) fn ask_for_password() -> Response {
     refusal.with("www-authenticate", "Basic realm=\"disque\", charset=\"UTF-8\"")
 }
 
-/// Refuses other machines, for protected mode.
-pub(super) fn check_local(peer: SocketAddr) -> Result<(), Response> {
-    if peer.ip().to_canonical().is_loopback() {
-        return Ok(());
-    }
-    Err(Response::text(
+/// Returns the 403 response to a caller whom protected mode refuses.
+pub(super) fn refuse_other_machine() -> Response {
+    Response::text(
         403,
-        "protected mode shows the dashboard only to this machine; set a password (requirepass), or protected-mode no if \
-         nobody else can reach the ports\n",
-    ))
+        "protected mode serves other machines only /health/live and /health/ready; set a password (requirepass), specific \
+         addresses in bind and http-bind, or protected-mode no if nobody else can reach the ports\n",
+    )
 }
 
 /// Prevents DNS rebinding: without a password, `Host` must be an IP address or `localhost`. Otherwise a website could
@@ -108,7 +107,7 @@ pub(super) fn check_program(
 fn check_local_program(request: &Request, peer: SocketAddr) -> Result<(), (u16, &'static str)> {
     let has = |name: &str| request.header(name).is_some();
     if !peer.ip().to_canonical().is_loopback() || has("forwarded") || has("x-forwarded-for") {
-        return Err((403, "NOAUTH commands from other machines need a password; set requirepass"));
+        return Err((403, NEEDS_PASSWORD));
     }
     let host = request.header("host").and_then(|host| std::str::from_utf8(host).ok()).unwrap_or_default();
     let browser = request.header("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"));

@@ -23,7 +23,7 @@ pub(super) struct Authenticator {
     pub(super) requirepass: Option<Vec<u8>>,
     /// Other machines are refused until there is a user or a password.
     pub(super) is_local_only: bool,
-    /// Protected mode refuses the clients of other machines, so the dashboard must not show them jobs either.
+    /// Protected mode refuses the clients of other machines, so no path may show them jobs or queues either.
     pub(super) is_protected: bool,
 }
 
@@ -62,6 +62,11 @@ impl Authenticator {
             Verified::Anybody => (Arc::clone(self.users.default_user()), None),
         };
         Some(Caller { user, password, is_bearer, peer })
+    }
+
+    /// Whether protected mode refuses a caller: one of another machine who has proved no password.
+    pub(super) fn shuts_out(&self, caller: &Caller) -> bool {
+        self.is_protected && caller.user.needs_no_password() && !caller.peer.ip().to_canonical().is_loopback()
     }
 
     /// Returns the user name that a request claims, for the log. The result is always the name of an existing user, so

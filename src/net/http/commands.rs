@@ -109,7 +109,12 @@ pub(super) fn authenticate(
     peer: SocketAddr,
     app: &App,
 ) -> Result<Caller, (u16, &'static str)> {
-    access::check_program(request, app.caller(request, peer))
+    let caller = access::check_program(request, app.caller(request, peer))?;
+    // A `nopass` user passes that check with any token.
+    if app.shared.authenticator.read().shuts_out(&caller) {
+        return Err((403, access::NEEDS_PASSWORD));
+    }
+    Ok(caller)
 }
 
 /// Runs the request's commands. `None` if the client has left.

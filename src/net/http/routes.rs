@@ -17,6 +17,9 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     }
     let settings = app.settings();
     let caller = app.caller(request, peer).ok_or_else(access::ask_for_password)?;
+    if app.shared.authenticator.read().shuts_out(&caller) {
+        return Err(access::refuse_other_machine());
+    }
     if request.path() == "/metrics" {
         only(Method::Get, request)?;
         caller.check_command("info")?;
@@ -30,9 +33,6 @@ async fn route(request: &Request, peer: SocketAddr, app: &App) -> Result<Respons
     }
     if !settings.dashboard {
         return Err(not_found(request, "; http-page yes turns on the dashboard at /"));
-    }
-    if app.shared.authenticator.read().is_protected {
-        access::check_local(peer)?;
     }
     access::check_host(request, caller.password.as_deref())?;
     let response = dashboard::respond(request, &caller, app).await?;

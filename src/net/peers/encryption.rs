@@ -12,6 +12,7 @@ use super::Peers;
 use super::link::Link;
 use crate::bus::{Admitted, BusError, ClusterMark, ClusterSecrets, FrameWriter, LinkNonce, Session};
 use crate::config::{ClusterAuth, ClusterSecret, Configuration, ValueError};
+use crate::net::secret_path::shown_secret_path;
 
 /// The settings for the authenticated encryption of new links.
 #[derive(Debug)]
@@ -44,9 +45,10 @@ fn nonce() -> LinkNonce {
 
 /// Returns the secret in effect: the contents of `cluster-secret-file` if that is set, otherwise `cluster-secret`.
 fn secret_of(config: &Configuration) -> Result<ClusterSecret, String> {
-    let Some(path) = &config.cluster_secret_file else { return Ok(config.cluster_secret.clone()) };
-    let path = config.path_of(path);
-    read_secret(&path).map_err(|reason| format!("cluster-secret-file {}: {reason}", path.display()))
+    let Some(given) = &config.cluster_secret_file else { return Ok(config.cluster_secret.clone()) };
+    let path = config.path_of(given);
+    read_secret(&path)
+        .map_err(|reason| format!("cluster-secret-file {}: {reason}", shown_secret_path(given, &path)))
 }
 
 fn read_secret(path: &Path) -> Result<ClusterSecret, String> {

@@ -16,8 +16,8 @@ use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::{CommandError, CommandSpec, Runs};
 use crate::config::Configuration;
 use crate::engine::{
-    AddJob, Binder, ClientId, Engine, PolicyField, Query, QueueRequest, Reply, Request, TopicRequest,
-    WorkerRequest,
+    AddJob, Binder, ClientId, Engine, Permissions, PolicyField, Query, QueueRequest, Reply, Request,
+    TopicRequest, WorkerRequest,
 };
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
@@ -192,6 +192,12 @@ impl Security {
         {
             request = Request::Queue(QueueRequest::SparingBoundQueues(Box::new(request)));
         }
+        if let Request::Queue(resumption) = &request
+            && let Some(name) = resumption.resumed_name()
+        {
+            let widest = with_permissions(&user, |permissions| permissions.widest_name(name));
+            request = Request::Queue(QueueRequest::ResumingWithin { widest, request: Box::new(request) });
+        }
         // `Fenced` is an ACKJOB, NACK or WORKING with a fencing token.
         if let Request::Worker(WorkerRequest::Fenced(fenced, ..)) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
@@ -317,6 +323,12 @@ impl Security {
         // Some requests need further permissions that depend on the node's current state.
         match request {
             _ if releases_foreign_queue(user, request, engine) => Err(Denied::AllQueues),
+            Request::Queue(request)
+                if let Some(lifted) =
+                    with_permissions(user, |user| engine.policies().lifted_by(request, user)) =>
+            {
+                Err(Denied::Lifting(lifted.field.name(), lifted.name))
+            }
             // The policy of a task covers its partitions.
             Request::Queue(request)
                 if let Some(task) = request.changed_policy().filter(|name| !name.ends_with(b"*"))
@@ -401,7 +413,7 @@ impl Security {
     ) -> CommandError {
         let (reason, object) = match &denied {
             Denied::Command(name) => ("command", name.as_bytes().to_vec()),
-            Denied::Queue(name) => ("key", name.clone()),
+            Denied::Queue(name) | Denied::Lifting(_, name) => ("key", name.clone()),
             Denied::AllQueues | Denied::Operator => ("key", b"*".to_vec()),
         };
         self.log_denial(client, reason, object, user.name().to_vec(), now);
@@ -510,6 +522,13 @@ impl Security {
 /// Whether a request may weaken the pause of a topic that holds back a queue which the user may not pause.
 fn releases_foreign_queue(user: &User, request: &Request<'_>, engine: &Engine) -> bool {
     engine.policies().weakens_hold(request, |queue| !user.has_right(queue, Right::Both))
+}
+
+fn with_permissions<T>(user: &User, check: impl FnOnce(Permissions<'_>) -> T) -> T {
+    check(Permissions {
+        may_manage: &|name| user.has_right(name, Right::Both),
+        may_draw_on: &|name| user.has_right(name, Right::Write),
+    })
 }
 
 /// Returns the job that a request adds, or the model of its jobs.

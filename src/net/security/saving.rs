@@ -210,7 +210,7 @@ impl Security {
                 let (client, file) = (*client, receiver.try_recv().ok()?);
                 // The load replaces the record of the file, which outdates the copy of an earlier save.
                 saving.stage = if file.is_ok() { Stage::Storing(now) } else { Stage::Idle };
-                Some(SaveStep::Load(client, file.and_then(|file| self.change_for_load(file, config))))
+                Some(SaveStep::Load(client, file.and_then(|file| self.change_for_load(file, engine, config))))
             }
             Stage::Storing(_) => saving.check_storing((now, is_stored), copy_path(config), waker),
             Stage::Cleaning(receiver) => receiver.try_recv().ok().map(|()| saving.finish(Ok(()))),

@@ -12,6 +12,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use crate::acl::without_final_newline;
 use crate::config::{Configuration, Setting, SettingSet};
 use crate::net::process::os_text;
+use crate::net::secret_path::shown_secret_path;
 use crate::types::text::{self, TextError};
 
 /// Each secret parameter, with its environment variable and a description of valid values.
@@ -84,7 +85,8 @@ fn set(config: &mut Configuration, parameter: Setting, value: &[u8]) -> bool {
 
 /// Loads the password from `requirepass-file`, if that is set.
 pub(in crate::net) fn read_password(config: &mut Configuration) -> Result<(), String> {
-    let Some(path) = config.requirepass_file.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
+    let Some(given) = config.requirepass_file.clone() else { return Ok(()) };
+    let path = config.path_of(&given);
     let why = match std::fs::read(&path).and_then(|bytes| Ok(password_in(&bytes)?)) {
         Ok(password) if set(config, Setting::RequirePass, &password) => {
             let is_odd = |character: char| character.is_control() || text::is_unusual_space(character);
@@ -102,7 +104,7 @@ pub(in crate::net) fn read_password(config: &mut Configuration) -> Result<(), St
         Ok(_) => format!("must hold {PASSWORD}"),
         Err(error) => os_text(&error),
     };
-    Err(format!("requirepass-file {}: {why}", path.display()))
+    Err(format!("requirepass-file {}: {why}", shown_secret_path(&given, &path)))
 }
 
 /// Returns the content of a password file, without leading blank lines and trailing whitespace.
@@ -122,11 +124,10 @@ pub(in crate::net) fn check_change(config: &Configuration, changed: SettingSet) 
     for (parameter, variable, _) in SECRETS.into_iter().filter(|(parameter, ..)| changed.contains(*parameter))
     {
         let name = parameter.name();
-        if let Some(path) = file_of(config, parameter) {
-            let path = config.path_of(path);
+        if let Some(given) = file_of(config, parameter) {
             return Err(format!(
                 "{name} is read from {name}-file {}; change that file and send SIGHUP",
-                path.display()
+                shown_secret_path(given, &config.path_of(given))
             ));
         }
         check_expanded(config, parameter, variable)?;

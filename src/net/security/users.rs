@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::Security;
 use super::saving::interrupted_save;
 use crate::acl::quotes::check_quotes;
-use crate::acl::{Revocation, Users, merge_edit, migrate_file_users};
+use crate::acl::{Edit, Revocation, Users, merge_edit};
 use crate::config::Configuration;
 use crate::engine::{ClientId, Engine, UserRules, UsersChange};
 use crate::net::connections::Connections;
@@ -23,7 +23,6 @@ use crate::types::{Millis, UnixMillis};
 const FILE_TIME_RESOLUTION: Millis = Millis(10);
 
 /// The name under which the record of `aclfile` has the rules that a missing line for `default` implies. No user can have it.
-/// Under the name `default`, 0.12.0 would take the missing line for an edit that admits everybody.
 const IMPLIED_DEFAULT: &[u8] = b"default without a line";
 
 /// What the edits of `aclfile` that a start has found take away.
@@ -37,9 +36,9 @@ pub(super) struct Revocations {
 impl Security {
     /// Returns the edits made to `aclfile` since this node last read or saved it. Used at startup.
     ///
-    /// Only edits are applied, because ACL commands may have changed the users since the file was written. Applying
-    /// the whole file would undo those commands. So would an edit that such a command has followed, which
-    /// therefore only takes rights away.
+    /// Only what the edits have changed is applied, because ACL commands may have changed the users since the file was
+    /// written. Applying a whole line would undo those commands. So would an edit that such a command has followed,
+    /// which therefore only takes rights away.
     pub(in crate::net) fn edits_of_aclfile(
         &mut self,
         engine: &Engine,
@@ -55,18 +54,12 @@ impl Security {
             edits.set.retain(|name, rules| saved.get(name) != Some(rules));
             edits.removed.retain(|name| saved.contains_key(name));
         }
-        // A category, such as `+@read`, names a set of commands, and some sets have changed between releases. An
-        // unchanged line can therefore look edited. This call drops such edits, or reduces them to removing the
-        // commands that the category has lost.
-        let last_read = engine.stored().users_in_file();
-        let migrated = migrate_file_users(&text, last_read, &self.users, &mut edits.set);
         let locked_default = self.follow_default_line(&file, &mut edits, config);
         self.check_empty_file(&text, &edits, config)?;
         // A change that is dated in the future comes from a wrong clock, and must not keep an operator locked out.
         let since_edit = last_change(&path).unwrap_or(now) + FILE_TIME_RESOLUTION..=now;
         let list = drop_overruled(&mut edits, engine, &since_edit);
         self.revocations = engine.stored().knows_users().then_some(Revocations { list, since_edit });
-        edits.set.extend(migrated);
         edits.set.extend(locked_default.map(|rules| (self.users.default_user().name().into(), rules)));
         // Of two changes to a user, the later one normally wins throughout the cluster. The file of a node that knows
         // no users yet `yields` instead: it loses against every ACL command, so that a new node undoes none.
@@ -167,9 +160,13 @@ impl Security {
     }
 
     /// Computes the change for ACL LOAD, which replaces all users with those of the file.
+    ///
+    /// A load after an edit is meant to apply that edit, so it returns no right that a command has revoked. A load of an
+    /// unedited file can only be meant to undo commands.
     pub(super) fn change_for_load(
         &mut self,
         file: UsersFile,
+        engine: &Engine,
         config: &Configuration,
     ) -> Result<UsersChange, String> {
         let UsersFile { text, users: file } = file;
@@ -177,9 +174,12 @@ impl Security {
         if let Some(rules) = loaded.remove(IMPLIED_DEFAULT) {
             loaded.insert(self.users.default_user().name().into(), rules);
         }
-        let change = difference(&self.users.rules(), &loaded);
-        self.check_empty_file(&text, &change, config)?;
-        Ok(UsersChange { file: Some(file), ..change })
+        let current = self.users.rules();
+        self.check_empty_file(&text, &difference(&current, &loaded), config)?;
+        if file != *engine.stored().users_in_file() {
+            keep_revocations(&mut loaded, &current, engine);
+        }
+        Ok(UsersChange { file: Some(file), ..difference(&current, &loaded) })
     }
 
     /// Refuses an empty `aclfile` that would remove the default user's password, since that is more likely a failed
@@ -260,12 +260,10 @@ fn drop_overruled(
             warn_of_overruled(&name);
             continue;
         }
-        let merged = if is_outdated {
-            current.map(Box::from)
-        } else if is_changed_later {
-            merge_edit(read, edited.as_deref(), current)
-        } else {
-            edited.clone()
+        let merged = match merge_line(&name, edited.as_deref(), current, engine) {
+            _ if is_outdated => current.map(Box::from),
+            merged if is_changed_later => merge_edit(read, merged.as_deref(), current),
+            merged => merged,
         };
         let revocation = Revocation::new(&name, read, edited.as_deref(), is_outdated);
         let rules = revocation.apply(merged.as_deref(), is_changed_later);
@@ -282,6 +280,43 @@ fn drop_overruled(
         }
     }
     revocations
+}
+
+/// Returns the rules of a user, given as `current`, with the changes that were made to its line since that was last read.
+fn merge_line(
+    name: &[u8],
+    edited: Option<&[u8]>,
+    current: Option<&[u8]>,
+    engine: &Engine,
+) -> Option<Box<[u8]>> {
+    let stored = engine.stored();
+    let edit = Edit {
+        name,
+        read: stored.users_in_file().get(name).map(|rules| &**rules),
+        edited,
+        current,
+        has_lost: &|right| stored.has_lost_right(name, right),
+        lacked_default: name == b"default" && stored.users_in_file().contains_key(IMPLIED_DEFAULT),
+    };
+    edit.merged()
+}
+
+/// Removes from the users of an edited file the rights that commands have revoked, and that the edits have not added again.
+fn keep_revocations(loaded: &mut UserRules, current: &UserRules, engine: &Engine) {
+    let mut changed = difference(current, loaded);
+    // The initial default user has no row.
+    let default = take_removal(&mut changed, b"default").then(|| (Box::from(&b"default"[..]), None));
+    for (name, line) in changed.set.into_iter().map(|(name, rules)| (name, Some(rules))).chain(default) {
+        let merged = merge_line(&name, line.as_deref(), current.get(&name).map(|rules| &**rules), engine);
+        // As a new line does, the load also takes away what only commands have granted.
+        let revocation = Revocation::new(&name, None, line.as_deref(), false);
+        let rules = revocation.apply(merged.as_deref(), false);
+        if !revocation.is_edited_rules(rules.as_deref()) {
+            warn_of_overruled(&name);
+            loaded.remove(&name);
+            loaded.extend(rules.map(|rules| (name, rules)));
+        }
+    }
 }
 
 fn warn_of_overruled(user: &[u8]) {
@@ -320,7 +355,10 @@ pub(super) struct UsersFile {
 
 pub(super) fn read_users(path: &Path, last_read: &UserRules) -> Result<UsersFile, String> {
     let text = std::fs::read(path).map_err(|error| {
-        format!("aclfile {}: {} (make an empty one to begin with)", path.display(), os_text(&error))
+        let name = path.to_string_lossy();
+        let shown =
+            if name.contains(" >") || name.contains(" #") { "(rules in place of a path)" } else { &name };
+        format!("aclfile {shown}: {} (make an empty one to begin with)", os_text(&error))
     })?;
     let mut users = Users::default();
     let warnings = check_quotes(&text, last_read)

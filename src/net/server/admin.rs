@@ -10,11 +10,11 @@ use std::time::Duration;
 use super::step::Requester;
 use crate::admin::InfoSource;
 use crate::command::integer;
-use crate::config::Configuration;
+use crate::config::{Configuration, DebugClients};
 use crate::engine::{
     ClientId, Control, DiskBudget, Input, Persistence, Reply, Request, UnresolvedSeeds, UsersChange,
 };
-use crate::net::connections::{Cause, Closing, slot_of};
+use crate::net::connections::{Cause, Closing, is_other_machine, slot_of};
 use crate::net::http::{Call, Mailbox, Overview, Readiness, Table};
 use crate::net::reactor::Ending;
 use crate::net::security::{AclChange, SaveStep, TABLE_NOT_SAVED, remove_interrupted_save, secrets};
@@ -26,6 +26,9 @@ use crate::types::pages::Report;
 use crate::types::{Args, Millis};
 
 const CANNOT_RESTART: &[u8] = b"ERR failed to restart the server. Check server logs.";
+const DEBUG_NOT_ALLOWED: &[u8] =
+    b"ERR DEBUG command not allowed. With enable-debug-command local, the default, run it on the \
+    server's machine. To allow it for all clients, start the server with enable-debug-command yes";
 
 impl Server {
     pub(super) fn turn_on_aof(&mut self, purpose: Purpose) -> Result<(), AofError> {
@@ -361,6 +364,13 @@ impl Server {
     }
 
     pub(super) fn debug(&mut self, slot: u32, args: &Args<'_>) {
+        match self.config.enable_debug_command {
+            DebugClients::Anybody => {}
+            DebugClients::Local if !is_other_machine(self.connections.client_mut(slot).peer()) => {}
+            DebugClients::Local | DebugClients::Nobody => {
+                return self.connections.refuse(slot, DEBUG_NOT_ALLOWED);
+            }
+        }
         let word = args.at(1).to_ascii_lowercase();
         match (word.as_slice(), args.len()) {
             (b"flushall", _) => self.ask_engine(Requester { slot, listing: None }, Request::FlushAll),
@@ -475,7 +485,7 @@ impl Server {
 
     /// Passes the current password and the `changed` users to the HTTP thread.
     pub(super) fn update_http_logins(&self, changed: &[Box<[u8]>]) {
-        let is_protected = self.connections.is_protected(&self.config);
+        let is_protected = self.connections.is_http_protected(&self.config);
         self.http
             .iter()
             .for_each(|http| http.update_logins(changed, &self.security, &self.config, is_protected));

@@ -66,12 +66,6 @@ impl Stream {
         diagnostics::send_state(stream.local_addr()?, stream.peer_addr()?)
     }
 
-    /// Whether the client connected over TCP from a non-loopback address.
-    pub(crate) fn is_from_outside(&self) -> bool {
-        let peer = self.tcp().and_then(|stream| stream.peer_addr().ok());
-        peer.is_some_and(|addr| !addr.ip().to_canonical().is_loopback())
-    }
-
     /// Whether a TCP connection is still open in at least one direction. Always false for a Unix socket.
     pub(crate) fn is_connected(&self) -> bool {
         // A Unix socket has no bytes in flight: whatever was written has already reached the other end.

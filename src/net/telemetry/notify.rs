@@ -98,7 +98,7 @@ pub(in crate::net) fn ready(config: &Configuration, has_open_user: bool) {
     }
     if config.client_port() != 0 && config.refuses_other_machines() && has_open_user {
         tracing::info!(
-            "Clients of other machines are refused until there is a password or an address to listen on: set requirepass, \
+            "Clients of other machines are refused until there is a password or a specific address to listen on: set requirepass, \
              bind, or protected-mode no"
         );
     }

@@ -166,6 +166,75 @@ fn a_revocation_outlasts_the_start_of_a_node_that_has_missed_it() {
     [Restart::MissesRevocation, Restart::MissesBoth].into_iter().for_each(a_revocation_outlasts);
 }
 
+/// The line's rules, the command that revokes a right, and a login that must then fail to fetch from `q`.
+const REVOKED_RIGHTS: [(&str, &str, &str); 7] = [
+    ("on >leaked ~q +@all", "SETUSER mailer resetpass >fresh", "leaked"),
+    ("on >leaked >second ~q +@all", "SETUSER mailer <leaked", "leaked"),
+    ("on nopass ~q +@all", "SETUSER mailer >fresh", "any"),
+    ("on >leaked ~q +@all", "SETUSER mailer -getjob", "leaked"),
+    ("on >leaked ~q +@all", "SETUSER mailer resetkeys ~less", "leaked"),
+    ("on >leaked ~q +@all", "SETUSER mailer off", "leaked"),
+    ("on >leaked ~q +@all", "DELUSER mailer", "leaked"),
+];
+
+#[test]
+fn an_unrelated_edit_returns_no_revoked_right() {
+    for (rules, revocation, password) in REVOKED_RIGHTS {
+        // The first node has read the line. The second has the user only from the first.
+        for (at, apply) in [0, 1].into_iter().flat_map(|at| GRANTS.map(|apply| (at, apply))) {
+            let mut nodes = pair();
+            nodes.iter().for_each(|node| node.write_users(&format!("user mailer {rules}")));
+            nodes[0].run("ACL LOAD");
+            agreed(&nodes);
+            nodes[0].run(&format!("ACL {revocation}"));
+            agreed(&nodes);
+            let_pass(FILE_TIME_RESOLUTION);
+            nodes[at].write_users(&format!("user mailer {rules} ~more"));
+            apply(&mut nodes[at]);
+            let (user, row) = (agreed(&nodes), format!("{revocation}, at node {at}"));
+            assert!(!fetches_with(&nodes[0], password), "{row}: {user}");
+            assert_eq!(user.contains("~more"), !revocation.starts_with("DELUSER"), "{row}: {user}");
+            assert_eq!(fetches_with(&nodes[0], "fresh"), revocation.ends_with("fresh"), "{row}: {user}");
+        }
+    }
+}
+
+#[test]
+fn an_edit_keeps_what_commands_have_granted_and_a_load_of_an_unedited_file_undoes_them() {
+    let mut node = Node::new();
+    node.write_users(LEAKED);
+    node.restart();
+    node.run("ACL SETUSER mailer resetpass >fresh ~more");
+    let_pass(FILE_TIME_RESOLUTION);
+    node.write_users("user mailer on >leaked ~q +@all -ping");
+    node.restart();
+    assert!(fetches_with(&node, "fresh") && !fetches_as_mailer(&node));
+    assert!(node.mailer().contains("+@all -ping keys ~q ~more"), "{}", node.mailer());
+    node.run("ACL LOAD");
+    assert!(fetches_as_mailer(&node) && !node.mailer().contains("~more"));
+}
+
+#[test]
+fn an_unrelated_edit_does_not_reopen_the_default_user() {
+    for is_restart in [true, false] {
+        let mut node = Node::new();
+        let mut operator = node.server().connect();
+        assert_eq!(operator.run("ACL SETUSER default >fresh"), Value::ok());
+        let_pass(FILE_TIME_RESOLUTION);
+        fs::write(node.dir.path().join("users.acl"), format!("{} -time\n", OPEN_DEFAULT.trim_end())).unwrap();
+        if is_restart {
+            node.restart();
+        } else {
+            operator.run("AUTH fresh");
+            assert_eq!(operator.run("ACL LOAD"), Value::ok());
+        }
+        let mut client = node.server().connect();
+        assert!(all_text(&client.run("QLEN q")).starts_with("NOAUTH"));
+        assert_eq!(client.run("AUTH fresh"), Value::ok());
+        assert!(all_text(&client.run("TIME")).starts_with("NOPERM"));
+    }
+}
+
 /// This is also what protects the first start after an upgrade, since earlier releases stored no replaced rules.
 #[test]
 fn a_command_overrules_an_earlier_edit_that_was_never_loaded() {
@@ -204,8 +273,12 @@ const REPEATED_REVOCATIONS: [([&str; 2], &str); 5] = [
 ];
 
 fn fetches_as_mailer(node: &Node) -> bool {
+    fetches_with(node, "leaked")
+}
+
+fn fetches_with(node: &Node, password: &str) -> bool {
     let mut connection = node.server().connect();
-    connection.run("AUTH mailer leaked") == Value::ok()
+    connection.run(&format!("AUTH mailer {password}")) == Value::ok()
         && connection.run("GETJOB NOHANG FROM q") == Value::NullArray
 }
 

@@ -94,6 +94,16 @@ fn a_remote_node_joins_a_default_server_only_after_that_was_told_to_meet_it() {
 }
 
 #[test]
+fn a_wildcard_address_does_not_open_the_bus() {
+    if !enter_network() {
+        return;
+    }
+    let (protected, mut remote) = (Node::start("--bind 0.0.0.0"), Node::remote(""));
+    remote.meet(HERE, &protected);
+    protected.await_log("protected mode refuses a node of another machine");
+}
+
+#[test]
 fn nodes_join_as_before_on_one_machine_and_with_a_seed_a_secret_an_open_bus_or_bind() {
     if !enter_network() {
         return;
@@ -101,11 +111,12 @@ fn nodes_join_as_before_on_one_machine_and_with_a_seed_a_secret_an_open_bus_or_b
     let secret = "--cluster-secret 0123456789abcdef0123456789abcdef";
     // Nothing listens at this seed, so only the remote node's own link can make it a member.
     let seed = format!("--cluster-seeds {THERE}:{}", free_port());
+    let bound = format!("--bind {HERE} 127.0.0.1");
     for (own, shared) in [
         (&*seed, ""),
         ("", secret),
         ("--requirepass x --cluster-auth off", ""),
-        ("--bind *", ""),
+        (&*bound, ""),
         ("--protected-mode no", ""),
     ] {
         let (mut first, mut remote) = (Node::start(&format!("{own} {shared}")), Node::remote(shared));

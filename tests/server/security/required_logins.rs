@@ -327,7 +327,7 @@ fn the_dashboard_obeys_protected_mode() {
     let server = launch(dir.path(), |port| words(&format!("--port {port} {options}")));
     let statuses =
         |host| ["/", "/api/queues", "/metrics", "/health/live"].map(|path| http_status(host, http, path));
-    assert_eq!(statuses(HERE), [403, 403, 200, 200]);
+    assert_eq!(statuses(HERE), [403, 403, 403, 200]);
     assert_eq!(statuses("127.0.0.1"), [200; 4]);
     let mut operator = server.connect();
     assert_eq!(operator.run("CONFIG SET protected-mode no"), Value::ok());

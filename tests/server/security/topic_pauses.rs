@@ -10,7 +10,7 @@ use crate::tools::{text, wait_until};
 const TENANT: &str = "ACL SETUSER tenant on >secret ~mine.* %W~theirs +@all";
 const REFUSAL: &str = "NOPERM this pause holds back a bound queue that the user may not pause";
 
-fn run_all(client: &mut Connection, commands: &str) {
+pub fn run_all(client: &mut Connection, commands: &str) {
     for command in commands.split("; ") {
         let reply = client.run(command);
         assert!(!matches!(reply, Value::Error(_)), "{command}: {}", text(&reply));

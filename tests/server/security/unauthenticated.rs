@@ -130,11 +130,18 @@ fn protected_mode_serves_only_local_clients() {
     assert_eq!(operator.run("CONFIG SET protected-mode yes requirepass sekret"), Value::ok());
     assert!(answer(&server).starts_with("-NOAUTH"), "a password opens it as well");
     drop(server);
-    let bound = launch(dir.path(), args("--bind * -::*"));
-    assert_eq!(answer(&bound), "+PONG\r\n+OK\r\n", "and so does an address");
+    for wildcard in ["--bind 0.0.0.0", "--bind * -::*", "--bind 127.0.0.1 192.0.2.1 -::"] {
+        let refusal = answer(&launch(dir.path(), args(wildcard)));
+        assert!(
+            refusal.starts_with("-DENIED") && refusal.contains("protected-mode no"),
+            "{wildcard}: {refusal}"
+        );
+    }
+    let bound = launch(dir.path(), args("--bind 127.0.0.1 192.0.2.1"));
+    assert_eq!(answer(&bound), "+PONG\r\n+OK\r\n", "and so does a specific address");
     drop(bound);
     std::fs::write(dir.path().join("users.acl"), "").expect("it can be written");
-    let without_users = launch(dir.path(), args("--bind * -::* --aclfile users.acl"));
+    let without_users = launch(dir.path(), args("--bind 127.0.0.1 192.0.2.1 --aclfile users.acl"));
     assert!(answer(&without_users).starts_with("-DENIED This server takes clients of its own machine only"));
     assert_eq!(without_users.connect().run("ACL SETUSER default >sekret"), Value::ok());
     assert!(answer(&without_users).starts_with("-NOAUTH"));

@@ -42,7 +42,8 @@ class NetworkRun(DisqueRun):
         self.launch(self.python_program("links", self.round_trip_ms, self.megabits_per_second))
         seeds = [f"{network.name(number)}:{PORT + number}" for number in range(size)]
         for number in range(size):
-            words = ["--bind", "0.0.0.0", "--http-bind", "0.0.0.0", *options, "--cluster-seeds", *seeds]
+            words = ["--bind", "0.0.0.0", "--http-bind", "0.0.0.0", "--protected-mode", "no"]
+            words += [*map(str, options), "--cluster-seeds", *seeds]
             launcher = [*network.launcher(number), *self._clock_launcher(number)]
             ports = (PORT + number, HTTP_PORT + number)
             self.nodes.append(DisqueNode(self.settings.programs, *ports, self.node_folder(number), words, launcher))

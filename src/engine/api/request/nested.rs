@@ -143,12 +143,28 @@ pub enum QueueRequest<'a> {
     CheckedPurge(Box<super::Request<'a>>),
     /// Internal: a pause of the output by a user who may not pause all bound queues of its topics.
     SparingBoundQueues(Box<super::Request<'a>>),
+    /// Internal: a resumption by a user who may not pause all queues.
+    ResumingWithin {
+        /// The least specific name above the resumed one that the user may pause.
+        widest: Box<[u8]>,
+        /// The PAUSE or QCONF SET.
+        request: Box<super::Request<'a>>,
+    },
 }
 
 impl<'a> QueueRequest<'a> {
     /// Returns the name and its new state, if this request pauses an output.
     pub(crate) fn pause_of_output(&self) -> Option<(&'a [u8], PauseState)> {
-        let (name, state) = match self {
+        self.new_pause().filter(|(_, state)| state.output)
+    }
+
+    /// Returns the name whose state this request sets to `none`, if it does.
+    pub(crate) fn resumed_name(&self) -> Option<&'a [u8]> {
+        self.new_pause().filter(|(_, state)| *state == PauseState::NONE).map(|(name, _)| name)
+    }
+
+    fn new_pause(&self) -> Option<(&'a [u8], PauseState)> {
+        Some(match self {
             QueueRequest::Pause { queue, change: Some(state), .. }
             | QueueRequest::PauseFor { queue, state, .. } => (*queue, *state),
             QueueRequest::QConf(QConf::Set { queue, values }) => {
@@ -156,8 +172,7 @@ impl<'a> QueueRequest<'a> {
                 (*queue, PauseState::parse(&[word]).ok()?)
             }
             _ => return None,
-        };
-        state.output.then_some((name, state))
+        })
     }
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod deletions;
 pub(crate) mod gossip;
 pub(crate) mod publish;
+pub(crate) mod resuming;
 pub(crate) mod transfers;
 
 use crate::engine::api::policy::binding::is_binding_field;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bus::{Matching, Message};
 use crate::engine::api::Effects;
+use crate::engine::api::PolicyField;
 use crate::engine::api::request::{Order, QConf};
 use crate::engine::features::bulk::by_state::BulkOperations;
 use crate::engine::features::bulk::turns::BulkCall;
@@ -159,11 +160,25 @@ impl Subscriptions {
         }
         // QCONF DEL would read such a name as a pattern, and delete the policy of other queues.
         if !name.ends_with(b"*") {
-            qconf::qconf(local, QConf::Del { queue: name, fields: Vec::new() }, out);
+            let fields = fields_to_delete(local, name);
+            qconf::qconf(local, QConf::Del { queue: name, fields }, out);
         }
         let search = Box::new(Search { queue: Some(name.to_vec()), ..Search::default() });
         bulk.begin_bulk(local, replicator, BulkCall { client: None, order: Order::End, search }, None, out);
     }
+}
+
+/// Returns the fields for the QCONF DEL of an idle queue; none stands for all. Its `limit` stays, because a user who may set
+/// `idle-delete` may not be allowed to leave the shared limit.
+fn fields_to_delete(local: &Local, queue: &[u8]) -> Vec<PolicyField> {
+    if !local.store.queues.policies.is_set_exactly(queue, PolicyField::Limit) {
+        return Vec::new();
+    }
+    let stays = |field: &PolicyField| {
+        matches!(field, PolicyField::Limit | PolicyField::PurgedUntil)
+            || PolicyField::OF_TENANTS.contains(field)
+    };
+    PolicyField::ALL.iter().copied().filter(|field| !stays(field)).collect()
 }
 
 fn check_interval(idle: Millis) -> Millis {

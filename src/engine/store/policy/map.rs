@@ -17,6 +17,7 @@ pub(crate) mod parents;
 mod pauses;
 mod purges;
 mod resolve;
+pub(crate) mod restrictions;
 mod shared_limits;
 mod space;
 pub(crate) mod timed_pauses;
@@ -35,7 +36,7 @@ use crate::types::{HybridClock, Millis, NodeId, PolicyRow, Stamp, UnixMillis};
 pub(crate) use bindings::Bindings;
 use entry::{Entry, Register};
 pub(crate) use exemptions::Resumption;
-pub(crate) use pauses::OwnPause;
+pub(crate) use pauses::{EXEMPT_WITHIN, OwnPause};
 use purges::PurgeIndex;
 pub(crate) use purges::StoredPurge;
 pub(crate) use resolve::{QueuePolicy, Source};
@@ -116,6 +117,7 @@ impl PolicyMap {
         let is_accepted_when_full = row.value.is_none()
             || is_purge_field(&row.field)
             || *row.field == *PAUSE
+            || *row.field == *EXEMPT_WITHIN
             || is_of_timed_pause(&row.field);
         if (self.space.is_overfull() && !is_accepted_when_full) || stamp.clock > HybridClock::LATEST {
             return false;
@@ -146,7 +148,7 @@ impl PolicyMap {
         self.index_limits(row);
         let ends_local_pause = **field == *PAUSE && stamp.node != exemptions::AUTOMATIC;
         let (entries, key) = self.entries_for(name, field);
-        let entry = entries.entry(key.into()).or_default();
+        let entry = entries.entry(key.into()).or_insert_with(|| Entry::new(name));
         let had_local_pause = ends_local_pause && entry.local_pause.take().is_some();
         let old = entry.set(field, register, !split(name).1);
         let is_topic = entry.binding_bytes() > 0;
@@ -281,7 +283,7 @@ impl PolicyMap {
         if pause.is_none() && !entries.contains_key(text) {
             return None;
         }
-        let entry = entries.entry(text.into()).or_default();
+        let entry = entries.entry(text.into()).or_insert_with(|| Entry::new(name));
         let old = std::mem::replace(&mut entry.local_pause, pause);
         if entry.is_empty() {
             entries.remove(text);
@@ -500,6 +502,14 @@ pub(crate) fn fold(number: u64, bytes: &[u8]) -> u64 {
         product ^ product >> 32
     };
     bytes.iter().fold(mix(number, bytes.len() as u64 + 256), |number, byte| mix(number, u64::from(*byte)))
+}
+
+/// Of two names that apply to a queue, the more specific one has the higher rank.
+type Rank = (usize, bool);
+
+fn rank_of(name: &[u8]) -> Rank {
+    let (text, is_prefix) = split(name);
+    (text.len(), !is_prefix)
 }
 
 /// Strips a trailing `*` from a name, and returns whether there was one. Such a name matches all queues with that

@@ -208,6 +208,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             | QueueRequest::FindQueues(_)
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)
+            | QueueRequest::ResumingWithin { .. }
             | QueueRequest::SparingBoundQueues(_),
         ) => {
             unreachable!("it is no command")

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::OnceLock;
 
-use super::QueuePolicy;
 use super::bindings::Bindings;
 use super::pauses::OwnPause;
+use super::{QueuePolicy, Rank, rank_of};
 use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::policy::binding::{BIND, Binding};
 use crate::engine::api::policy::purge::Purge;
@@ -25,6 +25,7 @@ pub(super) struct Register {
 
 #[derive(Debug, Default)]
 pub(super) struct Entry {
+    pub(super) rank: Rank,
     fields: BTreeMap<Box<[u8]>, Register>,
     /// How many of the fields have a value.
     values: usize,
@@ -45,6 +46,10 @@ struct Parsed {
 }
 
 impl Entry {
+    pub(super) fn new(name: &[u8]) -> Entry {
+        Entry { rank: rank_of(name), ..Entry::default() }
+    }
+
     pub(super) fn register(&self, field: &[u8]) -> Option<&Register> {
         self.fields.get(field)
     }

@@ -42,10 +42,7 @@ fn just_after(stamp: Stamp) -> Option<Stamp> {
 impl PolicyMap {
     /// Returns the row that resumes `name` on all nodes, by a change with this stamp.
     pub(crate) fn row_for_resuming(&self, name: &[u8], resumption: Resumption, stamp: Stamp) -> PolicyRow {
-        let is_paused = |entry: &Entry| {
-            [Scope::Node, Scope::Cluster].into_iter().any(|scope| entry.pause(scope) != PauseState::NONE)
-        };
-        let is_during_pause = self.entries_above(name).any(is_paused);
+        let is_during_pause = self.has_paused_prefix(name);
         let lasting = self.exemption(name).filter(|made| !self.has_pause_before(name, *made));
         match lasting.and_then(just_after) {
             // The exemption stays a lasting one, but needs a new row, which ends the local pauses of its name.
@@ -56,6 +53,21 @@ impl PolicyMap {
                 pause_row(name, Some(NONE), stamp)
             }
             _ => pause_row(name, None, Stamp { node: RESUMED, ..stamp }),
+        }
+    }
+
+    fn has_paused_prefix(&self, name: &[u8]) -> bool {
+        self.entries_above(name).any(|entry| {
+            [Scope::Node, Scope::Cluster].into_iter().any(|scope| entry.pause(scope) != PauseState::NONE)
+        })
+    }
+
+    /// Whether `PAUSE name none` makes an exemption, with or without BCAST.
+    pub(crate) fn resuming_exempts(&self, name: &[u8], broadcast: bool) -> bool {
+        if broadcast {
+            self.has_paused_prefix(name)
+        } else {
+            self.is_local_state_needed(name, PauseState::NONE)
         }
     }
 

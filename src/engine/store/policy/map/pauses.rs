@@ -3,6 +3,7 @@
 //! 1. A name's own state is its local one, or else its `pause` field.
 //! 2. A direction is paused if the name or one of its prefixes pauses it, by its own state or by a timed pause.
 //! 3. The prefixes above a name whose own state is `none` do not count. Such a name is *exempt* (`exemptions.rs`).
+//!    If a restricted user has made the exemption, the prefixes that this user may not pause still count.
 //!
 //! A task counts as a prefix of its partitions (`parents.rs`).
 //!
@@ -10,9 +11,14 @@
 //! exempt, and stops only for a timed pause of its own name.
 
 use super::entry::Entry;
-use super::{PAUSE, PolicyMap};
+use super::resolve::Match;
+use super::{PAUSE, PolicyMap, rank_of};
 use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
+
+/// The field that marks a name whose exemption was made by a restricted user. Its value is the widest name above that this user
+/// may pause.
+pub(crate) const EXEMPT_WITHIN: &[u8] = b"pause-exempt-within";
 
 /// Which own states count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,8 +58,9 @@ impl OwnPause {
         }
     }
 
+    /// An exemption leaves `inherited` as it is, because [`in_force`] has already dropped the pauses that it lifts.
     fn applied_to(self, inherited: PauseState) -> PauseState {
-        if self.is_added { self.state.union(inherited) } else { self.state }
+        if self.is_added || self.state == PauseState::NONE { self.state.union(inherited) } else { self.state }
     }
 }
 
@@ -71,20 +78,34 @@ impl Entry {
         self.own_pause(scope) == Some(PauseState::NONE)
     }
 
+    /// Whether an exemption of this entry lifts the pause of the entry `above`.
+    pub(super) fn can_lift(&self, above: &Entry) -> bool {
+        self.value(EXEMPT_WITHIN).is_none_or(|widest| above.rank >= rank_of(widest))
+    }
+
     /// What the entry pauses by itself.
     pub(super) fn pause(&self, scope: Scope) -> PauseState {
         pause_from([self].into_iter(), scope)
     }
 }
 
+/// Drops from the entries of a name and its prefixes, the most specific last, those that an exemption lifts.
+pub(super) fn in_force<'a>(entries: impl Iterator<Item = &'a Entry>, scope: Scope) -> Vec<&'a Entry> {
+    let mut kept: Vec<&Entry> = Vec::new();
+    for entry in entries {
+        if entry.is_exempt(scope) {
+            kept.retain(|above| !entry.can_lift(above));
+        }
+        kept.push(entry);
+    }
+    kept
+}
+
 /// Applies the rule to the entries of a name and its prefixes, the most specific last.
 pub(super) fn pause_from<'a>(entries: impl Iterator<Item = &'a Entry>, scope: Scope) -> PauseState {
     let (mut own, mut timed) = (PauseState::NONE, PauseState::NONE);
-    for entry in entries {
+    for entry in in_force(entries, scope) {
         own = entry.stored_pause(scope).map_or(own, |stored| stored.applied_to(own));
-        if entry.is_exempt(scope) {
-            timed = PauseState::NONE;
-        }
         entry.apply_timed_pauses(&mut timed);
     }
     own.union(timed)
@@ -101,12 +122,16 @@ impl PolicyMap {
         pause_from(self.entries_above(name), scope)
     }
 
+    /// Returns the entries whose pauses apply to `name` on this node, the most specific last.
+    pub(super) fn pauses_in_force<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = Match<'a>> {
+        let matches = self.matches_with_parents(name, false);
+        let kept = in_force(matches.iter().map(|found| found.entry), Scope::Node);
+        matches.into_iter().filter(move |found| kept.iter().any(|entry| entry.rank == found.entry.rank))
+    }
+
     /// Returns the pause state that a name will have once all timed pauses have ended.
     pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
-        let stored = self
-            .matches_with_parents(name, false)
-            .into_iter()
-            .filter_map(|found| found.entry.stored_pause(Scope::Node));
+        let stored = self.pauses_in_force(name).filter_map(|found| found.entry.stored_pause(Scope::Node));
         stored.fold(PauseState::NONE, |inherited, own| own.applied_to(inherited))
     }
 

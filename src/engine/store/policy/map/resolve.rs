@@ -11,7 +11,7 @@ use super::entry::Entry;
 use super::parents::parents_of;
 use super::pauses::{Scope, pause_from};
 use super::topic_pauses::covers;
-use super::{Name, PolicyMap, split};
+use super::{Name, PolicyMap, Rank, split};
 use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
@@ -145,8 +145,8 @@ impl<'a> Match<'a> {
     }
 
     /// The more specific of two entries has the higher rank.
-    pub(super) fn rank(&self) -> (usize, bool) {
-        (self.text.len(), !self.is_prefix)
+    pub(super) fn rank(&self) -> Rank {
+        self.entry.rank
     }
 
     pub(super) fn apply(&self, policy: &mut Policy) {
@@ -235,9 +235,8 @@ impl PolicyMap {
 
     /// Adds the timed pauses that apply to a name to `state`. Returns the source of the one that ends last.
     fn apply_timed_pauses(&self, name: &[u8], state: &mut PauseState) -> Option<Source> {
-        let matches = self.matches_with_parents(name, false);
-        let first = matches.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
-        let ends = matches[first..].iter().filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
+        let ends =
+            self.pauses_in_force(name).filter_map(|it| Some((it.entry.apply_timed_pauses(state)?, it)));
         ends.max_by_key(|(end, _)| *end).map(|(end, found)| Source::PausedUntil(end, found.name()))
     }
 

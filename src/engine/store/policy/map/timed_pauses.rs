@@ -16,7 +16,6 @@
 use std::collections::BTreeMap;
 
 use super::entry::{Entry, Register};
-use super::pauses::Scope;
 use super::{Name, PAUSE, PolicyMap};
 use crate::engine::api::PauseState;
 use crate::types::value::Value as _;
@@ -69,10 +68,9 @@ impl PolicyMap {
 
     /// Returns when the pauses of a name's input and of its output end, for each that only timed pauses hold.
     pub(crate) fn ends_of_pause(&self, name: &[u8]) -> [Option<UnixMillis>; 2] {
-        let (untimed, entries) = (self.untimed_pause(name), self.matches_with_parents(name, false));
-        let first = entries.iter().rposition(|found| found.entry.is_exempt(Scope::Node)).unwrap_or(0);
+        let (untimed, entries) = (self.untimed_pause(name), Vec::from_iter(self.pauses_in_force(name)));
         [(INPUT, untimed.input), (OUTPUT, untimed.output)].map(|(start, lasts)| {
-            let ends = entries[first..].iter().flat_map(|found| found.entry.values_from(start));
+            let ends = entries.iter().flat_map(|found| found.entry.values_from(start));
             ends.map(|(_, end)| end_of(end)).max().filter(|_| !lasts)
         })
     }

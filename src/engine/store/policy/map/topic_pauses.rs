@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use super::entry::Entry;
-use super::pauses::{Scope, pause_from};
+use super::pauses::{EXEMPT_WITHIN, Scope, pause_from};
 use super::resolve::Match;
 use super::timed_pauses::is_of_timed_pause;
 use super::{Name, PAUSE, PolicyMap, set_member, split};
@@ -35,9 +35,9 @@ pub(crate) fn local_hold_field(node: NodeId) -> Name {
     [HOLDS_LOCALLY, &node.text()[..8]].concat().into()
 }
 
-/// Whether a field only says what a pause means for bound queues. Users neither see nor delete those.
+/// Whether a field only says how far a pause or an exemption reaches. Users neither see nor delete those.
 pub(crate) fn is_pause_mark(field: &[u8]) -> bool {
-    field == SPARES_BOUND_QUEUES || field.starts_with(HOLDS_LOCALLY)
+    field == SPARES_BOUND_QUEUES || field == EXEMPT_WITHIN || field.starts_with(HOLDS_LOCALLY)
 }
 
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl TopicPauses {
         if let Some(queue) = bound_queue_of(field) {
             self.changed_bindings.insert((name.into(), queue.into()));
             self.changed_names.extend(self.paused.get(queue).cloned());
-        } else if field == PAUSE || field == SPARES_BOUND_QUEUES || is_of_timed_pause(field) {
+        } else if [PAUSE, SPARES_BOUND_QUEUES, EXEMPT_WITHIN].contains(&field) || is_of_timed_pause(field) {
             self.changed_names.insert(name.into());
         }
     }
@@ -113,13 +113,13 @@ impl PolicyMap {
         name: &'a [u8],
         reach: Reach,
     ) -> impl Iterator<Item = &'a [u8]> {
-        let mut holding = Vec::new();
+        let mut holding: Vec<Match<'_>> = Vec::new();
         for found in self.matches(name, false) {
             if found.entry.is_exempt(Scope::Cluster)
                 && found.entry.is_exempt(Scope::Node)
                 && !found.entry.pause(Scope::Node).output
             {
-                holding.clear();
+                holding.retain(|above| !found.entry.can_lift(above.entry));
             }
             if stops_bound_queues_anywhere(found.entry) && (reach == Reach::Inherited || found.name() == name)
             {
