@@ -36,7 +36,7 @@ pub(crate) fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, String>
 pub(crate) fn shown_path(path: &Path) -> Cow<'_, str> {
     let bytes = path.as_os_str().as_encoded_bytes();
     // A directory may have been put before the text.
-    let mut tails = memchr::memchr_iter(b'/', bytes).map(|at| &bytes[at + 1..]).chain([bytes]);
+    let mut tails = (0..bytes.len()).filter(|at| *at == 0 || bytes[at - 1] == b'/').map(|at| &bytes[at..]);
     match tails.any(is_key_text) {
         true => "(PEM text in place of the path of a file)".into(),
         false => path.to_string_lossy(),
@@ -54,7 +54,7 @@ pub(crate) fn is_key_text(value: &[u8]) -> bool {
         matches!(word, [b'M', b'C'..=b'I', ..])
             && word.get(..SHORTEST_BODY).is_some_and(|start| start.iter().all(is_base64))
     };
-    MARKS.iter().any(|mark| memchr::memmem::find(value, mark.as_bytes()).is_some())
+    MARKS.iter().any(|mark| value.windows(mark.len()).any(|part| part == mark.as_bytes()))
         || value.split(|byte| !is_base64(byte) || *byte == b'=').any(is_body)
 }
 

@@ -63,7 +63,7 @@ impl Connections {
             tracing::warn!(
                 peer,
                 unsaid,
-                "Refused a client of another machine: there is neither a password nor an address in bind. Set requirepass, \
+                "Refused a client of another machine: there is neither a password nor a specific address in bind. Set requirepass, \
                  bind, or protected-mode no"
             );
         }

@@ -290,14 +290,12 @@ fn merge_line(
     engine: &Engine,
 ) -> Option<Box<[u8]>> {
     let stored = engine.stored();
-    let edit = Edit {
-        name,
-        read: stored.users_in_file().get(name).map(|rules| &**rules),
-        edited,
-        current,
-        has_lost: &|right| stored.has_lost_right(name, right),
-        lacked_default: name == b"default" && stored.users_in_file().contains_key(IMPLIED_DEFAULT),
-    };
+    let line = |name: &[u8]| stored.users_in_file().get(name).map(|rules| &**rules);
+    let implied = line(IMPLIED_DEFAULT).filter(|_| name == b"default");
+    let read = line(name).or(implied.filter(|_| implied == edited));
+    let has_lost = &|right: &[u8]| stored.has_lost_right(name, right);
+    let edit =
+        Edit { name, read, edited, current, has_lost, lacked_default: implied.is_some() && read.is_none() };
     edit.merged()
 }
 
