@@ -191,16 +191,18 @@ mod tests {
     fn the_first_and_the_latest_rules_of_a_user_are_remembered_and_stored() {
         let mut file = in_use();
         let rules = |number: usize| format!("on ~{number}").into_bytes();
-        (0..1000).for_each(|number| file.note_replaced(b"ann", Some(&rules(number))));
+        (0..1000)
+            .for_each(|number| file.note_replaced(b"ann", Some(&rules(number)), Some(&rules(number + 1))));
         let file = AclFile::new(file.rows().map(RowRef::into_row).collect());
         let remembered = (0..1000).filter(|number| file.was_replaced(b"ann", Some(&rules(*number))));
-        assert_eq!(Vec::from_iter(remembered), Vec::from_iter((0..16).chain(984..1000)));
+        assert_eq!(Vec::from_iter(remembered), Vec::from_iter((0..32).chain(968..1000)));
     }
 
     #[test]
     fn the_number_of_users_is_bounded_and_batches_visit_each_once() {
         let mut file = in_use();
-        (0..MAX_USERS + 9).for_each(|user| file.note_replaced(user.to_string().as_bytes(), Some(b"on")));
+        (0..MAX_USERS + 9)
+            .for_each(|user| file.note_replaced(user.to_string().as_bytes(), Some(b"on"), None));
         file.set_line((*b"ann").into(), Some((*b"on").into()));
         let (mut cursor, mut visited) = (AclFileCursor::default(), Vec::new());
         while file.visit_batch(&mut cursor, &mut |row| visited.push(row.into_row())) {}
