@@ -10,14 +10,15 @@
 //! | `disque.aof.N.base.tmp`   | a base that is being written                                                |
 //! | `disque.aof.N.incomplete` | an empty marker: changes before log N were not logged, so base N is needed  |
 //! | `disque.aof.N.stale`      | an empty marker: the AOF was turned off before log N, and the node ran on   |
-//! | `disque.aof.live`         | an empty mark: the last run logged to these files, or they were restored    |
+//! | `disque.aof.live`         | a mark: the files have the last state of the jobs; it names the newest log  |
+//! | `disque.aof.off`          | a mark: the node has run on without the files                               |
 //! | `disque.aof.N.bodies`     | a segment with spilled bodies; segments are numbered separately             |
 //! | `disque.aof`              | a file of Disque 1.0-rc1 (RC1), used as base 0; only a torn tail is removed |
 //! | `disque.aof.rc1`          | the same file, after a base has taken over its jobs; never read again       |
 //!
 //! The AOF is the base with the highest number, plus the logs from that number on, without a gap. Files with
 //! lower numbers are obsolete. Finishing a base is therefore one atomic rename, and there is no manifest that
-//! could be lost or disagree with the files.
+//! could be lost or disagree with the files. The mark only reveals that the newest log is missing.
 //!
 //! An AOF that is turned on while the server runs is *incomplete* until its first base is finished: it can be loaded,
 //! but lacks jobs. Its marker has the number of its first log, so the rename of a base makes that obsolete too.
@@ -151,9 +152,14 @@ impl Names {
         format!("{}.rc1", self.prefix)
     }
 
-    /// Returns the name of the mark without which a server loads the files only if `appendonly yes` is named.
+    /// Returns the name of the mark of files that have the last state of their jobs.
     pub fn live_mark(&self) -> String {
         format!("{}.live", self.prefix)
+    }
+
+    /// Returns the name of the mark of files that their node has run on without.
+    pub(crate) fn off_mark(&self) -> String {
+        format!("{}.off", self.prefix)
     }
 
     /// Returns the name of the lock file, which a process locks before it uses the other files.

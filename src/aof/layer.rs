@@ -46,6 +46,20 @@ pub trait FileLayer {
 
     /// Makes the directory's entries durable.
     fn sync_dir(&mut self) -> io::Result<()>;
+
+    /// Whether it is known that a restart would not load this file, because another program has deleted, replaced or
+    /// truncated it or one before it. This method does not block.
+    fn is_displaced(&self, _file: &Self::File) -> bool {
+        false
+    }
+
+    /// Called before the log with this number is created.
+    fn prepare_log(&mut self, _number: u64) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// Called when the log with this number is durable, and before it gets a record.
+    fn note_log(&mut self, _number: u64) {}
 }
 
 /// Writes all bytes at the offset `at`, continuing after short writes and interruptions.

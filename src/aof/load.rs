@@ -29,9 +29,12 @@ pub struct Loader<L: FileLayer> {
     layer: L,
     names: Names,
     chain: Chain,
-    is_incomplete: bool,
+    /// The name of the marker which says that changes were not logged.
+    incomplete_marker: Option<String>,
     /// The name of the marker which says that the AOF was turned off.
     stale_marker: Option<String>,
+    /// The number of a log whose header is known to have been durable.
+    log_with_header: Option<u64>,
     files: Vec<String>,
     /// The index in `files` of the file that is being read.
     index: usize,
@@ -209,8 +212,9 @@ impl<L: FileLayer> Loader<L> {
             summary.bytes += size(&mut layer, file)?;
         }
         Ok(Loader {
-            is_incomplete: names.is_incomplete(&listed, &chain),
+            incomplete_marker: names.find_marker(Marker::Incomplete, &listed, &chain),
             stale_marker: names.find_marker(Marker::Stale, &listed, &chain),
+            log_with_header: None,
             layer,
             names,
             chain,
@@ -241,12 +245,22 @@ impl<L: FileLayer> Loader<L> {
 
     /// Returns whether the AOF was turned on, and its first base was not finished. It then lacks jobs.
     pub(crate) fn is_incomplete(&self) -> bool {
-        self.is_incomplete
+        self.incomplete_marker.is_some()
+    }
+
+    /// Returns whether the AOF is incomplete, and has files from before the changes that it lacks.
+    pub(crate) fn has_gap(&self) -> bool {
+        self.incomplete_marker.as_ref().is_some_and(|name| *name != self.names.marker(Marker::Incomplete, 1))
     }
 
     /// Returns whether the AOF was turned off while its node ran on. It then lacks the later changes.
     pub(crate) fn is_stale(&self) -> bool {
         self.stale_marker.is_some()
+    }
+
+    /// Makes it count as damage if the log with this number is empty.
+    pub(crate) fn expect_header_in(&mut self, log: u64) {
+        self.log_with_header = Some(log);
     }
 
     /// Returns the statistics so far.
@@ -413,7 +427,9 @@ impl<L: FileLayer> Loader<L> {
             _ if self.is_base(self.index) => return Err(LoadError::NoBase { file: name.to_owned() }),
             Some(Format::Rc1) | None => {
                 // A crash can leave a new log empty. But the header of a base's own log was durable before that base.
-                if self.index == 1 && self.is_base(0) {
+                if (self.index == 1 && self.is_base(0))
+                    || self.log_with_header == Some(self.expected(self.index).1)
+                {
                     self.summary.add(Damage { file: name.to_owned(), at: 0, len: HEADER_LEN as u64 });
                 }
                 self.summary.tails.extend((tail > 0).then_some(rest));

@@ -104,9 +104,11 @@ impl<L: FileLayer> Rewriter<L> {
     pub fn make_log(&mut self, number: u64, origin: Origin) -> Result<LogFile<L::File>, Failure> {
         let name = self.names.log(number);
         let header = FileHeader::new(FileKind::Log, number, origin.created, origin.salt, origin.node);
+        self.call("open", |layer| layer.prepare_log(number))?;
         let file = self.create_with_header(&name, &header)?;
         self.call("fsync", |layer| layer.sync(&file))?;
         self.call("fsync of the directory", FileLayer::sync_dir)?;
+        self.layer.note_log(number);
         Ok(LogFile { file, number, size: HEADER_LEN as u64 })
     }
 

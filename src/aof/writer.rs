@@ -10,7 +10,8 @@
 //! * A failed sync is not retried, because operating systems drop the pages that they could not write and
 //!   then report success. The log is then *lost*: new bytes are dropped and nothing more counts as durable,
 //!   until a rewrite has created a new log and a new base from memory.
-//! * The log is also lost if writes fail for so long that too many bytes are pending.
+//! * The log is also lost if writes fail for so long that too many bytes are pending, and if another program
+//!   displaces it or a file before it (`FileLayer::is_displaced`).
 //! * Logs are synced in order. The next log may be written earlier if it has an overlap mark (`overlap.rs`).
 //!
 //! A rewrite calls `switch` to start a new log, and `anchored` when the base of that log is finished.
@@ -98,6 +99,12 @@ impl Failure {
         // Removes the suffix, such as ` (os error 28)`, that Rust adds to the message.
         let reason = text.split(" (os error").next().unwrap_or_default().to_owned();
         Failure { call, reason, code: error.raw_os_error() }
+    }
+
+    /// The failure of files that a restart would not find.
+    pub(crate) fn displaced() -> Failure {
+        let reason = "another program has deleted, replaced or truncated a file".to_owned();
+        Failure { call: "stat", reason, code: None }
     }
 
     pub(crate) fn kind(&self) -> Option<io::ErrorKind> {
@@ -345,6 +352,10 @@ impl<L: FileLayer> Writer<L> {
 
     /// Writes the pending bytes, unless the writer is backing off. Returns a sync if one is due.
     pub fn run(&mut self, now: Millis) -> Option<SyncTask<L::File>> {
+        // The log that takes the place of a lost one may be displaced too.
+        while !matches!(self.health, Health::Lost(_)) && self.layer.is_displaced(&self.log.file) {
+            self.mark_lost(Failure::displaced());
+        }
         if now >= self.retry_at {
             self.write(now);
         }

@@ -72,6 +72,10 @@ impl Lock {
         Lock::take(path)
     }
 
+    pub(super) fn file(&self) -> &File {
+        &self.file
+    }
+
     /// Reserves disk space in the lock file, whose length stays 0. Returns false if the system cannot.
     ///
     /// The server frees this space with `deallocate` when the disk is nearly full, so that it can still

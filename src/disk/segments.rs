@@ -4,6 +4,9 @@
 //! One writer thread performs the `SegmentTask`s in order, and a pool of reader threads completes reads. A
 //! segment is identified by its number. A `PendingBody` is a shared handle to one read, and is *abandoned*
 //! when nothing waits for it any more.
+//!
+//! Segments stay open as far as descriptors allow, so that one which another program deletes can still be read, and
+//! written again (`folder.rs`).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, TryLockError};
@@ -14,7 +17,7 @@ use std::{mem, thread};
 
 use parking_lot::{Condvar, Mutex};
 
-use super::{OsFiles, Wake};
+use super::{Inventory, OsFiles, Role, Wake};
 use crate::aof::{
     Failure, FileLayer as _, Names, NewSegment, SEGMENT_HEADER_LEN, Unmoved, empty_segment,
     read_body_with_reason, verify_body,
@@ -36,6 +39,8 @@ pub(crate) enum SegmentTask {
         segment: Arc<NewSegment>,
         reserve: u64,
     },
+    /// Add these existing segments to the inventory. There is no result.
+    Track(Vec<u32>),
     Delete(Vec<u32>),
     /// Mark these segments as emptied, and truncate them to their headers.
     Empty(Vec<u32>),
@@ -94,6 +99,9 @@ impl OpenFiles {
 struct Shared {
     files: OsFiles,
     names: Names,
+    inventory: Arc<Inventory>,
+    /// Returns how many segments may stay open.
+    spare_descriptors: fn() -> usize,
     queues: Mutex<Queues>,
     /// Wakes a reader thread when `queues` has changed.
     filled: Condvar,
@@ -113,10 +121,17 @@ pub(crate) struct SegmentDisk {
 }
 
 impl SegmentDisk {
-    pub(crate) fn start(files: OsFiles, names: Names, wake: Wake) -> io::Result<SegmentDisk> {
+    pub(crate) fn start(
+        (files, names): (OsFiles, Names),
+        inventory: Arc<Inventory>,
+        spare_descriptors: fn() -> usize,
+        wake: Wake,
+    ) -> io::Result<SegmentDisk> {
         let shared = Arc::new(Shared {
             files,
             names,
+            inventory,
+            spare_descriptors,
             queues: Mutex::default(),
             filled: Condvar::new(),
             open: Mutex::default(),
@@ -237,7 +252,14 @@ impl Shared {
         if let Some(file) = known {
             return Ok(file);
         }
-        let file = files.open(&self.names.segment(number))?;
+        let name = self.names.segment(number);
+        let item = self.inventory.get(Role::Segment, &files.path(&name));
+        let kept = item.as_ref().and_then(|item| item.kept.get().cloned());
+        let file = match (files.open(&name), kept) {
+            (Ok(_), Some(kept)) if item.is_some_and(|item| item.is_displaced()) => kept,
+            (Err(_), Some(kept)) => kept,
+            (opened, _) => opened?,
+        };
         // The binding keeps an evicted file open until the lock is released.
         let _replaced = self.open.lock().insert(number, Arc::clone(&file));
         Ok(file)
@@ -252,9 +274,14 @@ impl Shared {
                         Some(free) if free < segment.size() + reserve => {
                             Err(NotWritten::NoSpace { free, reserve })
                         }
-                        _ => segment.write(&mut files, &self.names).map_err(NotWritten::Failed),
+                        _ => self.write(&mut files, &segment).map_err(NotWritten::Failed),
                     };
                     SegmentResult::Written { number: segment.number(), size: segment.size(), result }
+                }
+                SegmentTask::Track(numbers) => {
+                    // The load reports a segment that cannot be read.
+                    numbers.into_iter().for_each(|number| _ = self.track(number));
+                    continue;
                 }
                 SegmentTask::Delete(numbers) => SegmentResult::Freed(self.free(&mut files, numbers, None)),
                 SegmentTask::Empty(numbers) => {
@@ -264,6 +291,30 @@ impl Shared {
             self.reports.lock().push(report);
             (self.wake)();
         }
+    }
+
+    /// Writes a segment, and makes sure that it is still there before the bodies leave the memory.
+    fn write(&self, files: &mut OsFiles, segment: &NewSegment) -> Result<Unmoved, Failure> {
+        let (unmoved, name) = (segment.write(files, &self.names)?, self.names.segment(segment.number()));
+        let failure = match self.track(segment.number()) {
+            Ok(size) if size == segment.size() => return Ok(unmoved),
+            Ok(_) => Failure::displaced(),
+            Err(error) => Failure::new("open", &error),
+        };
+        self.inventory.remove(Role::Segment, &files.path(&name));
+        let _ = files.remove(&name);
+        Err(failure)
+    }
+
+    /// Adds a segment to the inventory, and returns its size.
+    fn track(&self, number: u32) -> io::Result<u64> {
+        let path = self.files.path(&self.names.segment(number));
+        let file = File::open(&path)?;
+        let item = self.inventory.add(Role::Segment, &path, &file)?;
+        if self.inventory.count(Role::Segment) <= (self.spare_descriptors)() {
+            let _ = item.kept.set(Arc::new(file));
+        }
+        Ok(item.fingerprint().len)
     }
 
     /// Empties segments if `size`, their remaining size, is given, and otherwise deletes them. Does nothing
@@ -281,6 +332,7 @@ impl Shared {
         let mut free_one = |number: &u32| {
             let _closed = self.open.lock().files.remove(number);
             let name = self.names.segment(*number);
+            self.inventory.remove(Role::Segment, &files.path(&name));
             match size {
                 Some(_) => empty_segment(files, &name).is_ok(),
                 None => files

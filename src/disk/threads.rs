@@ -106,6 +106,8 @@ struct Inbox<L: FileLayer> {
     anchored: Option<u64>,
     /// A sync that the sync thread has performed, with its result.
     synced: Option<(SyncTask<L::File>, io::Result<()>)>,
+    /// Whether the writer must run, although there may be nothing to write.
+    is_woken: bool,
     /// Whether the writer thread sleeps, and must be woken for new work.
     idle: bool,
     stop: bool,
@@ -121,6 +123,7 @@ impl<L: FileLayer> Default for Inbox<L> {
             policy: None,
             anchored: None,
             synced: None,
+            is_woken: false,
             idle: false,
             stop: false,
         }
@@ -135,6 +138,7 @@ impl<L: FileLayer> Inbox<L> {
             || self.policy.is_some()
             || self.anchored.is_some()
             || self.synced.is_some()
+            || self.is_woken
             || self.stop
     }
 }
@@ -267,6 +271,11 @@ where
     /// Requests that everything up to this position be synced, whatever the policy.
     pub fn want_sync(&self, up_to: Seq) {
         self.shared.update_inbox(|inbox| inbox.want_sync = inbox.want_sync.max(up_to));
+    }
+
+    /// Makes an idle writer look whether its log is displaced.
+    pub(crate) fn wake_writer(&self) {
+        self.shared.update_inbox(|inbox| inbox.is_woken = true);
     }
 
     /// Changes when written records are synced.
@@ -444,7 +453,7 @@ where
             self.policy = policy;
             self.writer.set_policy(policy);
         }
-        taken.stop = false;
+        (taken.is_woken, taken.stop) = (false, false);
     }
 
     /// Writes the pending bytes, performs or delegates the due syncs, and publishes the progress.

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
 use nix::sys::time::TimeValLike as _;
@@ -16,6 +17,11 @@ use crate::types::NodeSet;
 /// for each other node of the largest cluster.
 const RESERVED_DESCRIPTORS: u64 = 64 + HTTP_DESCRIPTORS + 2 * NodeSet::CAPACITY as u64;
 const HTTP_DESCRIPTORS: u64 = 48;
+/// The most descriptors that keep segments open.
+const MAX_SPARE_DESCRIPTORS: u64 = 1 << 16;
+
+/// The descriptors that `maxclients` and the reserved ones need.
+static NEEDED_DESCRIPTORS: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the CPU time used, in microseconds: system time, then user time.
 pub(crate) fn cpu_micros() -> (u64, u64) {
@@ -64,6 +70,7 @@ pub(crate) fn os_name() -> String {
 /// limit.
 pub(crate) fn reserve_descriptors(maxclients: u32) -> io::Result<u32> {
     let wanted = u64::from(maxclients) + RESERVED_DESCRIPTORS;
+    NEEDED_DESCRIPTORS.store(wanted, Ordering::Relaxed);
     let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     if soft >= wanted {
         return Ok(maxclients);
@@ -74,6 +81,15 @@ pub(crate) fn reserve_descriptors(maxclients: u32) -> io::Result<u32> {
     }
     let (soft, _) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(soft.min(wanted).saturating_sub(RESERVED_DESCRIPTORS) as u32)
+}
+
+/// Returns how many descriptors neither clients nor the server need, after raising the soft limit for them.
+pub(crate) fn spare_descriptors() -> usize {
+    let needed = NEEDED_DESCRIPTORS.load(Ordering::Relaxed);
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
+    let wanted = hard.min(needed + MAX_SPARE_DESCRIPTORS);
+    let is_granted = soft >= wanted || setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok();
+    if is_granted { wanted } else { soft }.saturating_sub(needed) as usize
 }
 
 /// Returns the text of an I/O error without the "(os error N)" that Rust appends.

@@ -5,6 +5,7 @@
 //! * `reserve.rs`: how much of the disk must stay free;
 //! * `spill/`: segments with the bodies that do not fit into memory;
 //! * `nodes_file.rs` and `nodes_saver.rs`: the node table with policies and users;
+//! * `repairs.rs`: writing files again that another program has deleted or damaged;
 //! * `start_marker.rs`: the file by which a node notices that it is in a crash loop;
 //! * `worker.rs` and `watchdog.rs`: the threads that make blocking disk calls for the event loop, and the detection of
 //!   stalls.
@@ -15,13 +16,17 @@ mod aof;
 mod hold;
 mod nodes_file;
 mod nodes_saver;
+mod repairs;
 mod reserve;
 mod spill;
 mod start_marker;
 mod watchdog;
 mod worker;
 
+use std::sync::Arc;
+
 use crate::config::{Configuration, Setting, SettingSet};
+use crate::disk::Inventory;
 use crate::engine::Engine;
 use crate::net::reactor::Reactor;
 use crate::types::UnixMillis;
@@ -42,6 +47,8 @@ pub(in crate::net) struct Storage {
     aof: Aof,
     spill: Spill,
     nodes: nodes_saver::NodesSaver,
+    inventory: Arc<Inventory>,
+    repairs: repairs::Repairs,
 }
 
 impl Storage {
@@ -52,11 +59,14 @@ impl Storage {
         named: SettingSet,
         reactor: &Reactor,
     ) -> Result<Storage, AofError> {
-        let now = reactor.now();
-        let nodes = nodes_saver::NodesSaver::start(nodes_file, aof::wake(reactor.waker()), now)
+        let (now, waker) = (reactor.now(), reactor.waker());
+        let inventory = Inventory::start(aof::wake(waker));
+        aof::mark_if_bypassed(config, nodes_file.has_peers());
+        let nodes = nodes_saver::NodesSaver::start(nodes_file, Arc::clone(&inventory), aof::wake(waker), now)
             .map_err(AofError::Io)?;
-        aof::prepare_start(config, named.contains(Setting::AppendOnly), now)?;
-        Ok(Storage { aof: Aof::loading(Load::open(config, None, now)?), spill: Spill::default(), nodes })
+        let load = Load::open(config, None, named.contains(Setting::AppendOnly), &inventory, now)?;
+        let (spill, repairs) = (Spill::new(&inventory), repairs::Repairs::new(waker));
+        Ok(Storage { aof: Aof::loading(load), spill, nodes, inventory, repairs })
     }
 
     /// Unlocks the files at the end of the process. After SHUTDOWN NOSAVE, the AOF is still open.
@@ -74,6 +84,7 @@ impl Storage {
             self.next_writer_check(),
             self.next_submission(),
             self.nodes.next_deadline(),
+            self.next_repair(),
             self.next_spill_deadline(engine),
         ]
         .into_iter()

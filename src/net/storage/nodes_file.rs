@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 
 use crate::bus::{CHANGES_FOLLOW, NodesConf, NodesConfError, cluster_name_file};
 use crate::config::{Configuration, Setting};
+use crate::disk::{Inventory, Role};
 use crate::net::durable;
 use crate::types::{PolicyRow, text};
 
@@ -26,6 +27,8 @@ pub(crate) struct NodesFile {
     /// Where the lines about nodes end.
     nodes_len: u64,
     sizes: Sizes,
+    /// Whether the table that was read has other nodes.
+    has_peers: bool,
 }
 
 /// The offset at which the table ends, and the length of the file with the appended changes. Both are 0 until this
@@ -121,12 +124,18 @@ impl NodesFile {
         }
         let mut text = Vec::new();
         locked.read_to_end(&mut text).map_err(io)?;
-        let file = NodesFile { path: path.to_owned(), locked, nodes_len: 0, sizes: Sizes::default() };
+        let file = NodesFile {
+            path: path.to_owned(),
+            locked,
+            nodes_len: 0,
+            sizes: Sizes::default(),
+            has_peers: false,
+        };
         if text.is_empty() {
             return Ok((file, None));
         }
         match NodesConf::parse(&text) {
-            Ok(conf) => Ok((file, Some(conf))),
+            Ok(conf) => Ok((NodesFile { has_peers: conf.nodes.len() > 1, ..file }, Some(conf))),
             Err(error) => Err(NodesFileError::Corrupted(path.to_owned(), error)),
         }
     }
@@ -145,14 +154,31 @@ impl NodesFile {
         self.sizes
     }
 
+    pub(super) fn has_peers(&self) -> bool {
+        self.has_peers
+    }
+
+    /// Adds the file to the inventory, as it is now.
+    pub(super) fn track(&self, inventory: &Inventory) -> io::Result<()> {
+        inventory.add(Role::NodeTable, &self.path, &self.locked).map(drop)
+    }
+
+    /// Like `apply`, and keeps the inventory up to date.
+    pub(super) fn apply_tracked(&mut self, update: &Update, inventory: &Inventory) -> io::Result<()> {
+        inventory.remove(Role::NodeTable, &self.path);
+        self.apply(update).and_then(|()| self.track(inventory))
+    }
+
     /// Applies an update durably. After an error, the next update must replace the whole file, because a sync that
     /// follows a failed one may succeed without having written anything.
-    pub(super) fn apply(&mut self, update: &Update) -> io::Result<()> {
+    fn apply(&mut self, update: &Update) -> io::Result<()> {
         // An update that builds on the old file needs that file to be as this process left it.
         if !update.changes.is_empty()
             || !matches!(update.replacement, Some(Replacement::Table { kept: 0, .. }))
         {
             self.check_untouched()?;
+        } else {
+            self.check_not_taken()?;
         }
         if update.has_users {
             // A new file takes the mode of the old one.
@@ -189,6 +215,16 @@ impl NodesFile {
         let table = self.nodes_len + rows.len() as u64;
         self.sizes = Sizes { table, file: table + kept };
         Ok(())
+    }
+
+    /// Fails if another node has put its own file in the place of this one.
+    fn check_not_taken(&self) -> io::Result<()> {
+        let Ok(found) = File::open(&self.path) else { return Ok(()) };
+        let is_other = found.metadata()?.ino() != self.locked.metadata()?.ino();
+        match is_other && matches!(found.try_lock(), Err(TryLockError::WouldBlock)) {
+            true => Err(io::Error::other("another node uses the file")),
+            false => Ok(()),
+        }
     }
 
     /// Fails if another process has deleted, replaced or resized the file.

@@ -11,6 +11,7 @@
 //! its success or failure has been reported to those who wait for it.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::nodes_file::{NodesFile, Replacement, Sizes, Update};
@@ -18,7 +19,7 @@ use super::watchdog::Watchdog;
 use super::worker::Worker;
 use super::{OutputHold, Storage};
 use crate::bus::{CHANGES_FOLLOW, NodesConf, change_lines};
-use crate::disk::Wake;
+use crate::disk::{Inventory, Wake};
 use crate::engine::{Engine, RowWalk};
 use crate::net::process::os_text;
 use crate::types::{Millis, PolicyRow, UnixMillis};
@@ -74,14 +75,20 @@ struct Compaction {
 }
 
 impl NodesSaver {
-    pub(super) fn start(mut file: NodesFile, wake: Wake, now: UnixMillis) -> io::Result<NodesSaver> {
+    pub(super) fn start(
+        mut file: NodesFile,
+        inventory: Arc<Inventory>,
+        wake: Wake,
+        now: UnixMillis,
+    ) -> io::Result<NodesSaver> {
         let sizes = file.sizes();
+        file.track(&inventory)?;
         // The size is 0 if a full disk has prevented the save at startup. Begin as after a failed update
         // then.
         let is_unwritten = sizes.file == 0;
         Ok(NodesSaver {
             worker: Worker::start("nodes-file", wake, move |update| {
-                file.apply(&update).map(|()| file.sizes())
+                file.apply_tracked(&update, &inventory).map(|()| file.sizes())
             })?,
             sizes,
             next: Update::default(),
@@ -151,6 +158,16 @@ impl NodesSaver {
             }
             None => {}
         }
+    }
+
+    /// Has the whole file written again, although nothing has changed.
+    pub(super) fn save_whole(&mut self) {
+        self.changed += 1;
+        (self.needs_whole, self.next, self.compaction) = (true, Update::default(), None);
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.failure.is_some()
     }
 
     /// Formats the next batch of rows, if a compaction is still collecting them.

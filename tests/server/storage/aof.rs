@@ -30,7 +30,7 @@ pub fn files(dir: &Path) -> Vec<String> {
     let names = fs::read_dir(dir).expect("it is there").flatten();
     let mut names: Vec<String> = names.filter_map(|entry| entry.file_name().into_string().ok()).collect();
     names.retain(|name| {
-        name.starts_with("disque.aof") && !name.ends_with(".lock") && !name.ends_with(".live")
+        name.starts_with("disque.aof") && ![".lock", ".live", ".off"].iter().any(|end| name.ends_with(end))
     });
     names.sort();
     names

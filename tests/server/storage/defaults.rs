@@ -9,9 +9,9 @@ use crate::storage::aof::{files, kill};
 use crate::storage::full_disk::SmallDisk;
 use crate::storage::spill_faults::tool;
 use crate::support::{Connection, Scratch, Server};
-use crate::tools::{info, info_number, launch, run_to_end, signal, wait_until, words};
+use crate::tools::{info_number, launch, run_to_end, signal, wait_until, words};
 
-fn start(dir: &Path, options: &str) -> (Server, Connection) {
+pub(super) fn start(dir: &Path, options: &str) -> (Server, Connection) {
     let line = |port: &str| format!("--port {port} --bind 127.0.0.1 --logfile log {options}");
     let server = launch(dir, |port| words(line(port).trim_end()));
     let mut client = server.connect();
@@ -19,7 +19,7 @@ fn start(dir: &Path, options: &str) -> (Server, Connection) {
     (server, client)
 }
 
-fn jobs_after_start(dir: &Path, options: &str) -> u64 {
+pub(super) fn jobs_after_start(dir: &Path, options: &str) -> u64 {
     let (server, mut client) = start(dir, options);
     let jobs = info_number(&mut client, "registered_jobs");
     kill(server);
@@ -37,44 +37,6 @@ fn a_job_survives_an_interrupt_and_a_kill() {
     client.run("ADDJOB q b 0");
     kill(server);
     assert_eq!(jobs_after_start(dir.path(), ""), 2);
-}
-
-#[test]
-fn files_that_the_last_run_did_not_log_to_are_set_aside() {
-    let leftovers: [(&str, &[&str]); 3] = [
-        ("--appendonly no", &["ADDJOB q a 0", "BGREWRITEAOF"]),
-        ("", &["ADDJOB q a 0", "CONFIG SET appendonly no"]),
-        ("", &["ADDJOB q a 0"]),
-    ];
-    for (options, commands) in leftovers {
-        let dir = Scratch::new();
-        let (server, mut client) = start(dir.path(), options);
-        commands.iter().for_each(|command| _ = client.run(command));
-        wait_until("no rewrite runs", || {
-            ["aof_rewrite_in_progress", "aof_rewrite_scheduled"].map(|field| info(&mut client, field))
-                == ["0"; 2]
-        });
-        kill(server);
-        if commands.len() == 1 {
-            assert_eq!(jobs_after_start(dir.path(), "--appendonly no"), 0);
-        }
-        assert_eq!(jobs_after_start(dir.path(), ""), 0, "{commands:?}");
-        let log = fs::read_to_string(dir.path().join("log")).unwrap();
-        let (_, advice) =
-            log.split_once("start a server with appendfilename ").expect("the log names the files");
-        let kept = advice.split(' ').next().unwrap();
-        assert_eq!(jobs_after_start(dir.path(), &format!("--appendfilename {kept} --appendonly yes")), 1);
-    }
-}
-
-#[test]
-fn files_without_the_mark_are_loaded_if_the_aof_is_named_and_then_by_default() {
-    let dir = Scratch::new();
-    let (server, mut client) = start(dir.path(), "");
-    client.run("ADDJOB q a 0");
-    kill(server);
-    fs::remove_file(dir.path().join("disque.aof.live")).unwrap();
-    assert_eq!(["--appendonly yes", ""].map(|options| jobs_after_start(dir.path(), options)), [1, 1]);
 }
 
 #[test]

@@ -10,11 +10,13 @@ pub mod check_aof;
 pub mod check_aof_single;
 pub mod damaged_files;
 mod defaults;
+mod displaced_files;
 pub mod failed_writes;
 pub mod full_disk;
 #[cfg(target_os = "linux")]
 mod held_replies;
 pub mod incomplete_aof;
+mod leftover_files;
 pub mod policies;
 pub mod releases;
 pub mod spill;

@@ -31,6 +31,13 @@ pub fn place_of(dir: &Path, number: usize) -> (std::path::PathBuf, u64) {
     segments(dir).into_iter().find_map(find).expect("the body is spilled")
 }
 
+/// Makes a segment unreadable for a running node, which would write a deleted one again. Returns its bytes.
+pub fn cut_off(path: &Path) -> Vec<u8> {
+    let whole = fs::read(path).expect("it exists");
+    fs::write(path, "").expect("it is writable");
+    whole
+}
+
 fn damage(dir: &Path, number: usize) {
     let (path, at) = place_of(dir, number);
     File::options()
@@ -85,7 +92,7 @@ fn corrupt_and_unreadable_bodies_are_restored_from_a_replica() {
     damage(dirs[0].path(), 10_003);
     assert_eq!(work(&first, "q", 10), (10_000..10_010).collect());
     assert_eq!(info_number(&mut client, "spill_corrupt_bodies"), 1);
-    fs::remove_file(place_of(dirs[0].path(), 20_000).0).expect("it exists");
+    cut_off(&place_of(dirs[0].path(), 20_000).0);
     // One read each, so that the failures of all ten add up at the same time.
     wait_until("the other node has sent the bodies", || {
         let mut peeking = first.connect();
@@ -103,8 +110,8 @@ fn the_only_copy_waits_until_its_segment_can_be_read_again() {
     let id = add(&mut client, "q", 9000..9001, "MAXDELIVERIES 1").remove(0);
     push_out(&mut client, "filler");
     add(&mut client, "q", 9001..9002, "");
-    let (path, away) = (place_of(dir.path(), 9000).0, dir.path().join("away"));
-    fs::rename(&path, &away).expect("it exists");
+    let path = place_of(dir.path(), 9000).0;
+    let whole = cut_off(&path);
     assert_eq!(work(&server, "q", 1), [9001].into());
     wait_until("it is tried again and again", || {
         let mut worker = server.connect();
@@ -112,7 +119,7 @@ fn the_only_copy_waits_until_its_segment_can_be_read_again() {
         worker.rest();
         info_number(&mut client, "spill_read_errors") >= 4
     });
-    fs::rename(&away, &path).expect("it exists");
+    fs::write(&path, whole).expect("it is writable");
     let jobs = client.run("GETJOB WITHCOUNTERS FROM q");
     assert_eq!((ids_of(&jobs), bodies(&jobs)), (vec![id], vec![body(9000)]));
     assert_eq!(info_number(&mut client, "spill_corrupt_bodies"), 0);

@@ -8,7 +8,7 @@ use disque::resp::Value;
 
 use crate::storage::aof::kill;
 use crate::storage::spill::{add, join, push_out, rewrite, segments, start, take};
-use crate::storage::spill_faults::{place_of, tool, work};
+use crate::storage::spill_faults::{cut_off, place_of, tool, work};
 use crate::support::{Scratch, Server, decode};
 use crate::tools::{info_number, run_to_end, wait_until};
 
@@ -67,7 +67,7 @@ fn no_replica_is_dropped_while_no_node_can_read_its_segments() {
     let ids = add(&mut client, "q", 10_000..10_005, "REPLICATE 3 RETRY 1");
     nodes.iter().for_each(|node| push_out(&mut node.connect(), "filler"));
     let paths: Vec<_> = dirs.iter().flat_map(|dir| segments(dir.path())).collect();
-    paths.iter().for_each(|path| fs::rename(path, path.with_extension("away")).expect("it exists"));
+    let contents = Vec::from_iter(paths.iter().map(|path| cut_off(path)));
     // The first node reads each body again after a second, so the fault lasts for some.
     let mut rounds = 0;
     wait_until("the jobs are tried again and again", || {
@@ -81,7 +81,7 @@ fn no_replica_is_dropped_while_no_node_can_read_its_segments() {
             nodes.iter().map(|node| info_number(&mut node.connect(), "spill_read_errors")).sum();
         errors >= (rounds * nodes.len() as u64 + 4) * ids.len() as u64
     });
-    paths.iter().for_each(|path| fs::rename(path.with_extension("away"), path).expect("it exists"));
+    paths.iter().zip(contents).for_each(|(path, whole)| fs::write(path, whole).expect("it is writable"));
     assert_eq!(work(&first, "q", 5), (10_000..10_005).collect());
 }
 
@@ -92,7 +92,7 @@ fn a_job_with_an_unreadable_body_becomes_a_dead_letter() {
     let (_second, _) = join(dirs[1].path(), &[&first]);
     let id = add(&mut client, "q", 10_000..10_001, "REPLICATE 2").remove(0);
     push_out(&mut client, "filler");
-    fs::remove_file(place_of(dirs[0].path(), 10_000).0).expect("it exists");
+    cut_off(&place_of(dirs[0].path(), 10_000).0);
     let mut worker = first.connect();
     worker.send(&["NACK", &id, "DEAD"]);
     assert_eq!(work(&first, "q.dead", 1), [10_000].into());
@@ -106,7 +106,7 @@ fn a_running_node_waits_for_a_segment_that_is_cut_short_or_exchanged() {
     backlog(other.path(), 20_000);
     let (server, _) = start(dir.path(), "");
     let (path, away) = (place_of(dir.path(), 10_000).0, dir.path().join("away"));
-    fs::rename(&path, &away).expect("it exists");
+    fs::copy(&path, &away).expect("it exists");
     fs::copy(place_of(other.path(), 20_000).0, &path).expect("it exists");
     assert_eq!(ask(&server, "QPEEK q 1"), None, "the body of another job");
     fs::copy(&away, &path).expect("it exists");

@@ -7,7 +7,7 @@ use disque::resp::Value;
 
 use crate::limits::memory_relief::{ids_of, pipeline};
 use crate::storage::spill::{add, join, push_out, start};
-use crate::storage::spill_faults::place_of;
+use crate::storage::spill_faults::{cut_off, place_of};
 use crate::support::{Connection, Scratch};
 use crate::tools::{bodies, info_number, text, wait_until};
 
@@ -101,14 +101,14 @@ fn a_move_that_skips_an_unreadable_body_is_partial_and_can_be_repeated() {
     let (_server, mut client) = start(dir.path(), "");
     add(&mut client, "q", 5000..5003, "");
     push_out(&mut client, "filler");
-    let (path, away) = (place_of(dir.path(), 5000).0, dir.path().join("away"));
-    fs::rename(&path, &away).expect("it exists");
+    let path = place_of(dir.path(), 5000).0;
+    let whole = cut_off(&path);
     client.run("QBIND t bound WHERE BODY(a)=1");
     assert_eq!(move_to(&mut client, &["r", "WHERE", "BODY(a)=1"]), "partial");
     assert_eq!(move_to(&mut client, &["r", "WHERE", "BODY(a)=1 AND b=1"]), "ended");
     assert_eq!(move_to(&mut client, &["t"]), "partial");
     assert_eq!(client.run("QLEN q"), Value::Int(3));
-    fs::rename(&away, &path).expect("it exists");
+    fs::write(&path, whole).expect("it is writable");
     assert_eq!(move_to(&mut client, &["t"]), "ended");
     assert_eq!(client.run("QLEN q"), Value::Int(0));
 }

@@ -10,9 +10,9 @@ use crate::limits::memory_relief::ids_of;
 use crate::storage::aof::{files, kill};
 use crate::storage::full_disk::SmallDisk;
 use crate::storage::spill::{add, major_version, rewrite, segments, start, take};
-use crate::storage::spill_faults::{place_of, tool};
+use crate::storage::spill_faults::{cut_off, place_of, tool};
 use crate::support::{Scratch, decode};
-use crate::tools::{Errno, info_number, launch, launch_after, strerror, text, wait_until, words};
+use crate::tools::{info_number, launch, launch_after, text, wait_until, words};
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).expect("it exists").permissions().mode() & 0o777
@@ -127,8 +127,8 @@ fn an_unreadable_segment_costs_one_connection_and_holds_up_no_other_job() {
         let (server, mut client) = start(dir.path(), "");
         add(&mut client, "q", 0..3000, options);
         wait_until("the first bodies spill", || info_number(&mut client, "spill_bodies") > 1500);
-        let (path, away) = (place_of(dir.path(), 0).0, dir.path().join("away"));
-        fs::rename(&path, &away).expect("it exists");
+        let path = place_of(dir.path(), 0).0;
+        let whole = cut_off(&path);
         let mut first = server.connect();
         first.send_raw(b"GETJOB FROM q\r\nQUIT\r\n");
         assert_eq!(decode(&first.rest()), None);
@@ -137,11 +137,8 @@ fn an_unreadable_segment_costs_one_connection_and_holds_up_no_other_job() {
         let mut numbers = take(&mut client, "q", 2800);
         let log = fs::read_to_string(dir.path().join("log")).expect("there is a log");
         let name = path.file_name().expect("it is a file").to_string_lossy();
-        assert!(
-            log.lines().any(|line| line.contains(&*name) && line.contains(&strerror(Errno::ENOENT))),
-            "{log}"
-        );
-        fs::rename(&away, &path).expect("it exists");
+        assert!(log.lines().any(|line| line.contains(&*name) && line.contains("cut off")), "{log}");
+        fs::write(&path, whole).expect("it is writable");
         numbers.extend(take(&mut client, "q", 200));
         numbers.sort_unstable();
         assert_eq!(numbers, Vec::from_iter(0..3000), "{options}");

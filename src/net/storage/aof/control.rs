@@ -7,10 +7,10 @@
 use std::collections::VecDeque;
 use std::path::Path;
 
-use super::{AofError, Load, OpenFile, chain_and_next_number, live_mark, lock, names, origin, place, policy};
-use crate::aof::{BaseFrames, Failure, FileLayer as _, LoadError, Marker, Names, Origin, Rewriter};
+use super::{AofError, Load, OpenFile, chain_and_next_number, lock, open_folder, origin, place, policy};
+use crate::aof::{BaseFrames, Failure, FileLayer, LoadError, Marker, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
-use crate::disk::{Lock, OsFiles};
+use crate::disk::{Lock, Mark, OsFiles, Role};
 use crate::engine::{Engine, Persistence, Walk};
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
@@ -56,7 +56,7 @@ impl Storage {
             ));
         }
         if let Some(files) =
-            self.aof.file.as_ref().map(|file| file.space.files()).filter(|files| is_other(files))
+            self.aof.file.as_ref().map(|file| file.folder.files()).filter(|files| is_other(files))
         {
             tracing::warn!(dir = %files.dir().display(), "the append-only file stays in its directory");
         }
@@ -67,7 +67,7 @@ impl Storage {
     pub(in crate::net) fn config_to_keep(&self, config: &Configuration) -> Configuration {
         let mut kept = config.clone();
         if let Some(dir) =
-            self.aof.file.as_ref().filter(|file| !file.once).map(|file| file.space.files().dir())
+            self.aof.file.as_ref().filter(|file| !file.once).map(|file| file.folder.files().dir())
             && config.path_of(Path::new(".")).canonicalize().ok().as_deref() != Some(dir)
         {
             let _ = kept.set(Setting::Dir.name().as_bytes(), dir.as_os_str().as_encoded_bytes());
@@ -88,7 +88,7 @@ impl Storage {
             // A file that was to be written only once becomes permanent.
             let stays = purpose == Purpose::Permanent && std::mem::take(&mut file.once);
             if stays {
-                live_mark::set_or_log(&mut file.space.files().clone(), &names(config), true);
+                file.mark_live();
             }
             return Ok(stays.then_some(Persistence::On));
         }
@@ -97,9 +97,14 @@ impl Storage {
             self.begin_incomplete_aof(engine, config, now)?;
         }
         self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
-        let mut file = OpenFile::turn_on(config, self.aof_location(engine, config)?, engine, now, waker)?;
+        let folder = open_folder(self.aof_location(engine, config)?, &self.inventory)?;
+        let mut file = OpenFile::turn_on(config, folder, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
-        live_mark::set_or_log(&mut file.space.files().clone(), &names(config), !file.once);
+        if file.once {
+            file.folder.mark_turned_off()
+        } else {
+            file.mark_live()
+        }
         (self.aof.file, self.aof.turned_off) = (Some(Box::new(file)), None);
         Ok(Some(if purpose == Purpose::Once { Persistence::Once } else { Persistence::On }))
     }
@@ -129,11 +134,11 @@ impl Storage {
         Ok((files, names, lock))
     }
 
-    /// Clears the mark of a live AOF, and remembers the jobs that it has. Call this before CONFIG SET turns it off.
+    /// Marks a live AOF as turned off, and remembers the jobs that it has. Call this before CONFIG SET turns it off.
     pub(in crate::net) fn watch_for_changes(&mut self, engine: &Engine, config: &Configuration) {
         if let Some(file) = self.aof.file.as_ref().filter(|file| !file.once) {
-            let (mut files, names) = (file.space.files().clone(), names(config));
-            live_mark::set_or_log(&mut files, &names, false);
+            let (files, names) = (file.folder.files().clone(), super::names(config));
+            file.folder.mark_turned_off();
             self.aof.turned_off = Some(Box::new(TurnedOff { files, names, jobs: job_totals(engine) }));
         }
     }
@@ -149,10 +154,15 @@ impl Storage {
     }
 
     /// Writes and syncs the pending records and closes the AOF, blocking on the disk. Returns whether all records are
-    /// durable, or `None` if the AOF was off.
+    /// durable, or `None` if the AOF was off. The process may be about to end, so a displaced node table is saved again.
     pub(in crate::net) fn turn_off(&mut self, engine: &Engine, config: &Configuration) -> Option<bool> {
         self.submit_records();
-        let all_written = self.aof.file.take()?.stop();
+        let all_written = self.aof.file.take().map(|file| file.stop(engine));
+        self.inventory.inspect(Role::NodeTable, None);
+        if self.inventory.has_displaced(Role::NodeTable) || self.nodes.has_failed() {
+            self.nodes.save_whole();
+        }
+        let all_written = all_written?;
         self.note_known_files(engine, config);
         if !all_written {
             // The held messages would confirm records that are lost.
@@ -161,7 +171,7 @@ impl Storage {
         Some(all_written)
     }
 
-    /// Synchronously replaces the AOF with a new one that holds the current state. The AOF must be off. Calls
+    /// Synchronously replaces the AOF with a new one that holds the last state of this process. The AOF must be off. Calls
     /// `on_progress` after each write.
     pub(in crate::net) fn rewrite_now(
         &mut self,
@@ -172,7 +182,7 @@ impl Storage {
     ) -> Result<(), AofError> {
         let (mut files, names, _lock) = self.take_over_files(engine, config, now)?;
         let (chain, number) = chain_and_next_number(&mut files, &names)?;
-        let mut rewriter = Rewriter::new(files, names.clone(), &chain);
+        let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
         // Each file gets its own header, with its own random salt.
         let (log, base) = (origin(engine.me(), now)?, origin(engine.me(), now)?);
         if let Err(failure) = write_all_files(engine, &mut rewriter, number, log, base, on_progress) {
@@ -180,6 +190,7 @@ impl Storage {
             rewriter.give_up();
             return Err(AofError::Load(LoadError::Io { file: names.base(number), failure }));
         }
+        Mark::Live { newest_log: Some(number) }.write_or_log(&files, &names);
         self.note_known_files(engine, config);
         tracing::info!("append-only file rewritten with all that this node holds");
         Ok(())
@@ -192,7 +203,7 @@ impl Storage {
         config: &Configuration,
         now: UnixMillis,
     ) -> Result<(), AofError> {
-        self.aof.load = Load::open(config, self.spill.fixed_location(engine), now)?
+        self.aof.load = Load::open(config, self.spill.fixed_location(engine), true, &self.inventory, now)?
             .map(Load::without_spilling)
             .map(Box::new);
         Ok(())
@@ -251,9 +262,9 @@ fn create_marker(files: &mut OsFiles, names: &Names, marker: Marker) -> Result<(
 }
 
 /// Writes an empty log and a base with all of the engine's jobs, both with this `number`.
-fn write_all_files(
+pub(super) fn write_all_files<L: FileLayer>(
     engine: &Engine,
-    rewriter: &mut Rewriter<OsFiles>,
+    rewriter: &mut Rewriter<L>,
     number: u64,
     log: Origin,
     base: Origin,

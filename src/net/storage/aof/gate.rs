@@ -97,22 +97,6 @@ impl OpenFile {
         }
     }
 
-    /// Writes and syncs all submitted records and stops the threads, blocking on the disk. Returns whether all records
-    /// are durable.
-    pub(super) fn stop(self) -> bool {
-        let last = self.submitted;
-        let status = self.disk.stop();
-        self.space.stop();
-        if let Some(failure) = status.health.failure() {
-            tracing::error!(
-                call = failure.call,
-                reason = failure.reason,
-                "the append-only file could not be written to its end"
-            );
-        }
-        status.durable >= last
-    }
-
     /// Unlocks the AOF without waiting for its records to be written.
     pub(in crate::net::storage) fn release_lock(self) {
         self.space.release_lock();

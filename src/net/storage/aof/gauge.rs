@@ -1,11 +1,12 @@
 //! A thread that measures the AOF's free disk space and manages the ballast: space preallocated in the lock file,
 //! which is freed when the disk is full. The system calls for both tasks block while a network volume hangs, so they
-//! cannot run on the event loop.
+//! cannot run on the event loop. Since the thread is awake anyway, it also inspects the node's files (`disk/inventory.rs`).
 
 use std::io;
+use std::sync::{Arc, Weak};
 
 use super::quota::Quota;
-use crate::disk::{Capacity, Lock, OsFiles, Wake};
+use crate::disk::{Capacity, Folder, Wake};
 use crate::net::storage::worker::Worker;
 use crate::types::UnixMillis;
 
@@ -50,10 +51,27 @@ pub(super) struct Request {
 
 pub(super) type Gauge = Worker<Request, Reading>;
 
-/// Starts the thread, which holds the lock of the AOF from now on.
-pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Gauge> {
+/// Closes the folder when the thread ends, so that the event loop does not wait for a disk that hangs.
+struct Closing(Arc<Folder>);
+
+impl Drop for Closing {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// Starts the thread, which releases the lock of the AOF when it ends.
+pub(super) fn start(folder: Arc<Folder>, wake: Wake) -> io::Result<Gauge> {
     let (mut ballast, mut quota, mut spare) = (Ballast::Unknown, Quota::default(), None);
+    let (closing, mut known_lock) = (Closing(folder), Weak::new());
     Worker::start("aof-space", wake, move |request: Request| {
+        let Closing(folder) = &closing;
+        let (files, lock) = (folder.files(), folder.lock().expect("only this thread closes the folder"));
+        // The ballast goes with a lock file that another program has deleted.
+        if !std::mem::replace(&mut known_lock, Arc::downgrade(&lock)).ptr_eq(&known_lock) {
+            ballast = Ballast::Unknown;
+        }
+        folder.inventory().inspect_if_due();
         let used = || files.allocated_bytes(|_| true);
         if request.is_over_quota {
             quota.note_refusal(used());

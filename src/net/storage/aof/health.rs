@@ -96,6 +96,7 @@ impl Storage {
     /// Polls the writer's status. If the AOF became writable or unwritable, returns whether it is now failing.
     #[inline]
     pub(in crate::net) fn update_health(&mut self, now: UnixMillis) -> Option<bool> {
+        self.repair_files(now);
         let file = self.aof.file.as_mut()?;
         if !file.update_health(now) {
             return None;

@@ -10,12 +10,13 @@ use std::time::{Duration, Instant};
 
 use mio::Waker;
 
+use super::leftovers::Leftovers;
 use super::load_spill::LoadSpill;
-use super::{AofError, OpenFile, lock, origin, place, policy, segments, unloaded};
+use super::{AofError, OpenFile, open_folder, origin, place, policy, segments, unloaded};
 use crate::admin::Loading;
 use crate::aof::{LoadError, Loader, Names, Origin, Ready, Step};
 use crate::config::Configuration;
-use crate::disk::{Lock, OsFiles};
+use crate::disk::{Folder, Inventory, OsFiles, TrackedFiles};
 use crate::engine::{Engine, Requeueing, SpillLimits};
 use crate::net::reactor::Reactor;
 use crate::net::storage::Storage;
@@ -31,17 +32,18 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A file that is being loaded.
 pub(crate) struct Load {
-    loader: Loader<OsFiles>,
+    /// Spills bodies during the load, if that is enabled. Declared first, so that its files are deleted while the lock is
+    /// still held.
+    spill: Option<LoadSpill>,
+    loader: Loader<TrackedFiles>,
+    leftovers: Leftovers,
     files: OsFiles,
     names: Names,
     /// Whether the first slice has run, which reports the existing segments to the engine.
     has_begun: bool,
     /// Whether a segment was found empty without the marker that says that its jobs had ended.
     has_lost_bodies: bool,
-    /// Spills bodies during the load, if that is enabled. Declared before `lock`, so that its files are
-    /// deleted while the lock is still held.
-    spill: Option<LoadSpill>,
-    lock: Lock,
+    folder: Arc<Folder>,
     started: UnixMillis,
     begin: Instant,
     /// When progress was last logged.
@@ -50,10 +52,12 @@ pub(crate) struct Load {
 
 impl Load {
     /// Opens the files that the configuration names, or those at the location `fixed`. Returns `None` if nothing is to
-    /// be loaded.
+    /// be loaded. `is_named` says that `appendonly` is not merely the default.
     pub(in crate::net) fn open(
         config: &Configuration,
         fixed: Option<(OsFiles, Names)>,
+        is_named: bool,
+        inventory: &Arc<Inventory>,
         now: UnixMillis,
     ) -> Result<Option<Load>, AofError> {
         if !config.appendonly && !config.aof_enqueue_jobs_once {
@@ -61,11 +65,12 @@ impl Load {
             return Ok(None);
         }
         let (files, names) = fixed.map_or_else(|| place(config), Ok)?;
-        let lock = lock(&files, &names)?;
-        let loader = Loader::new(files.clone(), names.clone()).map_err(AofError::Load)?;
+        let folder = open_folder((files.clone(), names.clone()), inventory)?;
+        let mut loader = Loader::new(TrackedFiles::new(&folder), names.clone()).map_err(AofError::Load)?;
         if !config.appendonly && loader.files().is_empty() {
             return Err(AofError::Nothing { name: names.rc1() });
         }
+        let leftovers = Leftovers::find(&folder, &mut loader, is_named || config.aof_enqueue_jobs_once)?;
         if loader.files().is_empty() {
             unloaded::warn_of_unloaded(config);
         }
@@ -75,12 +80,13 @@ impl Load {
         let begin = Instant::now();
         Ok(Some(Load {
             loader,
+            leftovers,
             files,
             names,
             has_begun: false,
             has_lost_bodies: false,
             spill,
-            lock,
+            folder,
             started: now,
             begin,
             logged_at: begin,
@@ -103,7 +109,10 @@ impl Load {
     fn slice(&mut self, engine: &mut Engine) -> Result<Step, LoadError> {
         let begin = Instant::now();
         while begin.elapsed() < SLICE {
-            let step = self.loader.step_entries(STEP_BYTES, &mut |entry| engine.restore_entry(entry))?;
+            let step = self.loader.step_entries(STEP_BYTES, &mut |entry| {
+                self.leftovers.note(&entry);
+                engine.restore_entry(entry);
+            })?;
             if let Some(spill) = &mut self.spill {
                 spill.spill_to_limits(engine, self.started);
             }
@@ -205,8 +214,10 @@ impl Storage {
         reactor: &mut Reactor,
     ) -> Result<bool, AofError> {
         let load = self.aof.load.take().expect("the last slice was just loaded");
+        load.leftovers.check(&load.folder, engine)?;
         load.log_damage();
         load.check_segments(engine)?;
+        load.leftovers.hold_back(engine);
         let requeueing = if config.aof_enqueue_jobs_once { Requeueing::All } else { Requeueing::Own };
         reactor.tick();
         let queued = engine.finish_restore(reactor.now(), requeueing);
@@ -223,6 +234,7 @@ impl Storage {
         if config.appendonly {
             self.continue_writing(*load, engine, config, reactor)?;
         } else {
+            load.folder.mark_turned_off();
             self.note_known_files(engine, config);
         }
         Ok(has_lost_records)
@@ -245,12 +257,14 @@ impl Storage {
         if has_spilled {
             begin_log_for_references(&mut ready, &load.names, super::origin(engine.me(), reactor.now())?)?;
         }
+        load.leftovers.log_held_back(&mut ready).map_err(AofError::Io)?;
         if let Some(at) = truncated {
             tracing::warn!("!!! Truncating the AOF at offset {at} !!!");
             tracing::warn!("AOF loaded anyway because aof-load-truncated is enabled");
         }
         let policy = policy(config.appendfsync);
-        let mut file = OpenFile::start(ready, load.files, policy, load.lock, reactor.waker())?;
+        let mut file = OpenFile::start(ready, load.folder, policy, reactor.waker())?;
+        file.mark_live();
         if is_incomplete {
             file.awaits_base = true;
             file.rewrites.ask();
@@ -273,7 +287,7 @@ impl Storage {
 
 /// Starts a new log, because any record may now refer to a segment and the last log's format may not allow that.
 fn begin_log_for_references(
-    ready: &mut Ready<OsFiles>,
+    ready: &mut Ready<TrackedFiles>,
     names: &Names,
     origin: Origin,
 ) -> Result<(), AofError> {

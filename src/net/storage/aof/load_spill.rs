@@ -98,10 +98,9 @@ impl LoadSpill {
         !self.made.is_empty()
     }
 
-    /// Keeps the segments for the running node. Returns how many bytes were written.
-    pub(super) fn keep(mut self) -> u64 {
-        self.made.clear();
-        self.written_bytes
+    /// Keeps the segments for the running node. Returns their numbers, and how many bytes were written.
+    pub(super) fn keep(mut self) -> (Vec<u32>, u64) {
+        (std::mem::take(&mut self.made).into_iter().collect(), self.written_bytes)
     }
 }
 

@@ -8,12 +8,13 @@
 //! replaces them with a new base and log. Records may refer to segments, the files that hold spilled job
 //! bodies. A position (`Seq`) counts the bytes appended since the AOF was opened.
 
+mod closing;
 mod control;
 mod gate;
 mod gauge;
 mod handover;
 mod health;
-mod live_mark;
+mod leftovers;
 mod load;
 mod load_spill;
 mod quota;
@@ -25,7 +26,7 @@ mod unloaded;
 
 use std::collections::VecDeque;
 use std::os::unix::fs::FileExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -41,10 +42,10 @@ use crate::aof::{
 };
 use crate::command::CommandSpec;
 use crate::config::{Configuration, Fsync};
-use crate::disk::{Disk, Lock, LockError, OsFiles, Wake};
+use crate::disk::{Disk, Folder, Inventory, Lock, LockError, OsFiles, Role, TrackedFiles, Wake};
 use crate::engine::Engine;
 use crate::net::process::os_text;
-use crate::types::{NodeId, UnixMillis};
+use crate::types::{NodeId, UnixMillis, counted};
 use gate::HeldMessage;
 use handover::Handover;
 use rewrite::Rewrites;
@@ -54,7 +55,7 @@ pub(in crate::net) use control::Purpose;
 pub(in crate::net) use handover::HeldReply;
 pub(in crate::net) use health::Stall;
 pub use health::WRITE_TIMEOUT;
-pub(super) use live_mark::prepare_start;
+pub(super) use leftovers::mark_if_bypassed;
 pub(crate) use load::Load;
 pub(in crate::net) use references::References;
 
@@ -76,7 +77,8 @@ pub(crate) struct Aof {
 /// An AOF that is open for writing.
 pub(in crate::net) struct OpenFile {
     /// The handle to the threads that write the files.
-    disk: Disk<OsFiles>,
+    disk: Disk<TrackedFiles>,
+    folder: Arc<Folder>,
     handover: Arc<Handover>,
     /// Encodes records, and buffers them until they are passed to the writer thread.
     journal: Journal,
@@ -127,6 +129,22 @@ pub enum AofError {
         /// The name of the missing file.
         name: String,
     },
+    /// The log that the last run wrote to does not exist.
+    LogMissing {
+        /// The name of the log.
+        log: String,
+        /// The name of the mark that names it.
+        mark: String,
+    },
+    /// The jobs in the files may have finished since, and the configuration does not ask for them.
+    MayBeOutdated {
+        /// The common start of the files' paths.
+        path: PathBuf,
+        /// How many unfinished jobs they have.
+        jobs: u64,
+        /// Why they may be outdated.
+        reason: String,
+    },
 }
 
 impl fmt::Display for AofError {
@@ -138,6 +156,18 @@ impl fmt::Display for AofError {
             AofError::Nothing { name } => {
                 write!(f, "Fatal error: can't open the append log file for reading: there is no {name}")
             }
+            AofError::LogMissing { log, mark } => write!(
+                f,
+                "the file {log} is missing, to which the last run logged its jobs; put it back or restore a backup, \
+                 or delete {mark} to start without those jobs"
+            ),
+            AofError::MayBeOutdated { path, jobs, reason } => write!(
+                f,
+                "the append-only file has {} that may have run already: {reason}. To load the file, start once with \
+                 --appendonly yes. To start without it, move {}* to another directory",
+                counted(*jobs, "job", "jobs"),
+                path.display()
+            ),
         }
     }
 }
@@ -156,6 +186,15 @@ fn names(config: &Configuration) -> Names {
 
 pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofError> {
     Lock::take(&files.path(&names.lock())).map_err(AofError::Lock)
+}
+
+/// Locks the AOF in a directory.
+fn open_folder(
+    (files, names): (OsFiles, Names),
+    inventory: &Arc<Inventory>,
+) -> Result<Arc<Folder>, AofError> {
+    let lock = lock(&files, &names)?;
+    Folder::open((files, names), lock, inventory).map_err(AofError::Io)
 }
 
 /// Returns the files that make up the AOF in a directory, and the number of the log that follows them.
@@ -193,29 +232,31 @@ pub(in crate::net) fn policy(fsync: Fsync) -> SyncPolicy {
 
 impl OpenFile {
     /// Starts the background threads, and continues writing where loading has ended.
-    pub(in crate::net) fn start(
-        ready: Ready<OsFiles>,
-        files: OsFiles,
+    fn start(
+        ready: Ready<TrackedFiles>,
+        folder: Arc<Folder>,
         policy: SyncPolicy,
-        lock: Lock,
         waker: &Arc<Waker>,
     ) -> Result<OpenFile, AofError> {
-        let (salt, log, rewriter) = (ready.salt, ready.log, ready.rewriter);
+        let (salt, mut log, rewriter) = (ready.salt, ready.log, ready.rewriter);
+        let mut files = TrackedFiles::new(&folder);
+        files.track_existing(&mut log).map_err(AofError::Io)?;
         let load_cut_bytes = ready.summary.tails.iter().map(|tail| tail.len).sum::<u64>();
         let total = ready.summary.bytes - load_cut_bytes;
         let (number, size) = (log.number, log.size);
         let mut header = [0; HEADER_LEN];
-        log.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
+        log.file.file.read_exact_at(&mut header, 0).map_err(AofError::Io)?;
         let allows_references = FileHeader::allows_references(&header);
         let mut journal = Journal::new(salt, size);
         journal.share_bodies(FileHeader::shares_bodies(&header));
-        let space = Space::start(files.clone(), lock, wake(waker)).map_err(AofError::Io)?;
+        let space = Space::start(&folder, wake(waker)).map_err(AofError::Io)?;
         let disk = Disk::start(files, log, rewriter, policy, wake(waker)).map_err(AofError::Io)?;
         let handover = Handover::new(wake(waker));
         let for_writer = Arc::clone(&handover);
         disk.on_progress(Box::new(move |written, durable| for_writer.send_allowed(written, durable)));
         Ok(OpenFile {
             disk,
+            folder,
             handover,
             journal,
             policy,
@@ -241,26 +282,36 @@ impl OpenFile {
 
     /// Creates a log beside any existing files, and requests a rewrite, because none of the files has the jobs of this
     /// process.
-    pub(in crate::net) fn turn_on(
+    fn turn_on(
         config: &Configuration,
-        (mut files, names): (OsFiles, Names),
+        folder: Arc<Folder>,
         engine: &Engine,
         now: UnixMillis,
         waker: &Arc<Waker>,
     ) -> Result<OpenFile, AofError> {
-        let lock = lock(&files, &names)?;
-        let (chain, number) = chain_and_next_number(&mut files, &names)?;
-        let mut rewriter = Rewriter::new(files.clone(), names.clone(), &chain);
+        let names = folder.names().clone();
+        let (chain, number) = chain_and_next_number(&mut folder.files().clone(), &names)?;
+        let mut rewriter = Rewriter::new(TrackedFiles::new(&folder), names.clone(), &chain);
         let origin = origin(engine.me(), now)?;
         let log = rewriter
             .make_log(number, origin)
             .map_err(|failure| AofError::Load(LoadError::Io { file: names.log(number), failure }))?;
         let ready =
             Ready { log, salt: origin.salt, rewriter, summary: Default::default(), chain: Chain::default() };
-        let mut file = OpenFile::start(ready, files, policy(config.appendfsync), lock, waker)?;
+        let mut file = OpenFile::start(ready, folder, policy(config.appendfsync), waker)?;
         file.awaits_base = true;
         file.rewrites.ask();
         Ok(file)
+    }
+
+    /// Marks the files as those that the next start loads.
+    fn mark_live(&self) {
+        self.folder.mark_live(self.rewrites.next_number() - 1);
+    }
+
+    /// Makes the writer notice that its files are displaced. Its failure then causes a rewrite.
+    pub(super) fn wake_writer(&self) {
+        self.disk.wake_writer();
     }
 
     /// Changes the sync policy.
@@ -303,6 +354,11 @@ impl Aof {
     /// Creates the initial state. Nothing is written until `load`, if any, has finished.
     pub(in crate::net) fn loading(load: Option<Load>) -> Aof {
         Aof { load: load.map(Box::new), ..Aof::default() }
+    }
+
+    /// Returns the directory, while the AOF is on.
+    pub(super) fn folder(&self) -> Option<&Arc<Folder>> {
+        self.file.as_ref().map(|file| &file.folder)
     }
 }
 
@@ -348,9 +404,10 @@ impl Storage {
         self.aof.file.as_ref().is_some_and(|file| file.rewrites.has_failed())
     }
 
-    /// Whether the files still have damage that loading has skipped.
+    /// Whether the files still have damage that loading has skipped, or a segment is displaced.
     pub(in crate::net) fn is_aof_damaged(&self) -> bool {
         self.aof.file.as_ref().is_some_and(|file| file.is_damaged)
+            || self.inventory.has_displaced(Role::Segment)
     }
 
     /// Returns when a rewrite is next considered.

@@ -7,15 +7,13 @@
 //! them. The stages are `begin_rewrite`, `switch` once the helper has created the log, `continue_rewrite` for
 //! each slice of the walk, `finish_base_once_log_is_durable`, and `finished`.
 
-use std::fs::File;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{OpenFile, origin};
 use crate::admin::AofFacts;
 use crate::aof::{BaseFrames, Failure, HEADER_LEN, LogFile, Seq, SyncPolicy};
 use crate::config::Configuration;
-use crate::disk::Event;
+use crate::disk::{Event, Role, TrackedFile};
 use crate::engine::{Engine, Walk};
 use crate::net::storage::Storage;
 use crate::types::{Millis, UnixMillis, size_text};
@@ -126,6 +124,10 @@ impl Rewrites {
     /// The size of the unfinished base, including what is not written yet.
     pub(super) fn handed_over(&self) -> u64 {
         self.running.as_ref().map_or(0, |running| running.handed_over)
+    }
+
+    pub(super) fn next_number(&self) -> u64 {
+        self.next_number
     }
 
     pub(super) fn is_asked(&self) -> bool {
@@ -297,7 +299,7 @@ impl OpenFile {
     }
 
     /// Switches to the new log, and starts the walk.
-    fn switch(&mut self, log: LogFile<Arc<File>>) {
+    fn switch(&mut self, log: LogFile<TrackedFile>) {
         let Some(running) = &mut self.rewrites.running else { return };
         self.rewrites.next_number = log.number + 1;
         self.earlier_bytes += self.journal.log_size();
@@ -349,6 +351,8 @@ impl OpenFile {
         rewrites.last_took = Some(took.0 / 1000);
         rewrites.last_failed = false;
         rewrites.retry_delay = MIN_RETRY_DELAY;
+        // The new log may have been displaced meanwhile.
+        rewrites.asked |= self.folder.inventory().has_displaced(Role::Records);
         tracing::info!(
             "append-only file rewritten: {} to {} in {:.1} s",
             size_text(running.size_before),

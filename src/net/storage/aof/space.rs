@@ -10,6 +10,7 @@
 
 use std::io;
 use std::io::ErrorKind;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::OpenFile;
@@ -17,8 +18,7 @@ use super::gauge::{self, Ballast, BallastChange, Gauge, Reading, Request};
 use crate::admin::ReserveStats;
 use crate::aof::{Failure, NewSegment, Seq, SyncPolicy};
 use crate::command::DISK_LOW;
-use crate::disk::{Capacity, OsFiles};
-use crate::disk::{Lock, Wake};
+use crate::disk::{Capacity, Folder, Wake};
 use crate::engine::{DiskBudget, Engine};
 use crate::net::storage::Storage;
 use crate::net::storage::reserve::{Level, Usage};
@@ -40,7 +40,6 @@ const RESULTS_FILL_DISK: &str = "No space left on device, except for the reserve
 /// The state of the disk that holds an open AOF.
 #[derive(Debug)]
 pub(super) struct Space {
-    files: OsFiles,
     gauge: Gauge,
     /// The first reading, which is taken when the file is opened.
     first: Option<Reading>,
@@ -85,13 +84,12 @@ struct Written {
 }
 
 impl Space {
-    pub(super) fn start(files: OsFiles, lock: Lock, wake: Wake) -> io::Result<Space> {
+    pub(super) fn start(folder: &Arc<Folder>, wake: Wake) -> io::Result<Space> {
         Ok(Space {
-            first: Some(Reading { capacity: files.capacity(), ballast: Ballast::Unknown }),
-            gauge: gauge::start(files.clone(), lock, wake)?,
+            first: Some(Reading { capacity: folder.files().capacity(), ballast: Ballast::Unknown }),
+            gauge: gauge::start(Arc::clone(folder), wake)?,
             written: Written::default(),
             rewrites: 0,
-            files,
             level: Level::Ample,
             is_filled_by_results: false,
             reserve: 0,
@@ -116,10 +114,6 @@ impl Space {
     /// Like [`Space::stop`], but does not wait for a disk that hangs.
     pub(super) fn release_lock(self) {
         self.gauge.stop_unless_hung();
-    }
-
-    pub(super) fn files(&self) -> &OsFiles {
-        &self.files
     }
 
     /// Records the estimate of the base and the position of the log at the start of a rewrite.

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use super::{AofError, place};
 use crate::aof::{FileLayer as _, HEADER_LEN, Names};
 use crate::config::Configuration;
-use crate::disk::OsFiles;
+use crate::disk::{OsFiles, set_aside};
 use crate::engine::Engine;
 use crate::net::storage::Storage;
 use crate::types::UnixMillis;
@@ -81,27 +81,6 @@ impl Storage {
         // The segments with spilled bodies that this process uses must keep their names.
         let is_ours =
             |name: &str| names.segment_number(name).is_some_and(|number| engine.segments().contains(number));
-        set_aside(&mut files, &names, is_ours, now)
+        set_aside(&mut files, &names, is_ours, now).map_err(AofError::Io)
     }
-}
-
-/// Renames the files of the AOF, except those that stay in use.
-pub(super) fn set_aside(
-    files: &mut OsFiles,
-    names: &Names,
-    stays: impl Fn(&str) -> bool,
-    now: UnixMillis,
-) -> Result<(), AofError> {
-    let kept = Names::new(&format!("{}.kept-{}", names.rc1(), now.0));
-    for name in names.all(&files.list().map_err(AofError::Io)?).into_iter().filter(|name| !stays(name)) {
-        files.rename(&name, &names.renamed(&name, &kept)).map_err(AofError::Io)?;
-    }
-    files.sync_dir().map_err(AofError::Io)?;
-    tracing::warn!(
-        "the append-only file {0} held jobs that this process has not loaded; it is now called {1}. To have these jobs \
-         back, start a server with appendfilename {1} and appendonly yes",
-        names.rc1(),
-        kept.rc1()
-    );
-    Ok(())
 }

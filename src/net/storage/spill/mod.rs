@@ -24,19 +24,19 @@ use super::aof::AofError;
 use crate::aof::{Names, list_segments};
 use crate::command::refusal_text;
 use crate::config::Configuration;
-use crate::disk::{OsFiles, SegmentDisk, SegmentResult};
+use crate::disk::{Inventory, OsFiles, SegmentDisk, SegmentResult, SegmentTask};
 use crate::engine::{Engine, Refusal};
 use crate::net::allocator::MemoryTrimmer;
 use crate::net::log_limit::LogLimit;
-use crate::net::process::resident_bytes;
+use crate::net::process::{resident_bytes, spare_descriptors};
 use crate::types::{SpillState, SpillStats, UnixMillis};
 use links::WaitingMessages;
 use reads::Reads;
 use reclaim::Reclaim;
 use writes::Writes;
 
-#[derive(Default)]
 pub(crate) struct Spill {
+    inventory: Arc<Inventory>,
     /// The directory and the names of the append-only file, which the segments share.
     place: Option<(OsFiles, Names)>,
     /// `None` until there is a segment.
@@ -49,6 +49,19 @@ pub(crate) struct Spill {
 }
 
 impl Spill {
+    pub(super) fn new(inventory: &Arc<Inventory>) -> Spill {
+        Spill {
+            inventory: Arc::clone(inventory),
+            place: None,
+            disk: None,
+            writes: Writes::default(),
+            reads: Reads::default(),
+            messages: WaitingMessages::default(),
+            reclaim: Reclaim::default(),
+            log: LogLimit::default(),
+        }
+    }
+
     /// Returns the location of the segments, if there are any. They cannot move, so the AOF stays with them when `dir`
     /// changes.
     pub(super) fn fixed_location(&self, engine: &Engine) -> Option<(OsFiles, Names)> {
@@ -63,6 +76,7 @@ impl Spill {
         engine: &mut Engine,
         waker: &Arc<Waker>,
     ) -> Result<(), AofError> {
+        let mut found = Vec::new();
         // No segment ties the node to its previous location, so start afresh with the files found here.
         if !engine.segments().exist() {
             self.disk = None;
@@ -70,20 +84,25 @@ impl Spill {
                 list_segments(&mut files.clone().read_only(), &names).map_err(AofError::Io)?
             {
                 engine.segments_mut().set_size(number, Some(size));
+                found.push(number);
             }
         }
         self.place = Some((files, names));
         self.reclaim.forget_positions();
         if engine.segments().exist() {
-            self.start_disk(waker).map_err(AofError::Io)?;
+            self.start_disk(waker).map_err(AofError::Io)?.submit(SegmentTask::Track(found));
         }
         Ok(())
     }
 
     /// Takes over the segments, of `bytes` in total, that loading has written.
-    pub(super) fn adopt_segments(&mut self, bytes: u64, waker: &Arc<Waker>) -> io::Result<()> {
+    pub(super) fn adopt_segments(
+        &mut self,
+        (numbers, bytes): (Vec<u32>, u64),
+        waker: &Arc<Waker>,
+    ) -> io::Result<()> {
         self.writes.written_bytes += bytes;
-        self.start_disk(waker).map(drop)
+        self.start_disk(waker).map(|disk| disk.submit(SegmentTask::Track(numbers)))
     }
 
     /// Returns the handle to the segment threads, and starts them if they are not running.
@@ -91,8 +110,13 @@ impl Spill {
         let disk = match self.disk.take() {
             Some(disk) => disk,
             None => {
-                let (files, names) = self.place.clone().expect("segments come with an append-only file");
-                SegmentDisk::start(files, names, super::aof::wake(waker))?
+                let place = self.place.clone().expect("segments come with an append-only file");
+                SegmentDisk::start(
+                    place,
+                    Arc::clone(&self.inventory),
+                    spare_descriptors,
+                    super::aof::wake(waker),
+                )?
             }
         };
         Ok(self.disk.insert(disk))

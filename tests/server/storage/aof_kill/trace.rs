@@ -258,6 +258,11 @@ fn touches_the_files(thread: Pid) -> Option<u64> {
         }
         Names::Path(argument) => path_at(thread, [regs.rdi, regs.rsi][*argument]),
     };
+    // The inspection of the files also reads them, which holds up nobody.
+    let comm = std::fs::read_to_string(format!("/proc/{thread}/comm")).unwrap_or_default();
+    if regs.orig_rax == Hang::READ && !["disque-server", "spill-reader"].contains(&comm.trim_end()) {
+        return None;
+    }
     let ours = name.contains("disque.aof") || (regs.orig_rax == 74 && name.contains("disque-test"));
     ours.then_some(regs.orig_rax)
 }
