@@ -104,6 +104,8 @@ pub struct ServerFacts<'a> {
     pub executable: &'a str,
     /// Absolute path of the configuration, or empty.
     pub config_file: &'a str,
+    /// How many lines of the log could not be written.
+    pub dropped_log_lines: u64,
 }
 
 /// Client connections; links between nodes do not count.
@@ -476,6 +478,7 @@ fn stats(source: &InfoSource<'_>, page: &mut Page) {
     page.field("loop_turn_p50_usec", turns.quantile(500));
     page.field("loop_turn_p99_usec", turns.quantile(990));
     page.field("loop_turn_max_usec", turns.max());
+    page.field("log_dropped_lines", source.server.dropped_log_lines);
 }
 
 /// Reports the role `master`. Redis load balancers use it to find a server that accepts writes, and every node does.

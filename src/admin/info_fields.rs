@@ -180,6 +180,7 @@ pub(super) const SECTIONS: [Section; 11] = [
             ("loop_turn_p50_usec", "median iteration time"),
             ("loop_turn_p99_usec", "99th percentile iteration time"),
             ("loop_turn_max_usec", "longest iteration"),
+            ("log_dropped_lines", "lines that the log could not take, since startup"),
         ],
     },
     Section {

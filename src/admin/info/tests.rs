@@ -41,6 +41,7 @@ fn info(edit: impl FnOnce(&mut InfoSource<'_>), section: Option<&str>) -> String
             hz: 10,
             executable: "/usr/bin/disque-server",
             config_file: "",
+            dropped_log_lines: 3,
         },
         clients: ClientFacts {
             connected: 2,
@@ -132,7 +133,7 @@ fn the_default_text_has_every_field_in_its_place() {
         "instantaneous_ops_per_sec:20", "total_net_input_bytes:4096", "total_net_output_bytes:8192",
         "instantaneous_input_kbps:2.50", "instantaneous_output_kbps:5.00", "rejected_connections:1",
         "latest_fork_usec:0", "loop_turns:3", "loop_turn_p50_usec:4", "loop_turn_p99_usec:90",
-        "loop_turn_max_usec:90", "",
+        "loop_turn_max_usec:90", "log_dropped_lines:3", "",
         "# Replication", "role:master", "connected_slaves:0", "",
         "# CPU", "used_cpu_sys:1.23", "used_cpu_user:0.02", "used_cpu_sys_children:0.00",
         "used_cpu_user_children:0.00", "",

@@ -278,6 +278,8 @@ pub(super) const FAMILIES: &[Family] = &[
     family!(Gauge "disque_jobs_under_replicated" [""]
         "Jobs with too few replicas. Each job counts at one node.",
         |source, out| out.int(source.info.health.unwrap_or_default().under_replicated_jobs)),
+    family!(Counter "disque_log_dropped_lines_total" [""] "Lines that the log could not take.",
+        |source, out| out.int(source.info.server.dropped_log_lines)),
 ];
 
 fn spill(source: &MetricsSource<'_>) -> SpillStats {

@@ -85,7 +85,11 @@ impl Telemetry {
         let (counts, shortage) = (engine.job_counts(), engine.monitoring().replica_shortage());
         InfoSource {
             now,
-            server: ServerFacts { started: self.started, ..ServerFacts::default() },
+            server: ServerFacts {
+                started: self.started,
+                dropped_log_lines: self.log.dropped_lines(),
+                ..ServerFacts::default()
+            },
             clients: owners.clients,
             memory: MemoryFacts {
                 used: engine.memory_use().total(),

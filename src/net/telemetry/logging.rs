@@ -1,5 +1,5 @@
 //! The server log: structured events as plain text or JSON, written to a file, stdout or stderr. The level can be
-//! changed at run time.
+//! changed at run time. A thread writes the lines (`log_queue.rs`).
 //!
 //! Messages and fields may contain arbitrary user text. This module escapes it, so that an event is always one line.
 //! A line for systemd's journal begins with its syslog priority, which the journal removes and stores.
@@ -12,7 +12,6 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tracing::field::Field;
 use tracing::{Level, Metadata};
 use tracing_subscriber::field::MakeExt as _;
@@ -23,34 +22,54 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, Registry, reload};
 
+use super::log_queue::LogQueue;
 use crate::config::{LogFormat, LogLevel};
 use crate::types::quoting::is_printable;
 
 /// The fields whose values are chosen by users. They are logged with `%` (`Display`).
 const NAME_FIELDS: [&str; 3] = ["queue", "schedule", "user"];
 
-/// The log's destination, and the handle that changes its level.
-#[derive(Clone)]
+/// The handle to the log. Dropping it says that the process ends, and waits for the last lines.
 pub(crate) struct LogFile {
-    target: Arc<Mutex<Target>>,
+    queue: Arc<LogQueue>,
     level: reload::Handle<LevelFilter, Registry>,
+}
+
+/// Where the formatter sends its events.
+struct Destination {
+    queue: Arc<LogQueue>,
     /// Whether the target is systemd's journal.
     is_journal: bool,
 }
 
 /// Writes one event to the log.
-pub(crate) struct EventWriter<'a> {
-    target: &'a Mutex<Target>,
+struct EventWriter<'a> {
+    queue: &'a LogQueue,
     prefix: &'static str,
 }
 
-enum Target {
+pub(super) enum Target {
     Stdout,
     Stderr,
     File(PathBuf, File),
 }
 
 impl Target {
+    pub(super) fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        match self {
+            Target::Stdout => io::stdout().write_all(line),
+            Target::Stderr => io::stderr().write_all(line),
+            Target::File(_, file) => file.write_all(line),
+        }
+    }
+
+    pub(super) fn reopen(&mut self) -> io::Result<()> {
+        if let Target::File(path, file) = self {
+            *file = open(path)?;
+        }
+        Ok(())
+    }
+
     fn is_journal(&self) -> bool {
         match self {
             Target::Stdout => is_journal_stream(io::stdout().as_fd()),
@@ -99,9 +118,9 @@ impl LogFile {
             Some(path) => Target::File(path.to_owned(), open(path)?),
         };
         let (filter, handle) = reload::Layer::new(filter_of(level));
-        let log =
-            LogFile { is_journal: target.is_journal(), target: Arc::new(Mutex::new(target)), level: handle };
-        let lines = fmt::layer().with_target(false).with_ansi(false).with_writer(log.clone());
+        let destination = Destination { is_journal: target.is_journal(), queue: LogQueue::start(target)? };
+        let log = LogFile { queue: Arc::clone(&destination.queue), level: handle };
+        let lines = fmt::layer().with_target(false).with_ansi(false).with_writer(destination);
         let lines = match format {
             LogFormat::Plain => lines.fmt_fields(debug_fn(write_field).delimited(" ")).boxed(),
             // Flatten the event, because log collectors look for fields at the top level.
@@ -118,11 +137,18 @@ impl LogFile {
 
     /// Reopens the log file, which releases the old one after log rotation.
     pub(crate) fn reopen(&self) -> io::Result<()> {
-        let mut target = self.target.lock();
-        if let Target::File(path, file) = &mut *target {
-            *file = open(path)?;
-        }
-        Ok(())
+        self.queue.reopen()
+    }
+
+    /// Returns how many lines were dropped because the log was behind, or could not be written.
+    pub(super) fn dropped_lines(&self) -> u64 {
+        self.queue.dropped()
+    }
+}
+
+impl Drop for LogFile {
+    fn drop(&mut self) {
+        self.queue.finish();
     }
 }
 
@@ -156,37 +182,28 @@ fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-impl<'a> MakeWriter<'a> for LogFile {
+impl<'a> MakeWriter<'a> for Destination {
     type Writer = EventWriter<'a>;
 
     fn make_writer(&'a self) -> EventWriter<'a> {
-        EventWriter { target: &self.target, prefix: "" }
+        EventWriter { queue: &self.queue, prefix: "" }
     }
 
     fn make_writer_for(&'a self, event: &Metadata<'_>) -> EventWriter<'a> {
         let prefix = if self.is_journal { priority_prefix(*event.level()) } else { "" };
-        EventWriter { target: &self.target, prefix }
+        EventWriter { queue: &self.queue, prefix }
     }
 }
 
 impl Write for EventWriter<'_> {
     /// Writes one whole event. The formatter calls this exactly once per event.
     fn write(&mut self, event: &[u8]) -> io::Result<usize> {
-        let line = [self.prefix, &one_line(event)].concat();
-        match &mut *self.target.lock() {
-            Target::Stdout => io::stdout().write_all(line.as_bytes()),
-            Target::Stderr => io::stderr().write_all(line.as_bytes()),
-            Target::File(_, file) => file.write_all(line.as_bytes()),
-        }?;
+        self.queue.write([self.prefix, &one_line(event)].concat());
         Ok(event.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        match &mut *self.target.lock() {
-            Target::Stdout => io::stdout().flush(),
-            Target::Stderr => io::stderr().flush(),
-            Target::File(_, file) => file.flush(),
-        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,7 @@
 //! What the server records for operators: counters, the slow log, latency samples, INFO and the log.
 
 mod info;
+mod log_queue;
 mod logging;
 mod loop_cpu;
 pub(super) mod notify;

@@ -24,4 +24,5 @@ pub mod spill_faults;
 pub mod spill_files;
 pub mod spill_filters;
 pub mod spill_loading;
+mod stalled_log;
 pub mod stored_files;
