@@ -5,10 +5,15 @@ use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
-use super::Access;
+use super::{Access, memory_limit};
 use crate::aof::{FileLayer, Names};
+
+/// The most that files on a tmpfs may take, since they count against the memory limit of the process. The disk reserve then
+/// refuses jobs long before they fill the other half.
+static MAX_BYTES_IN_MEMORY: LazyLock<u64> =
+    LazyLock::new(|| memory_limit(Path::new("/")).map_or(u64::MAX, |limit| limit.bytes / 2));
 
 /// The files of one directory. Its path is resolved once, so a later change of the working directory has no
 /// effect.
@@ -26,6 +31,14 @@ pub(crate) struct Capacity {
     pub(crate) total: u64,
     /// The space that is available to this process.
     pub(crate) free: u64,
+}
+
+impl Capacity {
+    /// Returns the capacity of `disk` for files that may take `limit` bytes, and take `used`.
+    pub(crate) fn within(disk: Option<Capacity>, limit: u64, used: u64) -> Capacity {
+        let Capacity { total, free } = disk.unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
+        Capacity { total: total.min(limit), free: free.min(limit.saturating_sub(used)) }
+    }
 }
 
 impl OsFiles {
@@ -57,8 +70,16 @@ impl OsFiles {
         File::open(&self.dir)
     }
 
-    /// Returns the capacity of the directory's file system, or `None` if the file system reports none.
+    /// Returns the capacity that the directory has for this process, or `None` if there is no known limit.
     pub(crate) fn capacity(&self) -> Option<Capacity> {
+        let (disk, limit) = (self.capacity_of_file_system(), *MAX_BYTES_IN_MEMORY);
+        if disk.is_some_and(|disk| disk.total <= limit) || !self.is_in_memory() {
+            return disk;
+        }
+        Some(Capacity::within(disk, limit, self.allocated_bytes(|_| true)))
+    }
+
+    fn capacity_of_file_system(&self) -> Option<Capacity> {
         let stats = rustix::fs::statvfs(&self.dir).ok().filter(|stats| stats.f_blocks > 0)?;
         let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
         Some(Capacity { total: bytes(stats.f_blocks), free: bytes(stats.f_bavail) })

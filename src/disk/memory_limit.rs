@@ -22,20 +22,28 @@ pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
     let limits = groups.lines().filter_map(|line| {
         // The format is number:controllers:path. In cgroup v2 the list of controllers is empty.
         let mut fields = line.splitn(3, ':').skip(1);
-        let (mount, file) = match fields.next()? {
-            "" => ("sys/fs/cgroup", "memory.max"),
+        let (mount, files): (_, &[&str]) = match fields.next()? {
+            // Above `memory.high`, the system slows the process until it stands still.
+            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
             controllers if controllers.split(',').any(|name| name == "memory") => {
-                ("sys/fs/cgroup/memory", "memory.limit_in_bytes")
+                ("sys/fs/cgroup/memory", &["memory.limit_in_bytes", "memory.stat"])
             }
             _ => return None,
         };
         let path = Path::new(fields.next()?.trim_start_matches('/'));
         // The parent groups limit the process too. "max" means no limit, and fails to parse.
-        let read = |group: &Path| fs::read_to_string(root.join(mount).join(group).join(file)).ok();
-        path.ancestors().filter_map(read).filter_map(|text| text.trim().parse::<u64>().ok()).min()
+        let paths = path.ancestors().flat_map(|group| files.iter().map(move |file| group.join(file)));
+        paths.filter_map(|path| limit_in(&fs::read_to_string(root.join(mount).join(path)).ok()?)).min()
     });
     let groups = limits.map(|bytes| MemoryLimit { bytes, of: "the container or service" });
     machine.into_iter().chain(groups).min_by_key(|limit| limit.bytes)
+}
+
+/// Parses a file with one number, or the statistics of cgroup v1, which have the limit of the groups that a container
+/// cannot see.
+fn limit_in(text: &str) -> Option<u64> {
+    let inherited = text.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
+    inherited.unwrap_or(text).trim().parse().ok()
 }
 
 #[cfg(test)]
@@ -59,9 +67,13 @@ mod tests {
         assert_eq!(limit(), Some((1_024_000, "the machine")));
         write("sys/fs/cgroup/system.slice/memory.max", "5000\n");
         assert_eq!(limit(), Some((5000, "the container or service")), "the group around it");
+        write("sys/fs/cgroup/system.slice/disque.service/memory.high", "4500\n");
+        assert_eq!(limit(), Some((4500, "the container or service")), "MemoryHigh");
         write("proc/self/cgroup", "5:cpu,cpuacct:/\n4:memory:/docker/x\n");
         write("sys/fs/cgroup/memory/docker/x/memory.limit_in_bytes", "4000\n");
         assert_eq!(limit(), Some((4000, "the container or service")), "the first version of control groups");
+        write("sys/fs/cgroup/memory/memory.stat", "cache 1\nhierarchical_memory_limit 3000\n");
+        assert_eq!(limit(), Some((3000, "the container or service")), "a group outside the container");
         fs::remove_dir_all(&root).unwrap();
     }
 }

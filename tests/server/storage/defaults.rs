@@ -5,11 +5,13 @@ use std::path::Path;
 
 use disque::resp::Value;
 
+use crate::limits::memory_relief::pipeline;
 use crate::storage::aof::{files, kill};
 use crate::storage::full_disk::SmallDisk;
+use crate::storage::spill::{body, take};
 use crate::storage::spill_faults::tool;
 use crate::support::{Connection, Scratch, Server};
-use crate::tools::{info_number, launch, run_to_end, signal, wait_until, words};
+use crate::tools::{info_number, launch, peak_rss_kib, run_to_end, signal, wait_until, words};
 
 pub(super) fn start(dir: &Path, options: &str) -> (Server, Connection) {
     let line = |port: &str| format!("--port {port} --bind 127.0.0.1 --logfile log {options}");
@@ -71,6 +73,32 @@ fn bodies_spill_to_a_file_system_in_memory_only_if_that_is_named() {
         assert_eq!(info_number(&mut client, "spill_max_bytes"), expected);
         kill(server);
     }
+}
+
+#[test]
+fn a_node_and_its_files_in_memory_stay_within_the_limit_of_their_container() {
+    const LIMIT: u64 = 128 << 20;
+    let Some(disk) = SmallDisk::mount("1g") else { return };
+    let groups = ["-t", "tmpfs", "tmpfs", "/sys/fs/cgroup"];
+    assert!(std::process::Command::new("mount").args(groups).status().unwrap().success());
+    fs::create_dir("/sys/fs/cgroup/memory").unwrap();
+    for file in ["memory.high", "memory/memory.limit_in_bytes"] {
+        fs::write(Path::new("/sys/fs/cgroup").join(file), LIMIT.to_string()).unwrap();
+    }
+    let (server, mut client) = start(disk.path(), "");
+    let is_refusal = |reply: &Value| matches!(reply, Value::Error(_));
+    while !pipeline(&mut client, (0..100).map(|number| format!("ADDJOB q {} 0", body(number))))
+        .iter()
+        .any(is_refusal)
+    {
+        assert!(info_number(&mut client, "aof_current_size") < LIMIT / 2);
+    }
+    // A rewrite adds a second copy of the files.
+    let files = 2 * info_number(&mut client, "aof_current_size");
+    assert!(files > LIMIT / 8 && peak_rss_kib(&server) * 1024 + files < LIMIT, "{files}");
+    let jobs = info_number(&mut client, "registered_jobs");
+    take(&mut client, "q", jobs as usize);
+    wait_until("jobs are accepted again", || !is_refusal(&client.run("ADDJOB q x 0")));
 }
 
 #[test]

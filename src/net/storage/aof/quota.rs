@@ -42,9 +42,7 @@ impl Quota {
 
     /// Returns the capacity of `disk` within the limit.
     pub(super) fn applied_to(&self, disk: Option<Capacity>, used: u64) -> Option<Capacity> {
-        let Some(limit) = self.limit else { return disk };
-        let Capacity { total, free } = disk.unwrap_or(Capacity { total: u64::MAX, free: u64::MAX });
-        Some(Capacity { total: total.min(limit), free: free.min(limit.saturating_sub(used)) })
+        self.limit.map(|limit| Capacity::within(disk, limit, used)).or(disk)
     }
 }
 
