@@ -29,7 +29,7 @@ impl Unfinished {
     pub(super) fn copy(&mut self, from: &File, size: u64, to: &Path) -> io::Result<u64> {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(to)?;
         self.add(to.to_owned());
-        file.set_permissions(Permissions::from_mode(from.metadata()?.permissions().mode() | 0o200))?;
+        crate::disk::set_mode(&file, Permissions::from_mode(from.metadata()?.permissions().mode() | 0o200))?;
         let copied = io::copy(&mut from.take(size), &mut file)?;
         file.sync_all()?;
         Ok(copied)

@@ -2,6 +2,7 @@
 //! files that it joins or replaces.
 
 use std::fs::{self, File, Permissions};
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::Path;
 
@@ -54,6 +55,14 @@ impl Access {
         let mode = if has_group { self.mode } else { (self.mode & !0o060) | others_as_group };
         // The owner can always read and write the file.
         let _ = file.set_permissions(Permissions::from_mode(mode | 0o600));
+    }
+}
+
+/// Sets a file's permissions, unless the file system gives all files the same ones, as some network shares do.
+pub(crate) fn set_mode(file: &File, permissions: Permissions) -> io::Result<()> {
+    match file.set_permissions(permissions) {
+        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Unsupported) => Ok(()),
+        set => set,
     }
 }
 

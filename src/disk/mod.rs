@@ -18,7 +18,7 @@ mod threads;
 mod tracked_files;
 mod watch;
 
-pub(crate) use access::Access;
+pub(crate) use access::{Access, set_mode};
 pub use files::OsFiles;
 pub(crate) use files::{Capacity, sync_directory};
 pub(crate) use folder::{Folder, set_aside};

@@ -5,11 +5,12 @@
 //! Whoever is killed there is started again, and compared with what clients were told. With `DISQUE_TESTS=full` at least 500 points
 //! are tried, otherwise 25; with `DISQUE_KILL_POINTS=all` every one.
 //!
-//! Also a server whose disk does not answer (`hang.rs`).
+//! Also a server whose disk does not answer (`hang.rs`), or lacks a feature (`file_systems.rs`).
 //!
 //! A tracer waits for all children of its process, so each test runs in a process of its own. It reads registers, so it is
 //! written for one kind of processor.
 
+mod file_systems;
 mod hang;
 mod trace;
 mod workload;

@@ -90,10 +90,14 @@ pub struct Traced {
 
 impl Traced {
     /// Starts a server that waits for its tracer before it does anything.
-    #[expect(clippy::zombie_processes, reason = "whoever traces a process waits for it by waitpid")]
     pub fn start(dir: &Path, arguments: Vec<String>) -> Traced {
+        Traced::start_program(env!("CARGO_BIN_EXE_disque-server"), dir, arguments)
+    }
+
+    #[expect(clippy::zombie_processes, reason = "whoever traces a process waits for it by waitpid")]
+    pub fn start_program(program: &str, dir: &Path, arguments: Vec<String>) -> Traced {
         let child = Command::new("/bin/sh")
-            .args(["-c", "kill -STOP $$; exec \"$0\" \"$@\"", env!("CARGO_BIN_EXE_disque-server")])
+            .args(["-c", "kill -STOP $$; exec \"$0\" \"$@\"", program])
             .args(arguments)
             .current_dir(dir)
             .stdin(Stdio::null())
@@ -148,6 +152,23 @@ impl Traced {
                         return;
                     }
                 }
+            }
+        }
+    }
+
+    /// Lets it run to its end, and has `change` edit the registers before and after each call.
+    pub fn run_changing(self, change: impl Fn(&mut nix::libc::user_regs_struct)) {
+        loop {
+            match waitpid(None, Some(WaitPidFlag::__WALL)).expect("the program is still there") {
+                WaitStatus::PtraceSyscall(thread) => {
+                    if let Ok(mut regs) = ptrace::getregs(thread) {
+                        change(&mut regs);
+                        let _ = ptrace::setregs(thread, regs);
+                    }
+                    let _ = ptrace::syscall(thread, None);
+                }
+                status if self.go_on(status) => return,
+                _ => {}
             }
         }
     }
@@ -242,7 +263,7 @@ impl Hang {
 }
 
 /// What a call returns is "no such call" until it has been made.
-const NOT_YET: u64 = -38_i64 as u64;
+pub const NOT_YET: u64 = -38_i64 as u64;
 
 /// The call about the append-only file that a thread is about to make, if it is.
 fn touches_the_files(thread: Pid) -> Option<u64> {
