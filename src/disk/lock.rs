@@ -3,7 +3,11 @@
 use std::fmt;
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io;
+use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::Access;
 
@@ -40,13 +44,29 @@ impl fmt::Display for LockError {
 
 impl std::error::Error for LockError {}
 
-/// Reserves disk space in a file without changing its length. Returns false if the system cannot.
-pub(super) fn allocate(_file: &File, bytes: u64) -> bool {
+/// Reserves disk space in a file whose contents do not matter. Returns false if there is no room.
+pub(super) fn allocate(file: &File, bytes: u64) -> bool {
     #[cfg(target_os = "linux")]
-    let is_allocated = rustix::fs::fallocate(_file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes).is_ok();
-    #[cfg(not(target_os = "linux"))]
-    let is_allocated = bytes == 0;
-    is_allocated
+    {
+        use rustix::io::Errno;
+        let allocated = rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, bytes);
+        if matches!(allocated, Err(Errno::NOSPC | Errno::DQUOT | Errno::FBIG)) {
+            return false;
+        }
+    }
+    // Some file systems lack the call, and others accept it without reserving anything.
+    file.metadata().is_ok_and(|file| file.blocks() * 512 >= bytes)
+        || fill(file, bytes).inspect_err(|_| _ = file.set_len(0)).is_ok()
+}
+
+/// Writes random bytes, which a file system cannot compress. A network share reports a quota only at the sync.
+fn fill(file: &File, bytes: u64) -> io::Result<()> {
+    let (mut rng, mut chunk) = (StdRng::seed_from_u64(bytes), vec![0; 256 << 10]);
+    for at in (0..bytes).step_by(chunk.len()) {
+        rng.fill_bytes(&mut chunk);
+        file.write_all_at(&chunk[..chunk.len().min((bytes - at) as usize)], at)?;
+    }
+    file.sync_data()
 }
 
 impl Lock {
@@ -76,7 +96,7 @@ impl Lock {
         &self.file
     }
 
-    /// Reserves disk space in the lock file, whose length stays 0. Returns false if the system cannot.
+    /// Reserves disk space in the lock file. Returns false if there is no room.
     ///
     /// The server frees this space with `deallocate` when the disk is nearly full, so that it can still
     /// write.

@@ -3,11 +3,15 @@
 //! With that size as its capacity, the node treats a quota like a full disk: it keeps its ballast until a base fits, and
 //! afterwards refuses jobs before the quota does.
 
+use std::time::Instant;
+
 use crate::disk::Capacity;
 use crate::types::{Millis, UnixMillis};
 
 /// How often the node tries whether the quota has grown.
 const PROBE_INTERVAL: Millis = Millis(2000);
+/// A probe that has to write its bytes takes long. The next one waits at least this many times as long.
+const PAUSE_FACTOR: u64 = 20;
 /// By how much it must have grown to be noticed. A smaller step could be the rounding of the refused write.
 const PROBE_STEP: u64 = 8 << 20;
 
@@ -33,10 +37,12 @@ impl Quota {
     /// Forgets the limit if `can_allocate` shows that more bytes fit than it allows.
     pub(super) fn probe(&mut self, used: u64, now: UnixMillis, can_allocate: impl FnOnce(u64) -> bool) {
         if let Some(limit) = self.limit.filter(|_| now >= self.probe_at) {
-            self.probe_at = now + PROBE_INTERVAL;
+            let begin = Instant::now();
             if can_allocate(limit.saturating_sub(used) + PROBE_STEP) {
                 self.limit = None;
             }
+            self.probe_at =
+                now + PROBE_INTERVAL.max(Millis(begin.elapsed().as_millis() as u64 * PAUSE_FACTOR));
         }
     }
 
