@@ -22,11 +22,11 @@ pub(crate) fn memory_limit(root: &Path) -> Option<MemoryLimit> {
     let limits = groups.lines().filter_map(|line| {
         // The format is number:controllers:path. In cgroup v2 the list of controllers is empty.
         let mut fields = line.splitn(3, ':').skip(1);
-        let (mount, files): (_, &[&str]) = match fields.next()? {
+        let (mount, files) = match fields.next()? {
             // Above `memory.high`, the system slows the process until it stands still.
-            "" => ("sys/fs/cgroup", &["memory.max", "memory.high"]),
+            "" => ("sys/fs/cgroup", ["memory.max", "memory.high"]),
             controllers if controllers.split(',').any(|name| name == "memory") => {
-                ("sys/fs/cgroup/memory", &["memory.limit_in_bytes", "memory.stat"])
+                ("sys/fs/cgroup/memory", ["memory.limit_in_bytes", "memory.stat"])
             }
             _ => return None,
         };

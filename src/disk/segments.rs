@@ -256,7 +256,7 @@ impl Shared {
         let item = self.inventory.get(Role::Segment, &files.path(&name));
         let kept = item.as_ref().and_then(|item| item.kept.get().cloned());
         let file = match (files.open(&name), kept) {
-            (Ok(_), Some(kept)) if item.is_some_and(|item| item.is_displaced()) => kept,
+            (Ok(_), Some(kept)) if item.as_ref().is_some_and(|item| item.is_displaced()) => kept,
             (Err(_), Some(kept)) => kept,
             (opened, _) => opened?,
         };

@@ -118,8 +118,8 @@ impl FileLayer for TrackedFiles {
             return Ok(());
         };
         let inventory = &self.folder.inventory;
-        inventory.inspect(Role::Records, Some((item, &file.file)));
-        inventory.inspect(Role::UnfinishedBase, Some((item, &file.file)));
+        inventory.inspect(Role::Records, Some((&**item, &*file.file)));
+        inventory.inspect(Role::UnfinishedBase, Some((&**item, &*file.file)));
         if item.is_displaced() { Err(displaced()) } else { Ok(()) }
     }
 

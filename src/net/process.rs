@@ -89,7 +89,8 @@ pub(crate) fn spare_descriptors() -> usize {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
     let wanted = hard.min(needed + MAX_SPARE_DESCRIPTORS);
     let is_granted = soft >= wanted || setrlimit(Resource::RLIMIT_NOFILE, wanted, hard).is_ok();
-    if is_granted { wanted } else { soft }.saturating_sub(needed) as usize
+    let limit = if is_granted { wanted } else { soft };
+    limit.saturating_sub(needed) as usize
 }
 
 /// Returns the text of an I/O error without the "(os error N)" that Rust appends.

@@ -9,7 +9,7 @@ use crate::cli::cluster::{address, cluster};
 use crate::limits::memory_relief::ids_of;
 use crate::storage::aof::{files, kill};
 use crate::storage::full_disk::SmallDisk;
-use crate::storage::spill::{add, push_out, rewrite, segments, start, take};
+use crate::storage::spill::{add, push_out, rewrite, start, take};
 use crate::storage::spill_faults::{cut_off, place_of, tool};
 use crate::support::{Connection, Scratch, Server, lacks};
 use crate::tools::{freeze, info, info_number, limit_files, run_to_end, signal, text, wait_until};
@@ -242,7 +242,7 @@ fn the_files_of_another_aof_are_set_aside_and_not_overwritten() {
     node.meet(replace, "SHUTDOWN");
     assert_eq!(node.server.wait(), Some(0));
     let kept = files(&node.dir).into_iter().find_map(|name| Some(name.strip_suffix(".5.base")?.to_owned()));
-    for (name, jobs) in [("disque.aof", 20), (&kept.expect("the other base is kept"), 25)] {
+    for (name, jobs) in [("disque.aof", 20), (kept.as_deref().expect("the other base is kept"), 25)] {
         assert_eq!(
             info_number(&mut start(&node.dir, &format!("--appendfilename {name}")).1, "registered_jobs"),
             jobs
@@ -333,29 +333,26 @@ fn deleted_segments_are_delivered_from_and_written_again() {
     let (dir, options) = (root.path().join("data"), "--maxclients 100");
     fs::create_dir(&dir).unwrap();
     let (server, mut client) = start(&dir, options);
-    add(&mut client, "q", 0..3000, "");
+    add(&mut client, "q", 10_000..13_000, "");
     rewrite(&mut client);
     kill(server);
     // These segments are from an earlier run.
     let (mut server, mut client) = start(&dir, options);
-    add(&mut client, "q", 3000..5000, "");
-    let mut deleted = segments(&dir);
-    // The last ones may be unfinished, or unused after the next step.
-    deleted.retain(|path| [place_of(&dir, 1000).0, place_of(&dir, 3100).0].contains(path));
-    deleted.push(place_of(&dir, 0).0);
+    add(&mut client, "q", 13_000..15_000, "");
+    push_out(&mut client, "filler");
+    let deleted = [0, 1000, 4000].map(|number| place_of(&dir, number + 10_000).0);
     deleted.iter().for_each(|path| fs::remove_file(path).unwrap());
-    assert_eq!(take(&mut client, "q", 1), [0]);
+    assert_eq!(take(&mut client, "q", 1), [10_000]);
     wait_until("they are back", || {
         !has_condition(&mut client, "aof_damaged") && deleted.iter().all(|path| path.exists())
     });
-    push_out(&mut client, "filler");
     {
         let _frozen = freeze(&server);
         fs::remove_dir_all(&dir).unwrap();
         client.send(&["SHUTDOWN"]);
     }
     assert_eq!(server.wait(), Some(0));
-    assert_eq!(take(&mut start(&dir, options).1, "q", 4999), Vec::from_iter(1..5000));
+    assert_eq!(take(&mut start(&dir, options).1, "q", 4999), Vec::from_iter(10_001..15_000));
 }
 
 #[test]

@@ -9,11 +9,16 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 
 use super::{AofError, lock, place, unloaded};
-use crate::aof::{Entry, JobRecord, Journal, Loader, Names, Ready, Record, Standing};
+use crate::aof::{
+    Entry, FRAME_HEADER_LEN, HEADER_LEN, JobRecord, Journal, Loader, Names, Ready, Record, Standing,
+};
 use crate::config::Configuration;
 use crate::disk::{Folder, Mark, TrackedFiles};
 use crate::engine::Engine;
 use crate::types::{JobId, UnixMillis, counted};
+
+/// A log without a change can still have an overlap mark of 8 bytes, and a `Slots` record of 16.
+const MAX_UNCHANGED_LOG_LEN: u64 = (HEADER_LEN + 2 * FRAME_HEADER_LEN + 8 + 16) as u64;
 
 /// Marks the files that a member of a cluster starts without. Those of a single node stay as they are, because nobody else
 /// can finish their jobs.
@@ -38,7 +43,7 @@ pub(super) struct Leftovers {
     is_asked_for: bool,
     /// Whether the node may have delivered any of the jobs since.
     is_outdated: bool,
-    /// Whether a log has records. Otherwise the files may be a snapshot from a node without an AOF.
+    /// Whether a log has changes. Otherwise the files may be a snapshot from a node without an AOF.
     has_changes: bool,
     /// The at-most-once jobs that the records so far show as undelivered, with their flags. `None` if the files are current.
     undelivered: Option<BTreeMap<JobId, u8>>,
@@ -68,8 +73,8 @@ impl Leftovers {
         }
         let is_outdated = mark == Some(Mark::TurnedOff) || loader.is_stale() || loader.has_gap();
         let is_log = |path: &std::path::Path| path.extension().is_some_and(|extension| extension == "log");
-        let has_changes =
-            unloaded::files_with_records(&mut files, names)?.iter().any(|(path, _)| is_log(path));
+        let sizes = unloaded::files_with_records(&mut files, names)?;
+        let has_changes = sizes.iter().any(|(path, size)| is_log(path) && *size > MAX_UNCHANGED_LOG_LEN);
         let undelivered = (is_outdated || mark.is_none()).then(BTreeMap::new);
         Ok(Leftovers { mark, is_asked_for, is_outdated, has_changes, undelivered })
     }
