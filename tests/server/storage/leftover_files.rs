@@ -9,8 +9,8 @@ use crate::clusters::{meet, wait_until_joined};
 use crate::storage::aof::{files, kill};
 use crate::storage::defaults::{jobs_after_start, start};
 use crate::storage::spill::rewrite;
-use crate::support::Scratch;
-use crate::tools::{bodies, info, run_to_end, wait_until};
+use crate::support::{Scratch, free_port, lacks};
+use crate::tools::{bodies, info, limit_files, run_to_end, wait_until};
 
 /// Runs these commands on a new node, and kills it once no rewrite runs.
 fn files_after(options: &str, commands: &[&str]) -> Scratch {
@@ -87,8 +87,7 @@ fn a_member_that_has_run_without_its_files_loads_them_only_on_request() {
     servers.into_iter().for_each(kill);
     let dir = dirs[0].path();
     assert_eq!(jobs_after_start(dir, "--appendonly no"), 0);
-    let outcome =
-        run_to_end(dir, &["--port", &crate::support::free_port().to_string(), "--bind", "127.0.0.1"], b"");
+    let outcome = run_to_end(dir, &["--port", &free_port().to_string(), "--bind", "127.0.0.1"], b"");
     assert!(
         outcome.code == Some(1) && outcome.stderr.contains("has run in its cluster without it"),
         "{outcome:?}"
@@ -113,12 +112,16 @@ fn files_that_the_node_has_outrun_are_loaded_on_request_and_repeat_no_at_most_on
 
 #[test]
 fn a_crash_while_the_aof_is_turned_on_again_repeats_no_at_most_once_job() {
+    if lacks("prlimit") {
+        return;
+    }
     let dir = Scratch::new();
     let (server, mut client) = start(dir.path(), "");
     for command in [ADDS[0], ADDS[1], "CONFIG SET appendonly no", "GETJOB FROM q"] {
         client.run(command);
     }
-    fs::create_dir(dir.path().join("disque.aof.3.base.tmp")).unwrap();
+    // An empty log fits, and a base does not.
+    limit_files(&server, "250");
     assert_eq!(client.run("CONFIG SET appendonly yes"), Value::ok());
     wait_until("the rewrite fails", || info(&mut client, "aof_last_bgrewrite_status") == "err");
     kill(server);

@@ -56,8 +56,8 @@ impl Leftovers {
         loader: &mut Loader<TrackedFiles>,
         is_asked_for: bool,
     ) -> Result<Leftovers, AofError> {
-        let (mut files, names) = (folder.files().clone(), folder.names());
-        let mark = Mark::read(&files, names);
+        let (files, names) = (folder.files(), folder.names());
+        let mark = Mark::read(files, names);
         let last = loader.files().last().and_then(|name| Names::kind_and_number(name));
         match mark {
             Some(Mark::Live { newest_log: Some(log) }) if last.is_none_or(|(_, last)| last < log) => {
@@ -72,9 +72,9 @@ impl Leftovers {
             _ => {}
         }
         let is_outdated = mark == Some(Mark::TurnedOff) || loader.is_stale() || loader.has_gap();
-        let is_log = |path: &std::path::Path| path.extension().is_some_and(|extension| extension == "log");
-        let sizes = unloaded::files_with_records(&mut files, names)?;
-        let has_changes = sizes.iter().any(|(path, size)| is_log(path) && *size > MAX_UNCHANGED_LOG_LEN);
+        let is_changed =
+            |name: &String| files.path(name).metadata().is_ok_and(|log| log.len() > MAX_UNCHANGED_LOG_LEN);
+        let has_changes = loader.files().iter().filter(|name| name.ends_with(".log")).any(is_changed);
         let undelivered = (is_outdated || mark.is_none()).then(BTreeMap::new);
         Ok(Leftovers { mark, is_asked_for, is_outdated, has_changes, undelivered })
     }
