@@ -79,7 +79,8 @@ fn a_single_node_has_its_jobs_again_after_a_start_without_the_aof() {
 fn a_member_that_has_run_without_its_files_loads_them_only_on_request() {
     let dirs = [Scratch::new(), Scratch::new()];
     let [(first, mut client), (second, _)] = dirs.each_ref().map(|dir| start(dir.path(), ""));
-    ADDS.iter().for_each(|add| _ = client.run(add));
+    // A replicated job would wait for the other node.
+    ADDS.iter().for_each(|add| _ = client.run(&format!("{add} REPLICATE 1")));
     meet(&mut client, second.port);
     let servers = [first, second];
     wait_until_joined(&servers);
