@@ -36,10 +36,12 @@ from ._celery_errors import operational_errors
 from ._celery._fetcher import WAIT, Fetcher
 from ._celery._leases import Leases, is_shutting_down, pooled_tasks, running_tasks, survivors
 from ._celery._messages import Message, Revocations
+from ._celery._started import StartedTasks
 from ._celery._threads import Threads
 from ._celery._wakeup import Wakeup
 from ._connection._pool import process_name
 from ._connection._protocol import ConnectionFailed
+from ._defaults import OLD_SERVER_TTL
 from .client import Disque
 from .errors import OUTAGES, AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
@@ -60,7 +62,14 @@ class QoS(virtual.QoS):
     def ack(self, delivery_tag: str) -> None:
         # Even if the server is not reached, the message must not count against the prefetch limit.
         super().ack(delivery_tag)
-        self.channel.finish(delivery_tag)
+        if delivery_tag in self.channel.started.early_acks:
+            self.channel.started.early_acks.discard(delivery_tag)
+        else:
+            self.channel.finish(delivery_tag)
+
+    def forget(self, delivery_tag: str) -> None:
+        """Frees the message's place in the prefetch limit, and tells the server nothing."""
+        super().ack(delivery_tag)
 
     def reject(self, delivery_tag: str, requeue: bool = False) -> None:
         super().ack(delivery_tag)
@@ -72,7 +81,7 @@ class QoS(virtual.QoS):
 
     def restore_unacked(self) -> list[Any]:
         self._flush()
-        ids = list(self._delivered)
+        ids = [id for id in self._delivered if id not in self.channel.started.early_acks]
         self._delivered.clear()
         # Celery closes its connection after an outage, and lets its tasks go on.
         running = {} if is_shutting_down() else running_tasks()
@@ -114,7 +123,8 @@ class Channel(virtual.Channel):
         self._open_client = connection._open_client
         self.prefix = self.global_keyprefix or ""
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
-        self.revocations = Revocations(self.disque, self.prefix, self.ttl)
+        self.revocations = Revocations(self.disque, self.prefix, OLD_SERVER_TTL if self.ttl is None else self.ttl)
+        self.started = StartedTasks(self.disque, self.leases, self.retry)
         self.unacked_queues: set[str] = set()
         self._refusals: dict[str, str] = {}
         self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
@@ -183,7 +193,7 @@ class Channel(virtual.Channel):
         delay = _celery_messages.seconds_until_eta(message)
         disque = self.disque if self.connection else self._client_after_close
         if ttl is None:
-            ttl = self.ttl
+            ttl = OLD_SERVER_TTL if self.ttl is None and self.disque._core.pool.topology.needs_ttl() else self.ttl
         options: AddOptions = {
             # 0 is served first, as with Redis.
             "priority": -self._get_message_priority(message) or None,
@@ -377,7 +387,7 @@ class Channel(virtual.Channel):
         try:
             self.end(id)
         except OUTAGES:
-            survivors.acknowledge(id, self.disque)
+            survivors.settle(id, self.disque)
             raise
 
     def _dead_letter(self, id: str, reason: str) -> None:
@@ -431,6 +441,7 @@ class Channel(virtual.Channel):
         return count
 
     def close(self) -> None:
+        self.started.close()
         self.put_back(self.fetcher.cancel())
         super().close()
 
@@ -468,7 +479,7 @@ class Transport(virtual.Transport):
         self._options = client.transport_options
         self.disque = self._open_client()
         self.leases = Leases()
-        self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "")
+        self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
         #: The declared queues that disappear with their consumer, each with the TTL of its messages if it has one.
         self.transient: dict[str, float | None] = {}
         self.control = ControlQueues(client.transport_options.get("global_keyprefix") or "", self.bindings.announce_soon)
@@ -634,8 +645,9 @@ _extend_producer()
 def _extend_worker() -> None:
     """Does nothing in a process that has not loaded Celery's worker."""
     if mingle := getattr(sys.modules.get("celery.worker.consumer.mingle"), "Mingle", None):
-        from ._celery import _refusals as _celery_refusals, _scheduled as _celery_scheduled
+        from ._celery import _early_acks as _celery_early_acks, _refusals as _celery_refusals, _scheduled as _celery_scheduled
 
+        _celery_early_acks.install()
         _celery_refusals.install()
         _celery_scheduled.install()
         # With mingle, a starting worker learns the revoked tasks from the others. Celery allows it by the name of the driver.

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from typing import Any
 
 from .._connection import _fork
-from .._worker._lease import Lease
 from ..client import Disque
 from ..errors import OUTAGES, DisqueError, Stale
 from ..jobs import Job
 from ._cluster import log
+from ._marks import MessageLease
 
 #: Seconds between attempts to give back a message that the node does not hold, or not yet.
 RETURN_INTERVAL = 2.0
@@ -22,18 +22,18 @@ class Leases:
     """Renews the leases of messages under way, on a thread: a task may keep its process busy for long."""
 
     def __init__(self) -> None:
-        self.held: dict[str, Lease] = {}
+        self.held: dict[str, MessageLease] = {}
         #: Held during a renewal.
         self._lock = threading.Lock()
 
     def after_fork(self) -> None:
         self.held, self._lock = {}, threading.Lock()
 
-    def hold(self, job: Job, retry: float) -> None:
-        # The publisher's `retry` counts, and may be shorter. The first renewal reports it.
-        self.held[job.id] = Lease(job, min(retry / 3, 5))
+    def hold(self, job: Job, retry: float) -> MessageLease:
+        lease = self.held[job.id] = MessageLease(job, retry)
+        return lease
 
-    def take(self, id: str) -> Lease | None:
+    def take(self, id: str) -> MessageLease | None:
         with self._lock:
             return self.held.pop(id, None)
 
@@ -81,10 +81,12 @@ def _requests(kind: str) -> dict[str, Any]:
 class Survivor:
     #: A closed client still sends commands, each on a new connection.
     disque: Disque
-    #: `None` if the task is done, and only its acknowledgement is missing.
-    lease: Lease | None
+    #: `None` if the task is over, and the server has not been told.
+    lease: MessageLease | None
     #: The pool's record of the running task.
     pool_job: Any = None
+    #: Why the job is to be dead-lettered instead of acknowledged.
+    dead_reason: str | None = None
 
 
 @dataclass
@@ -132,7 +134,7 @@ class Survivors:
         self._renewing = threading.Lock()
         self._has_thread = False
 
-    def renew(self, id: str, lease: Lease | None, disque: Disque, request: Any) -> None:
+    def renew(self, id: str, lease: MessageLease | None, disque: Disque, request: Any) -> None:
         """Keep the lease for as long as the task runs."""
         if lease:
             reference = getattr(request, "_apply_result", None)
@@ -144,10 +146,11 @@ class Survivors:
             if isinstance(cache := getattr(survivor.pool_job, "_cache", None), dict) and not survivor.pool_job.ready():
                 cache.setdefault(survivor.pool_job._job, survivor.pool_job)
 
-    def acknowledge(self, id: str, disque: Disque) -> None:
-        self._add(id, Survivor(disque, None))
+    def settle(self, id: str, disque: Disque, dead_reason: str | None = None) -> None:
+        """Acknowledge the job, or dead-letter it if there is a reason."""
+        self._add(id, Survivor(disque, None, dead_reason=dead_reason))
 
-    def give_back(self, id: str, lease: Lease, disque: Disque, retry: float) -> None:
+    def give_back(self, id: str, lease: MessageLease, disque: Disque, retry: float) -> None:
         with self._lock:
             self._unwanted[id] = Unwanted(disque, lease.fence, time.monotonic() + lease.remaining(retry))
             self._need_thread()
@@ -204,7 +207,10 @@ class Survivors:
         """Return whether anything is left to do."""
         if survivor.lease is None:
             try:
-                survivor.disque.ack(id)
+                if survivor.dead_reason:
+                    survivor.disque.nack(id, dead=True, reason=survivor.dead_reason)
+                else:
+                    survivor.disque.ack(id)
             except OUTAGES:
                 return True
             except DisqueError as error:
