@@ -10,6 +10,7 @@ from ._client import _captured, _features
 from ._core import ROUNDS, Core
 from ._client._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
+from ._connection._lending import lending_loop
 from ._connection._protocol import Word, to_text
 from ._results import Then
 from ._wire import BlockingWire
@@ -80,6 +81,7 @@ class Disque:
         """
         return self._run(self._core.add(queue, body, timeout, options))
 
+    @lending_loop()
     def fetch(
         self, *queues: str, count: int = 1, timeout: float | None = 5.0, lease: float | None = None
     ) -> list[Job]:
@@ -101,10 +103,12 @@ class Disque:
         """Acknowledges a job and adds its successor, in one atomic step. Returns the successor's ID."""
         return self._run(self._core.chain(id, token, _results.encode(successor.result), successor))
 
+    @lending_loop()
     def wait(self, *ids: str, timeout: float = 30.0) -> list[End]:
         """Waits until all these jobs have ended. What must be remembered for longer than a minute was added with `keep`."""
         return self._run(self._core.wait(ids, timeout))
 
+    @lending_loop()
     def call(self, queue: str, body: str | bytes, *, timeout: float = 30.0, **options: Unpack[AddOptions]) -> bytes | None:
         """Adds a job, with the options of `add`, and waits for what its worker returns. `None` if that is nothing.
 

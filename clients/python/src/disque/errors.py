@@ -139,7 +139,7 @@ class ProcessDied(DisqueError):
 
 
 class WorkerStuck(DisqueError):
-    """Raised by `run`: the worker's threads are used up by jobs that run on after their time limit."""
+    """Raised by `run`: the worker's threads or its event loop are used up by jobs that run on after their time limit."""
 
 
 class CommitUnconfirmed(DisqueError):

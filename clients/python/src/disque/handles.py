@@ -8,6 +8,7 @@ from . import _markers
 from ._client import _status
 from ._client._options import Duration, seconds
 from ._client._status import BatchProgress, Snapshot, State
+from ._connection._lending import lending_loop
 from ._tasks import _cancelling, _capture
 from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
@@ -63,6 +64,7 @@ class TaskHandle[R]:
     def __repr__(self) -> str:
         return f"TaskHandle({self.id!r})"
 
+    @lending_loop()
     def result(self, timeout: Duration = 30.0) -> R:
         """Wait up to `timeout` seconds for the job to end, and return what its function has returned.
 

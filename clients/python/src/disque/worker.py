@@ -13,6 +13,7 @@ from typing import Any
 from ._client import _tracing
 from ._connection import _fork
 from ._tasks import _flask, _handlers
+from ._tasks._shared_loop import LoopBlocked
 from ._nodes import Tls
 from ._client._options import Duration
 from ._worker._registry import DEPLOY_WINDOW, REPORT_TIMEOUT, Functions, logging_other_errors
@@ -125,7 +126,7 @@ class Worker(Functions[Callable[[Job], Any]]):
             if not self._run_start_hooks(requests):
                 return
             for hook in reversed(self._stop_hooks):
-                cleanup.callback(lambda hook: _handlers.resolve_blocking(hook()), hook)
+                cleanup.callback(_run_stop_hook, hook)
             for sender in cleanup.enter_context(self._outbox_senders.running(requests.channel)):
                 cleanup.enter_context(sender)
             slots = Slots(disque, self, self._invoke, self._stopping, process)
@@ -184,7 +185,7 @@ class Worker(Functions[Callable[[Job], Any]]):
                 self._enter_hooks(stack, job)
                 try:
                     returned = self.by_queue[job._task_queue](job)
-                    if inspect.isawaitable(returned):  # Its event loop gives it a copy of the context.
+                    if inspect.isawaitable(returned):  # The event loop gives it a copy of the context.
                         returned = _flask.popping_contexts_after(_handlers.resolve(returned))
                     result = _handlers.resolve_blocking(returned)
                 finally:
@@ -193,3 +194,10 @@ class Worker(Functions[Callable[[Job], Any]]):
         except BaseException as error:
             return Outcome(error=error)
         return Outcome(result)
+
+
+def _run_stop_hook(hook: Callable[[], object]) -> None:
+    try:
+        _handlers.resolve_blocking(hook(), patience=CLEANUP)
+    except LoopBlocked:
+        log.error("an on_stop hook is skipped, since a job that has outlasted the grace period blocks the event loop")

@@ -14,6 +14,7 @@ from .. import _results
 from .._client import _captured, _rerun
 from .._client._options import FALLBACKS, seconds
 from .._client._status import BatchProgress, Snapshot
+from .._connection._lending import lending_loop
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..errors import Refused
@@ -402,8 +403,9 @@ def _resolve(returned: object) -> object:
 
 
 def _outside_event_loop[T](function: Callable[[], T]) -> T:
-    """Call a function that may start an event loop, in another thread if this one has a loop already."""
-    if asyncio._get_running_loop() is None:
-        return function()
-    with ThreadPoolExecutor(1) as thread:
-        return thread.submit(contextvars.copy_context().run, function).result()
+    """Call a function that may wait for the shared event loop, in a thread that runs no loop meanwhile."""
+    with lending_loop(force=True):
+        if asyncio._get_running_loop() is None:
+            return function()
+        with ThreadPoolExecutor(1) as thread:
+            return thread.submit(contextvars.copy_context().run, function).result()

@@ -1,9 +1,11 @@
 """Ensures that a handler's body has run before its job is acknowledged."""
 
-import asyncio
 import functools
 import inspect
+import math
 from collections.abc import Callable
+
+from ._shared_loop import visits
 
 _GENERATOR_ERROR = "a handler must not be or return a generator, because its body would never run"
 
@@ -27,11 +29,11 @@ async def resolve(returned: object) -> object:
     return _refuse_generator(returned)
 
 
-def resolve_blocking(returned: object) -> object:
-    """Like `resolve`, for a worker thread. An awaitable runs in a new event loop."""
+def resolve_blocking(returned: object, patience: float = math.inf) -> object:
+    """Like `resolve`, for a worker thread. An awaitable runs in the process's shared event loop."""
     if not inspect.isawaitable(returned):
         return _refuse_generator(returned)
-    return asyncio.run(resolve(returned))
+    return visits.run(resolve(returned), patience)
 
 
 def _refuse_generator(result: object) -> object:

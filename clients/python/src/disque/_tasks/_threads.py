@@ -18,6 +18,7 @@ from typing import Any
 
 from .._connection import _fork
 from . import _traces
+from ._shared_loop import visits
 
 #: Called in the thread, before the function. A worker learns from it where its job's code runs.
 on_thread: contextvars.ContextVar[Callable[[], None]] = contextvars.ContextVar("on_thread")
@@ -85,9 +86,15 @@ threads = DaemonThreads()
 
 
 def stack_of(thread: threading.Thread) -> str:
-    """The frames without the worker's own, short enough for a job's error."""
-    frame = sys._current_frames().get(thread.ident or 0)
-    frames = traceback.extract_stack(frame) if frame else []
+    """The frames of the thread, or of the coroutine that it waits for, without the worker's own.
+
+    They are short enough for a job's error.
+    """
+    frames: list[traceback.FrameSummary] = []
+    if visit := visits.by_thread.get(thread):
+        frames = visit.frames()
+    elif frame := sys._current_frames().get(thread.ident or 0):
+        frames = traceback.extract_stack(frame)
     package = os.path.dirname(os.path.dirname(__file__))
     own = [each for each in frames if not each.filename.startswith((package, threading.__file__))]
     return _traces.fit(traceback.format_list(own), 2000)

@@ -228,6 +228,9 @@ class WorkerProcess:
         with self._lock:
             self._fetches.release(delivery)
 
+    def replace(self, why: str) -> None:
+        self._ask_for_replacement(why, pause=False)
+
     def is_hung(self, delivery: Delivery) -> bool:
         return delivery in self._hung
 

@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from .._connection._pool import process_name
 from .._connection._protocol import Call, Request
+from .._tasks._shared_loop import on_step, visits
 from .._tasks._threads import stack_of
 from .._work import IDLE_POLL, WAIT, is_at_most_once, run_in_job_context
 from ..cancellation import JobAborted, Reason
@@ -19,6 +20,7 @@ from ..jobs import Job
 from ._chunk import Chunk
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch
+from ._loop_watch import LoopWatch
 from ._process import WorkerProcess
 from ._registry import Functions
 
@@ -68,6 +70,7 @@ class Slots:
         self._invoke = invoke
         self._stopping = stopping
         self._process = process or WorkerProcess(functions)
+        self._loop_watch = LoopWatch(self._process, functions.grace)
         self._lock = threading.Lock()
         self._running: dict[str, LockedDelivery] = {}
         #: Removed from `_running`, while the server has not confirmed the outcome.
@@ -93,6 +96,9 @@ class Slots:
     def maintain(self, size: int) -> None:
         """Enforce time limits and start missing threads. Up to `size` overdue threads are replaced."""
         now = time.monotonic()
+        if visits.by_thread:
+            for delivery in self._loop_watch.check({each.thread: each for each in list(self._running.values())}):
+                self._abandon(delivery, "shutdown")
         self._process.extend_limits_if_frozen()
         for delivery in list(self._running.values()):
             if delivery.is_running and delivery.deadline <= now and not delivery.is_overdue:
@@ -311,6 +317,7 @@ class Slots:
         return delivery.thread in self._slots or not delivery.is_overdue
 
     def _run(self, delivery: LockedDelivery) -> Outcome:
+        on_step.set(lambda is_running: self._process.reporter.set_on_loop(delivery if is_running else None))
         # The worker may have closed, and given the job back, while it was being prepared.
         outcome = Outcome(error=JobAborted("shutdown")) if self._closed.is_set() else self._invoke(delivery.job)
         if delivery.is_overdue:
