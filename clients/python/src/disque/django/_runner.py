@@ -31,6 +31,7 @@ from ..errors import AccessDenied, DisqueError
 from ..jobs import Job
 from . import _arguments, _records
 from ._concurrency import concurrency_of
+from ._coroutines import in_shared_loop
 from ._settings import Options, own_options, retry_rule_of
 
 #: Deliveries beyond `attempts`, for workers that die during a task.
@@ -316,7 +317,8 @@ def task_error(error: BaseException) -> TaskError:
 def _call(result: TaskResult, args: list[Any], kwargs: dict[str, Any]) -> object:
     context = [TaskContext(task_result=result)] if result.task.takes_context else []
     try:
-        return result.task.call(*context, *args, **kwargs)
+        with in_shared_loop(result.task.func):
+            return result.task.call(*context, *args, **kwargs)
     except TypeError as error:
         # A decorator has passed on arguments that its function does not take.
         if _arguments.bind(result.task, args, kwargs) is None and f"{result.task.func.__qualname__}()" in str(error):
