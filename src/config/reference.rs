@@ -28,9 +28,11 @@ pub(super) fn version() -> String {
 pub(super) fn help() -> String {
     let mut text = String::from(
         "Usage: disque-server [FILE | -] [--directive value ...] ...\n       \
+         disque-server --check [FILE | -] [--directive value ...] ...\n       \
          disque-server -v | --version | -h | --help\n\n\
          Reads its configuration from FILE, or from standard input for '-'. Directives on the\n\
-         command line override those in the file.\n\n\
+         command line override those in the file. With --check, it only reports whether a start\n\
+         would accept the configuration, also while the node runs.\n\n\
          Common directives, with their defaults:\n\n",
     );
     for parameter in OFTEN_USED {

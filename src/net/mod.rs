@@ -21,6 +21,7 @@ mod security;
 mod server;
 
 mod socket;
+mod start_check;
 mod storage;
 mod telemetry;
 
@@ -123,13 +124,15 @@ pub fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    match crate::config::parse(std::env::args_os().skip(1), &start_dir, &mut crate::config::read_source) {
+    let (checks, args): (Vec<_>, Vec<_>) = std::env::args_os().skip(1).partition(|arg| arg == "--check");
+    let action = if checks.is_empty() { run } else { check };
+    match crate::config::parse(args, &start_dir, &mut crate::config::read_source) {
         Ok(Invocation::Print(text)) => {
             // The reader may have left, as `head` does.
             _ = writeln!(io::stdout(), "{}", text.trim_end());
             ExitCode::SUCCESS
         }
-        Ok(Invocation::Run(loaded)) => run(*loaded).unwrap_or_else(|error| {
+        Ok(Invocation::Run(loaded)) => action(*loaded).unwrap_or_else(|error| {
             tracing::error!("{error}");
             eprintln!("disque-server: {error}");
             ExitCode::FAILURE
@@ -139,6 +142,13 @@ pub fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Runs `disque-server --check`.
+fn check(loaded: Startup) -> Result<ExitCode, ServeError> {
+    start_check::check(loaded)?;
+    _ = writeln!(io::stdout(), "The configuration is valid.");
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Runs a server with this configuration until it is shut down.
@@ -244,10 +254,7 @@ fn assemble(
     // Lock the node table before opening the Unix socket, so that the socket of another running server is not replaced.
     let nodes_path = config.path_of(config.cluster_config_file.path());
     let (mut nodes_file, nodes) = NodesFile::open(&nodes_path).map_err(ServeError::Nodes)?;
-    let tls = (config.tls_port != 0)
-        .then(|| certificates::for_clients(&config, config.tls_auth_clients).map(Acceptor::new))
-        .transpose();
-    let tls = tls.map_err(ServeError::Secret)?;
+    let tls = tls_acceptor(&config)?;
     let listeners = open_listeners(&config, tls.as_ref()).map_err(ServeError::Listen)?;
     let bus_listeners = open_bus_listeners(&config).map_err(ServeError::Listen)?;
     let resolver = setup("cannot look up cluster-seeds", start_resolver(&config, waker, now))?;
@@ -295,6 +302,12 @@ fn check_listen_config(config: &Configuration) -> Result<(), ServeError> {
         return Err(ServeError::NoPortForCluster);
     }
     Ok(())
+}
+
+/// Returns the state for the connections of the TLS port, if that is set.
+fn tls_acceptor(config: &Configuration) -> Result<Option<Rc<Acceptor>>, ServeError> {
+    let tls = (config.tls_port != 0).then(|| certificates::for_clients(config, config.tls_auth_clients));
+    Ok(tls.transpose().map_err(ServeError::Secret)?.map(Acceptor::new))
 }
 
 fn open_listeners(config: &Configuration, tls: Option<&Rc<Acceptor>>) -> Result<Vec<Listener>, ListenError> {

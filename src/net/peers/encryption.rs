@@ -44,7 +44,7 @@ fn nonce() -> LinkNonce {
 }
 
 /// Returns the secret in effect: the contents of `cluster-secret-file` if that is set, otherwise `cluster-secret`.
-fn secret_of(config: &Configuration) -> Result<ClusterSecret, String> {
+pub(in crate::net) fn secret_of(config: &Configuration) -> Result<ClusterSecret, String> {
     let Some(given) = &config.cluster_secret_file else { return Ok(config.cluster_secret.clone()) };
     let path = config.path_of(given);
     read_secret(&path)

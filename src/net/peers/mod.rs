@@ -60,6 +60,7 @@ pub(super) use receive::Rejected;
 use slots::Slots;
 use transport::Transport;
 
+pub(super) use encryption::secret_of;
 pub(super) use meet_names::WaitingMeet;
 pub(super) use members::Members;
 pub(super) use seeds::Resolver;

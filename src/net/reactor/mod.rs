@@ -12,7 +12,8 @@ use std::time::Duration;
 use mio::{Events, Poll, Registry, Waker};
 
 use crate::types::{Millis, UnixMillis};
-use clock::{Clock, MAX_SLEEP};
+pub(in crate::net) use clock::Clock;
+use clock::MAX_SLEEP;
 use lateness::Lateness;
 pub(in crate::net) use signals::{Signal, Signals};
 

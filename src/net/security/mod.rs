@@ -5,6 +5,7 @@
 //! * `permissions.rs`, `filter.rs` and `lookups.rs`: the requests and replies of restricted users;
 //! * `users.rs` and `acl.rs`: where users come from, and the ACL command, with SAVE and LOAD in `saving.rs`;
 //! * `redaction.rs`: the secrets in a CONFIG SET that is refused;
+//! * `start.rs`: what a start and its check share;
 //! * `secrets.rs`, `certificates/` and `audit.rs`: the files of the operator.
 
 mod acl;
@@ -18,6 +19,7 @@ mod permissions;
 mod redaction;
 mod saving;
 pub(super) mod secrets;
+mod start;
 mod users;
 
 use std::borrow::Cow;

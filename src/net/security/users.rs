@@ -220,13 +220,19 @@ impl Security {
         connections: &mut Connections,
     ) -> (Vec<Box<[u8]>>, Vec<ClientId>) {
         let earlier_default = Arc::clone(self.users.default_user());
+        let names = self.copy_changed_users(engine);
+        (names, self.recheck_connections(&earlier_default, config, connections))
+    }
+
+    /// Copies the users that have changed in the engine, and returns their names.
+    pub(in crate::net) fn copy_changed_users(&mut self, engine: &mut Engine) -> Vec<Box<[u8]>> {
         self.users_version = engine.stored().users_version();
         let mut names = Vec::new();
         for (name, rules) in engine.take_changed_users() {
             self.users.adopt_user(&name, rules.as_deref());
             names.push(name);
         }
-        (names, self.recheck_connections(&earlier_default, config, connections))
+        names
     }
 }
 

@@ -285,20 +285,8 @@ impl Server {
         self.step(Input::Control(Control::LinksWritten));
         self.configure_bus_encryption(&self.config.clone())?;
         self.load_certificates(&self.config.clone())?;
-        self.security.open_audit_log(&self.config)?;
         self.adopt_users();
-        let edits = match self.config.aclfile {
-            Some(_) => {
-                Some(self.security.edits_of_aclfile(&self.engine, &self.config, self.reactor.now())?)
-            }
-            None => None,
-        };
-        self.security.check_bus(
-            &self.config,
-            edits.as_ref().unwrap_or(&UsersChange::default()),
-            &self.engine,
-        )?;
-        if let Some(edits) = edits {
+        if let Some(edits) = self.security.prepare_start(&self.engine, &self.config, self.reactor.now())? {
             let before = self.engine.stored().users();
             self.submit_users(edits, Control::UserEdits)?;
             self.security.audit_start(&before, &self.engine.stored().users(), self.reactor.clock().now_us());

@@ -37,7 +37,7 @@ pub use aof::{AofError, WRITE_TIMEOUT};
 pub(in crate::net) use aof::{HeldReply, Purpose, Stall};
 pub use hold::{OutputHold, Progress, WriteClock};
 pub use nodes_file::NodesFileError;
-pub(in crate::net) use nodes_file::{NodesFile, take_cluster_name};
+pub(in crate::net) use nodes_file::{NodesFile, read_nodes_file, take_cluster_name};
 pub use start_marker::CRASH_LOOP_WINDOW;
 pub(in crate::net) use start_marker::StartMarker;
 pub use watchdog::Watchdog;

@@ -124,20 +124,11 @@ impl NodesFile {
         }
         let mut text = Vec::new();
         locked.read_to_end(&mut text).map_err(io)?;
-        let file = NodesFile {
-            path: path.to_owned(),
-            locked,
-            nodes_len: 0,
-            sizes: Sizes::default(),
-            has_peers: false,
-        };
-        if text.is_empty() {
-            return Ok((file, None));
-        }
-        match NodesConf::parse(&text) {
-            Ok(conf) => Ok((NodesFile { has_peers: conf.nodes.len() > 1, ..file }, Some(conf))),
-            Err(error) => Err(NodesFileError::Corrupted(path.to_owned(), error)),
-        }
+        let conf = parse(&text, path)?;
+        let has_peers = conf.as_ref().is_some_and(|conf| conf.nodes.len() > 1);
+        let file =
+            NodesFile { path: path.to_owned(), locked, nodes_len: 0, sizes: Sizes::default(), has_peers };
+        Ok((file, conf))
     }
 
     /// Replaces the file with the table that was read from it.
@@ -233,6 +224,22 @@ impl NodesFile {
         let is_same = found.ino() == self.locked.metadata()?.ino() && found.len() == self.sizes.file;
         if is_same { Ok(()) } else { Err(io::ErrorKind::NotFound.into()) }
     }
+}
+
+/// Reads the table without locking the file; `None` if the file is missing or empty.
+pub(in crate::net) fn read_nodes_file(path: &Path) -> Result<Option<NodesConf>, NodesFileError> {
+    match fs::read(path) {
+        Ok(text) => parse(&text, path),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(NodesFileError::Io(path.to_owned(), error)),
+    }
+}
+
+fn parse(text: &[u8], path: &Path) -> Result<Option<NodesConf>, NodesFileError> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    NodesConf::parse(text).map(Some).map_err(|error| NodesFileError::Corrupted(path.to_owned(), error))
 }
 
 /// Applies the cluster name that a restore has stored beside the node table. It overrides the configuration, which may

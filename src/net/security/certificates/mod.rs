@@ -111,6 +111,15 @@ impl Security {
         peers: &mut Peers,
         registry: &Registry,
     ) -> Result<(), String> {
+        peers.encrypt_with(self.read_certificates(config)?, registry);
+        Ok(())
+    }
+
+    /// Loads the configured TLS files for new connections, and returns the configuration for links.
+    pub(in crate::net) fn read_certificates(
+        &mut self,
+        config: &Configuration,
+    ) -> Result<Option<LinkTls>, String> {
         let (mut http, mut links, mut loaded) = (None, None, None);
         if self.certificates.acceptor.is_some() || config.tls_http || config.tls_cluster != TlsCluster::No {
             let (own, read) = self.certificates.read(config)?;
@@ -128,9 +137,8 @@ impl Security {
             }
         }
         self.certificates.http = http;
-        peers.encrypt_with(links, registry);
         (self.certificates.loaded, self.certificates.has_started) = (loaded, true);
-        Ok(())
+        Ok(links)
     }
 
     /// Returns the TLS configuration for new HTTP connections.
