@@ -8,12 +8,14 @@ no systemd, so the unit's sandbox is not applied.
 """
 
 import contextlib
+import hashlib
 import os
 import re
 import shlex
 import shutil
 import subprocess
 import sys
+import time
 import unittest
 from pathlib import Path
 from unittest import mock
@@ -22,10 +24,23 @@ ROOT = Path(__file__).resolve().parents[2]
 ETC, DATA, DISK = Path("/etc/disque"), Path("/var/lib/disque"), Path("/run/large disk")
 CONFIG, DROP_INS = ETC / "disque.conf", Path("/etc/systemd/system/disque.service.d")
 PACKAGED_CONFIG = Path("/usr/share/disque/disque.conf")
-PROGRAMS = Path("/run/programs")
+PROGRAMS, UNIT = Path("/run/programs"), Path("/run/packaging/systemd/disque.service")
+RUNTIME_DROP_INS = Path("/run/systemd/system/disque.service.d")
 SAMPLE = (ROOT / "disque.conf").read_text()
 #: The unit's command before 0.7.0.
 EARLIER_COMMAND = ["disque-server", CONFIG, "--dir", DATA]
+#: A stand-in for systemctl, whose reload runs the last ExecReload of a drop-in.
+SYSTEMCTL = f"""
+files() {{ cat {UNIT} {DROP_INS}/*.conf {RUNTIME_DROP_INS}/*.conf 2>/dev/null; }}
+last() {{ files | sed -n "s/^$1=//p" | tail -n 1; }}
+case $1 in
+    show) echo $MAIN_PID ;;
+    cat) files ;;
+    reload)
+        command=$(last ExecReload | sed s,/usr/bin/,,) output=$(last StandardError)
+        cd {DATA} && setpriv --reuid disque --regid disque --clear-groups sh -c "$command" >/dev/null 2>"${{output#*:}}"
+esac
+"""
 
 
 def run(*words):
@@ -79,7 +94,7 @@ def server(command, directory="/", stdin=b""):
 
 def unit():
     """Run the server with the command, variables and directory that systemd takes from the unit and its drop-ins."""
-    files = [Path("/run/packaging/systemd/disque.service"), *sorted(DROP_INS.glob("*.conf"))]
+    files = [UNIT, *sorted(DROP_INS.glob("*.conf"))]
     lines = re.findall(r"^(\w+)=(.*)$", "\n".join(file.read_text() for file in files), re.M)
     variables = dict(pair.split("=", 1) for key, value in lines if key == "Environment" for pair in shlex.split(value))
     _, *arguments = re.sub(r"\$(\w+)", lambda match: variables[match[1]], dict(lines)["ExecStart"]).split()
@@ -96,11 +111,11 @@ def systemd():
     directory = Path("/run/systemd/system")
     directory.mkdir(parents=True)
     pid = re.search(r"process_id:(\d+)", run("disque", "INFO", "server"))[1]
-    for name, text in [("systemctl", f"echo {pid}"), ("deb-systemd-invoke", f'echo "$@" >>{directory}/restarts')]:
+    for name, text in [("systemctl", SYSTEMCTL), ("deb-systemd-invoke", f'echo "$@" >>{directory}/restarts')]:
         (directory / name).write_text(f"#!/bin/sh\n{text}\n")
         (directory / name).chmod(0o755)
     try:
-        with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}"):
+        with mock.patch.dict(os.environ, PATH=f"{directory}:{os.environ['PATH']}", MAIN_PID=pid):
             yield directory / "restarts"
     finally:
         shutil.rmtree(directory)
@@ -118,6 +133,13 @@ def jobs():
     """Count the jobs in the queue mail. An ID can contain "D-" a second time, so only the start of a line counts."""
     reply = run("disque", "--raw", "JSCAN", "BUSYLOOP", "QUEUE", "mail")
     return sum(line.startswith("D-") for line in reply.splitlines())
+
+
+def await_in_nodes_file(text):
+    deadline = time.monotonic() + 60
+    while text not in (DATA / "nodes.conf").read_text():
+        assert time.monotonic() < deadline, f"nodes.conf lacks {text}"
+        time.sleep(0.02)
 
 
 def permissions():
@@ -194,6 +216,69 @@ class Package(Installed):
             add_job()
             self.assertEqual(script("postinst", "configure", "0.7.0-1"), "")
             self.assertEqual(restarts.read_text(), "try-restart disque.service\n")
+
+    def check_refused_upgrade(self, restarts, reason):
+        self.assertRegex(script("postinst", "configure", "0.13.0-1"), f"(?s)not restarted.*{reason}.*dpkg-reconfigure")
+        self.assertFalse(restarts.exists())
+        self.assertEqual(list(RUNTIME_DROP_INS.glob("*")), [])
+
+    def test_an_upgrade_leaves_the_server_running_if_the_new_one_would_not_start(self):
+        (ETC / "private").touch(0o600)
+        (ETC / "users").write_text("user default on no-such-rule")
+        refusals = {
+            "maxclinets 5": "maxclinets",
+            "rename-command NOSUCH other": "NOSUCH",
+            "dir /missing": "cannot use the directory",
+            "logfile /missing/log": "cannot open the log file",
+            "audit-log /missing/log": "audit-log",
+            "unixsocket /missing/socket": "cannot listen on /missing/socket",
+            "bind 127.0.0.1 192.0.2.1": "no interface of this machine",
+            "tls-port 7712": "tls-cert-file",
+            "tls-cluster yes": "tls-cert-file",
+            f"requirepass-file {ETC}/private": "requirepass-file.*Permission denied",
+            f"cluster-secret-file {ETC}/private": "cluster-secret-file.*Permission denied",
+            f"cluster-config-file {CONFIG}": "is corrupted",
+            f"aclfile {ETC}/users": "no-such-rule",
+        }
+        self.configure()
+        with unit(), systemd() as restarts:
+            for line, reason in refusals.items():
+                with self.subTest(line):
+                    self.configure(line)
+                    self.check_refused_upgrade(restarts, reason)
+
+    def test_an_upgrade_restarts_a_server_with_secrets_and_changes_none_of_its_files(self):
+        self.write_secrets()
+        with CONFIG.open("a") as config:
+            config.write("bind 127.0.0.1 -192.0.2.1\nlogfile /dev/stdout\nhttp-port 8711\nunixsocket socket\n")
+        with unit(), systemd() as restarts:
+            before = {path: path.stat().st_ino for path in DATA.iterdir()}
+            self.assertEqual(script("postinst", "configure", "0.13.0-1"), "")
+            self.assertTrue(restarts.exists())
+            self.assertEqual({path: path.stat().st_ino for path in DATA.iterdir()}, before)
+
+    def test_an_upgrade_knows_the_members_and_users_of_the_node(self):
+        self.configure("cluster-auth off")
+        with unit(), systemd() as restarts, server(["disque-server", "--port", "7712"], DISK):
+            run("disque", "CLUSTER", "MEET", "127.0.0.1", 7712)
+            await_in_nodes_file(":7712")
+            self.configure("requirepass secret")
+            self.check_refused_upgrade(restarts, "cluster-secret")
+            run("disque", "ACL", "SETUSER", "default", "resetpass", ">secret")
+            await_in_nodes_file(hashlib.sha256(b"secret").hexdigest())
+            self.configure()
+            self.check_refused_upgrade(restarts, "cluster-secret")
+            self.configure(f"cluster-secret {'0123456789abcdef' * 2}")
+            self.assertEqual(script("postinst", "configure", "0.13.0-1"), "")
+            self.assertTrue(restarts.exists())
+
+    def test_an_upgrade_checks_the_command_that_an_administrator_has_set(self):
+        self.configure()
+        with unit(), systemd() as restarts:
+            DROP_INS.mkdir(parents=True)
+            for command, reason in [("disque-server \\\n  --maxclinets 5", "maxclinets"), ("/opt/start", "--check")]:
+                (DROP_INS / "override.conf").write_text(f"[Service]\nExecStart=\nExecStart={command}\n")
+                self.check_refused_upgrade(restarts, reason)
 
     def test_the_configuration_chooses_the_directory(self):
         for text, directory in [(SAMPLE, DATA), ("", DATA), (f'dir "{DISK}"', DISK)]:
@@ -339,6 +424,11 @@ class ChartPod(Installed):
             with self.subTest(config), self.pod("disque-0", config) as log:
                 self.assertEqual((setting("maxclients"), setting("appendonly")), (str(expected), "yes"))
                 self.assertEqual("last valid configuration" in log, config != f"maxclients {expected}")
+
+    def test_a_configuration_that_fails_after_it_is_read_does_not_replace_the_last_valid_one(self):
+        for config in ("maxclients 77", "tls-port 7712", "requirepass secret"):
+            with self.subTest(config), self.pod("disque-0", config, "127.0.0.1:7711"):
+                self.assertEqual(setting("maxclients"), "77")
 
     def test_an_invalid_line_stops_a_new_pod_and_the_last_pod(self):
         for name in ("disque-0", "disque-2"):
