@@ -169,7 +169,8 @@ def long():
     def test_tasks_that_a_thread_pool_still_has_are_not_given_back(self):
         node = self.server(*DURABLE)
         self.assertEqual(self.restart_with_prefetched_tasks([node], "-P", "threads"), [1, 1, 1, 1])
-        self.assertNotIn(b"cmdstat_nack", self.client(node).command("INFO", "commandstats"))
+        # Each NACK records the start of one of the four tasks without `acks_late`.
+        self.assertEqual(statistic(self.client(node), "commandstats", "cmdstat_nack"), 4)
 
     def test_a_message_that_another_consumer_has_by_now_is_not_given_back(self):
         node = self.server(*DURABLE)

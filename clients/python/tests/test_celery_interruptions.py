@@ -213,6 +213,17 @@ class Endings(InterruptionTest):
         self.check_no_job_is_left(["blind"])
         self.assertIn("needs +nack and +show", (self.directory / "log").read_text())
 
+    def test_so_is_one_on_a_server_that_is_out_of_memory(self) -> None:
+        self.use(self.server())
+        self.disque.add("ballast", "x" * (4 << 20))
+        self.work("solo")
+        self.start_task("first")
+        self.app.send_task("wait", ["second"])
+        self.disque.command("CONFIG", "SET", "maxmemory", "1mb")
+        self.open_gate("first")
+        self.check_no_job_is_left(["first", "second"])
+        self.assertIn("no space to record its start", (self.directory / "log").read_text())
+
     def renewals(self) -> int:
         has_any = b"cmdstat_working" in self.disque.command("INFO", "commandstats")
         return statistic(self.disque, "commandstats", "cmdstat_working") if has_any else 0

@@ -159,6 +159,25 @@ def test_a_rejected_task_backs_off(site):
     assert site.finish().count("rejected") == difference(site, "`Reject(requeue=True)`", valkey=2, disque=1)
 
 
+def test_the_task_of_a_killed_worker_does_not_run_again(site, pool):
+    site.configure(broker_transport_options={"retry": 1})
+    worker = site.work(pool)
+    site.send("wait", "first")
+    site.wait_for("first")
+    if site.nodes:
+        wait_until(lambda: "Started:" in repr(jobs_of(site, "celery")), "its start is recorded")
+    worker.kill()
+    site.open_gate()
+    site.work("solo", name="b")
+    letters = difference(site, "is [dead-lettered](#interrupted-tasks)", valkey=0, disque=1)
+    wait_until(lambda: len(jobs_of(site, "celery.dead")) == letters, "disque has a dead letter")
+    assert site.finish() == ["first"]
+
+
+def jobs_of(site, queue):
+    return site.nodes[0].ask("JSCAN", "BUSYLOOP", "QUEUE", queue, "REPLY", "all")[1] if site.nodes else []
+
+
 def test_a_call_that_blocks_a_gevent_worker_makes_no_task_run_twice(site):
     lease = 3
     site.configure(task_acks_late=True, broker_transport_options={"retry": lease})

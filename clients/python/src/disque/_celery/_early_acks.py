@@ -5,10 +5,10 @@ from collections.abc import Callable
 from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback  # type: ignore[import-not-found, import-untyped, unused-ignore]
-from celery.exceptions import Terminated, WorkerLostError  # type: ignore[import-not-found, import-untyped, unused-ignore]
-from celery.worker import strategy  # type: ignore[import-not-found, import-untyped, unused-ignore]
-from celery.worker.consumer import Consumer  # type: ignore[import-not-found, import-untyped, unused-ignore]
-from celery.worker.request import Request  # type: ignore[import-not-found, import-untyped, unused-ignore]
+from celery.exceptions import Terminated, WorkerLostError
+from celery.worker import strategy
+from celery.worker.consumer import Consumer
+from celery.worker.request import Request
 
 from ._started import StartedTasks
 

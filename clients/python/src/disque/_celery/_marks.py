@@ -74,7 +74,7 @@ class MessageLease(Lease):
         """Without a mark, only this keeps Celery's promise."""
         log.warning("job %s is acknowledged before its task ends, so a crash would lose it: %s", self._id, why)
         try:
-            yield from core.ack([self._id])
+            yield from core.ack([self._id], 0)
             self._lacks_mark, self.due = False, math.inf
         except DisqueError:
             self._lacks_mark = True

@@ -163,7 +163,7 @@ class Visits:
         self._loop, self._lock, self.by_thread = None, threading.Lock(), {}
 
     def run[T](self, coroutine: Coroutine[Any, Any, T], patience: float = math.inf) -> T:
-        """Like `asyncio.run`, in the shared loop. Raises `LoopBlocked` if other code blocks that for `patience` seconds."""
+        """Like `asyncio.run`, in the shared loop. Raises `LoopBlocked` if others block it for `patience` seconds."""
         ended = threading.Event()
         tasks: list[asyncio.Task[T]] = []
 
@@ -185,7 +185,7 @@ class Visits:
 
     @contextmanager
     def visiting(self) -> Iterator[Visit]:
-        """Wraps a wait for a coroutine that gets a copy of this context. It ends after that coroutine's `to_thread` calls."""
+        """Wraps a wait for a coroutine that gets a copy of this context. It also waits for its `to_thread` calls."""
         visit, thread = Visit(self._started_loop()), threading.current_thread()
         outer, self.by_thread[thread] = self.by_thread.get(thread), visit
         previous = _current_visit.set(visit)
