@@ -10,11 +10,13 @@ import tempfile
 from collections.abc import Iterator
 from typing import Any
 
-from celery import Celery
+from celery import VERSION, Celery
 from servers import PATIENCE, Server, await_members, eventually
 from support import ServerTest, statistic
 
 POOLS = ("prefork", "threads", "gevent", "solo")
+#: Celery 5.4 does not report the tasks that a cold shutdown ends, and cannot terminate a greenlet.
+IS_OLD = VERSION[:2] == (5, 4)
 APPLICATION = """
 import os, pathlib, time, celery
 from celery.exceptions import Ignore, Reject
@@ -135,7 +137,9 @@ class Crashes(InterruptionTest):
         self.start_task("cold")
         worker.send_signal(signal.SIGQUIT)
         worker.wait(PATIENCE)
-        self.check_dead_letter("a shutdown has interrupted", ["child", "cold"])
+        if IS_OLD:
+            self.work("solo")
+        self.check_dead_letter("WorkerLostError" if IS_OLD else "a shutdown has interrupted", ["child", "cold"])
 
     def test_a_machine_is_lost_with_its_worker_and_its_node(self) -> None:
         lost, *others = self.cluster("--cluster-node-timeout", "500")
@@ -162,6 +166,7 @@ class Endings(InterruptionTest):
                 if pool in ("prefork", "gevent"):
                     self.app.send_task("wait", ["limited"], time_limit=0.5)
                     self.check_no_job_is_left(runs := [*runs, "limited"])
+                if pool == "prefork" or (pool == "gevent" and not IS_OLD):
                     self.app.control.revoke(self.start_task("revoked").id, terminate=True)
                     self.check_no_job_is_left(runs := [*runs, "revoked"])
                 self.start_task("warm")
