@@ -32,6 +32,9 @@ lazy from ._worker._process import WorkerProcess
 
 __all__ = ["GiveUp", "Snooze", "TryAgain", "Worker"]
 
+#: Seconds for which a job may have blocked the event loop before an async `on_stop` hook is given up.
+STOP_HOOK_PATIENCE = 5.0
+
 
 class Worker(Functions[Callable[[Job], Any]]):
     """Fetches jobs and hands them to functions.
@@ -198,6 +201,6 @@ class Worker(Functions[Callable[[Job], Any]]):
 
 def _run_stop_hook(hook: Callable[[], object]) -> None:
     try:
-        _handlers.resolve_blocking(hook(), patience=CLEANUP)
+        _handlers.resolve_blocking(hook(), patience=STOP_HOOK_PATIENCE)
     except LoopBlocked:
         log.error("an on_stop hook is skipped, since a job that has outlasted the grace period blocks the event loop")

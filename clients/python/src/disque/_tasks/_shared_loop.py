@@ -174,7 +174,7 @@ class Visits:
         with self.visiting() as visit:
             visit.loop.call_soon_threadsafe(start)
             try:
-                while not ended.wait(None if patience == math.inf else patience):
+                while not ended.wait(None if patience == math.inf else CLEANUP):
                     if (step := visit.loop.step) and step.visit is not visit and step.blocked_time() > patience:
                         raise LoopBlocked
             except BaseException:  # A signal can interrupt the main thread too.
