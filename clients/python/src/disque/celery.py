@@ -41,7 +41,6 @@ from ._celery._threads import Threads
 from ._celery._wakeup import Wakeup
 from ._connection._pool import process_name
 from ._connection._protocol import ConnectionFailed
-from ._defaults import OLD_SERVER_TTL
 from .client import Disque
 from .errors import OUTAGES, AccessDenied, DisqueError, Leaving, Loading, NotEnoughCopies, OutOfMemory, QueueFull, QueuePaused, Refused, ReplyLost, Unreachable
 from .jobs import Job
@@ -118,13 +117,13 @@ class Channel(virtual.Channel):
         # Celery acknowledges running tasks on their channel even after it has closed, when `connection` is gone.
         self.disque = connection.disque
         self.leases = connection.leases
+        self.started = StartedTasks(self.disque, self.leases, self.retry)
         self.control = connection.control
         self.kombu_connection = connection.client
         self._open_client = connection._open_client
         self.prefix = self.global_keyprefix or ""
         self.fetcher = Fetcher(self.disque, self._admit, connection.unwatch, connection.bindings.announce_soon)
-        self.revocations = Revocations(self.disque, self.prefix, OLD_SERVER_TTL if self.ttl is None else self.ttl)
-        self.started = StartedTasks(self.disque, self.leases, self.retry)
+        self.revocations = Revocations(self.disque, self.prefix, self.ttl)
         self.unacked_queues: set[str] = set()
         self._refusals: dict[str, str] = {}
         self._order = cycle_by_name(self.queue_order_strategy or "round_robin")()
@@ -193,7 +192,7 @@ class Channel(virtual.Channel):
         delay = _celery_messages.seconds_until_eta(message)
         disque = self.disque if self.connection else self._client_after_close
         if ttl is None:
-            ttl = OLD_SERVER_TTL if self.ttl is None and self.disque._core.pool.topology.needs_ttl() else self.ttl
+            ttl = self.ttl
         options: AddOptions = {
             # 0 is served first, as with Redis.
             "priority": -self._get_message_priority(message) or None,
@@ -479,7 +478,7 @@ class Transport(virtual.Transport):
         self._options = client.transport_options
         self.disque = self._open_client()
         self.leases = Leases()
-        self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "", _to_pattern)
+        self.bindings = Bindings(self.disque, client.transport_options.get("global_keyprefix") or "")
         #: The declared queues that disappear with their consumer, each with the TTL of its messages if it has one.
         self.transient: dict[str, float | None] = {}
         self.control = ControlQueues(client.transport_options.get("global_keyprefix") or "", self.bindings.announce_soon)
