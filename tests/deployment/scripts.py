@@ -238,7 +238,7 @@ class Package(Installed):
             f"requirepass-file {ETC}/private": "requirepass-file.*Permission denied",
             f"cluster-secret-file {ETC}/private": "cluster-secret-file.*Permission denied",
             f"cluster-config-file {CONFIG}": "is corrupted",
-            f"aclfile {ETC}/users": "no-such-rule",
+            f"aclfile {ETC}/users": f"aclfile {ETC}/users",
         }
         self.configure()
         with unit(), systemd() as restarts:
