@@ -9,7 +9,6 @@ mod console;
 mod directives;
 mod examples;
 mod failures;
-mod length;
 mod links;
 mod monitoring;
 mod pages;
