@@ -21,7 +21,7 @@ POLL_SECONDS = 0.05
 SETUP_SECONDS = 120
 # A cluster may take so long to notice a fault, and a node to catch up after one. Adds meanwhile are not judged.
 REACTION_SECONDS = 2
-# Jobs that were delivered so shortly before a fault may run again (docs/guarantees.md, "Progress").
+# Jobs that were delivered so shortly before a fault may run again (docs/reference/timing.md, "A lost node").
 UNANNOUNCED_LEASE_SECONDS = 2
 # The default concurrency of the Python and the Node.js worker together.
 WORKER_SLOTS = 20

@@ -12,7 +12,7 @@ from ..result import Symptom
 # There are so many that each node is likely to run some.
 SCHEDULES = [f"tick.{number}" for number in range(12)]
 TOLERANCE_SECONDS = 3
-# A clock that was ahead may silence a schedule for a minute (docs/guarantees.md, "Clocks").
+# A clock that was ahead may silence a schedule for a minute (docs/reference/timing.md, "Clocks").
 SILENCE_SECONDS = 60 + TOLERANCE_SECONDS
 
 

@@ -630,7 +630,7 @@ impl World {
             self.lose_files(node);
         }
         self.start_node(node);
-        // "The job has one copy, so any fault can lose it": a node that is transferring a job here names the old ID.
+        // "The job has one replica, so any fault can lose it": a node that is transferring a job here names the old ID.
         let others = self.known_elsewhere(node);
         let has_sender = |job: &JobDetails| others.iter().any(|known| known.active.contains(&job.id.text()));
         let is_moving =

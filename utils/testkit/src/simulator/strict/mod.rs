@@ -1,5 +1,6 @@
 //! The strict mode: faults stay inside the documented fault model, features are used together, and a reference model has to
-//! explain everything that happens to every job. `docs/guarantees.md` states what it checks.
+//! explain everything that happens to every job. `docs/guarantees.md` states what it checks, and
+//! `rare-cases.md` has the exceptions that the manual leaves out.
 //!
 //! | file | job |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! Checks that a healthy cluster gives each queue its turn, with one node as the oracle. `docs/guarantees.md` states the rule.
+//! Checks that a healthy cluster gives each queue its turn, with one node as the oracle. `docs/reference/timing.md` has the bounds.
 //!
 //! A seed draws a workload (`workload.rs`), which runs on a cluster and on one node (`run.rs`). A job may need a few round trips
 //! in the cluster, for a permit, a vote or a transfer. That matters for very short jobs, so one node also runs the workload with

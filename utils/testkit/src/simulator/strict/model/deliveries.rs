@@ -93,7 +93,7 @@ impl<'a> Model<'a> {
         });
         let is_split_check = job.attribute("prepared-job").is_some()
             && self.timeline.has_fault(job.holders(at), job.born(), at);
-        // "Both sides deliver the jobs that they hold", and a crash can undo a fan-out. A queue's `ttl` counts from each one.
+        // "The lone node keeps delivering the jobs that it holds", and a crash can undo a fan-out. A queue's `ttl` counts from each one.
         let may_repeat = |fault: &Disruption| {
             (matches!(fault.kind, Kind::Partition | Kind::OneWay) || fault.kind.is_crash())
                 && fault.affects(job.holders(at))
@@ -304,7 +304,7 @@ impl<'a> Model<'a> {
         let involved = self.involved(job, second.at);
         let before = format!("n{} delivered it at {}", first.call.node, ms(first.at));
         if job.retry == 0 {
-            // At-most-once delivery "holds, except for a power loss without `always`", which can erase the record of a
+            // At-most-once delivery "holds, except for a power loss without `appendfsync always`", which can erase the record of a
             // delivery or a transfer.
             let has_moved = job.holders(first.at).count_ones() > 1;
             if !self.lost_power(involved, if has_moved { job.born() } else { first.at }, second.at) {
@@ -406,7 +406,7 @@ impl<'a> Model<'a> {
                 let others = job
                     .effective(&["ACKJOB", "FASTACK", "CANCEL", "DELJOB", "NACK"])
                     .any(|other| other.sent <= call.finished && !std::ptr::eq(other, *call));
-                // A job is delivered "until its TTL, a command or a queue policy ends it", also by a command that overtakes
+                // A job is delivered "until its TTL, a command or a policy ends it", also by a command that overtakes
                 // this call. A stopped node still shows it.
                 !others
                     && job.expires > at + SKEW

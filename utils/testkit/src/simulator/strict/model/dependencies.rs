@@ -42,7 +42,7 @@ impl<'a> Model<'a> {
         Some(last.unwrap_or(0)).filter(|at| *at != u64::MAX)
     }
 
-    /// Whether a call is a CANCEL BATCH that may have found the job. "Cancellation with `batch` also ends the open members".
+    /// Whether a call is a CANCEL BATCH that may have found the job. "Cancel the callback with the option `batch` to end its open members too".
     pub(super) fn cancels_as_member(&self, call: &Call, job: &Tracked<'a>) -> bool {
         let mut callbacks =
             self.jobs.iter().filter(|named| call.word(1) == "BATCH" && named.id == call.word(2));

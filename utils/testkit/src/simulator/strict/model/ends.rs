@@ -29,13 +29,13 @@ impl<'a> Model<'a> {
         };
         for (index, family) in self.families.iter().enumerate() {
             let is_confirmed = self.is_confirmed(index);
-            // A job is delivered "until its TTL, a command or a queue policy ends it".
+            // A job is delivered "until its TTL, a command or a policy ends it".
             let is_ended = || {
                 let placed = self.timeline.settled(family.finished.min(self.history.end)) + PLACING;
                 is_named(family, &["DELJOB", "CANCEL"])
                     || self.is_purged(family.queue, index, family.sent, placed)
             };
-            // "The job has one copy, so any fault can lose it", also a crash in the step that added it.
+            // "The job has one replica, so any fault can lose it", also a crash in the step that added it.
             let is_lost_at_once = || {
                 let has_no_retry = family.option("RETRY") == Some("0");
                 has_no_retry && self.timeline.has_fault(1 << family.call().node, family.sent, family.finished)
@@ -179,7 +179,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Returns the earliest time at which the job may have been created. "Both sides deliver the jobs that they hold",
+    /// Returns the earliest time at which the job may have been created. "The lone node keeps delivering the jobs that it holds",
     /// so both can create the same dead letter, and the earlier one may never be seen.
     pub(super) fn first_created(&self, job: &Tracked<'a>) -> u64 {
         let is_split = |entry: &&Entry| {
@@ -307,7 +307,7 @@ impl<'a> Model<'a> {
     /// for.
     pub(super) fn is_distributed(&self, job: &Tracked<'a>) -> bool {
         let routes = self.policies.routes(&job.queue, &job.attributes, job.admitted(), job.born());
-        // "The job has one copy, so any fault can lose it."
+        // "The job has one replica, so any fault can lose it."
         let may_be_lost = |queue: &str| {
             self.policies.values(queue, "retry", job.admitted(), job.born()).may_be(&["0"])
                 && self.timeline.has_fault(job.holders(job.gone()), job.admitted(), job.gone())
@@ -315,7 +315,7 @@ impl<'a> Model<'a> {
         let has_landed = |queue: &&str| {
             self.has_landed(job.family, queue, (job.admitted(), job.gone()), Some(job)) || may_be_lost(queue)
         };
-        // "A policy change takes effect on its own side": the other side has made the same dead letter, and has fanned it out.
+        // A policy change "takes effect only on the side where you make it": the other side has made the same dead letter, and has fanned it out.
         let is_split = job.dead_from.is_some() && self.timeline.has_fault(ALL_NODES, job.born(), job.born());
         // "A node that has not received the binding yet" queues a new job, which may fan out afterwards.
         let is_bound_elsewhere = (is_split || routes.may_stay)
@@ -376,7 +376,7 @@ impl<'a> Model<'a> {
     }
 
     /// Whether a queue limit may have dropped the job by `at`, before a replica came back in a fault: "a holder loses power
-    /// before it has synced the end to its AOF".
+    /// before the end is on its disk".
     fn was_dropped_before_return(&self, job: &Tracked<'a>, at: u64) -> bool {
         job.samples.array_windows().any(|[gone, back]| {
             gone.held == 0
@@ -527,7 +527,7 @@ impl<'a> Model<'a> {
         let family = self.family(job);
         // "The first to commit runs. The other is discarded", also if a REPLAY at its time could explain it as well.
         let is_keyed = family.has("PREPARED") && family.has("DEDUP") && job.may_be_added();
-        // "A key or a schedule's time has one job", so of the jobs of two sides only one is committed.
+        // "A key has one job, and so has each run of a schedule", so of the jobs of two sides only one is committed.
         let is_committed = |other: &Tracked<'a>| other.effective(&["ENQUEUE"]).any(|call| call.sent <= at);
         let is_rival =
             |other: &Tracked<'a>| other.index != job.index && other.may_be_root() && is_committed(other);

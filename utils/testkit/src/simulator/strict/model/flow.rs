@@ -181,7 +181,7 @@ impl<'a> Model<'a> {
                     .calls
                     .iter()
                     .all(|call| call.sent > at || matches!(call.name(), "SHOW" | "WAITJOB" | "WORKING"));
-                // "`in-flight` counts no job whose holders are all down".
+                // "`in-flight` cannot count a job whose holders are all down".
                 let is_down = other.at(at).held & !self.timeline.stopped(at) == 0;
                 is_open
                     && !is_down
@@ -239,7 +239,7 @@ impl<'a> Model<'a> {
         let is_postponed = job
             .effective(&["WORKING", "DEQUEUE", "NACK"])
             .any(|call| call.sent > since && call.sent <= deadline);
-        // "The job has one copy, so any fault can lose it."
+        // "The job has one replica, so any fault can lose it."
         let may_be_lost = job.retry == 0 && !self.timeline.is_quiet(job.admitted(), deadline);
         if !was_queued && !is_postponed && !may_be_lost && self.must_be_queued(job, deadline) {
             self.report(

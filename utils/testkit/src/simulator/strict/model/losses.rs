@@ -45,7 +45,7 @@ impl<'a> Model<'a> {
         if self.is_undone_by_crash(job) {
             return Some("undone by a crash");
         }
-        // "A confirmed job is delivered until it is acknowledged": this one is unconfirmed, and its source is back.
+        // A confirmed job "is delivered until a worker acknowledges it": this one is unconfirmed, and its source is back.
         let is_back = |entry: &Entry| {
             entry
                 .source

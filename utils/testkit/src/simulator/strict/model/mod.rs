@@ -187,8 +187,8 @@ impl<'a> Model<'a> {
     }
 
     /// Checks jobs that share an ID. Only the successors of one job may, because their ID derives from that job's:
-    /// those of THEN, and dead letters or moved jobs whose queues differ because "a policy change takes effect on its
-    /// own side".
+    /// those of THEN, and dead letters or moved jobs whose queues differ because a policy change "takes effect only on
+    /// the side where you make it".
     fn check_shared_id(&mut self, jobs: &[usize]) {
         let (first, second) = (&self.jobs[jobs[0]], &self.jobs[jobs[1]]);
         // "Each side acts on the policy that it knows", and the node that is cut off may be the one that changes it.

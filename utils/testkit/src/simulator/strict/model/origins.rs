@@ -529,7 +529,7 @@ impl<'a> Model<'a> {
         }
         // The lowest possible value, or `None` unless the policy certainly sets one.
         let wanted = policy(&job.queue, "replicate").highest().min(policy(&job.queue, "replicate").lowest());
-        // At most once: "The job has one copy". For the producer's own job, "N is the job's `REPLICATE`".
+        // At most once: "The job has one replica". For the producer's own job, N is its `REPLICATE`.
         if !job.may_be_root()
             && job.retry > 0
             && wanted.is_some_and(|wanted| usize::from(job.replicate) < wanted)

@@ -223,7 +223,7 @@ impl<'a> Model<'a> {
     /// Like `check_idle_worker`, for a job that has left its queue without a delivery or a command, as in a transfer or
     /// a crash.
     fn check_forgotten_job(&self, job: &Tracked<'a>, waits: (u64, u64), worker: &IdleWorker) {
-        // "The job has one copy, so any fault can lose it", also while its replica is on the way to another node.
+        // "The job has one replica, so any fault can lose it", also while its replica is on the way to another node.
         let may_be_lost = job.retry == 0 && !self.timeline.is_quiet(waits.0, waits.1);
         if may_be_lost || waits.1.min(worker.to) <= waits.0.max(worker.from) + IDLE_BOUND {
             return;

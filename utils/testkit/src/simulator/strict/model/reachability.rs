@@ -1,5 +1,5 @@
 //! Checks progress during a partial partition: once it has been noticed, a worker gets a waiting job within a few seconds
-//! if its node reaches the job's node (docs/guarantees.md, "Progress").
+//! if its node reaches the job's node (docs/reference/timing.md, "A broken link").
 
 use super::super::disruption::Kind;
 use super::super::history::{Call, ms};

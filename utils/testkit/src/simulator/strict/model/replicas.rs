@@ -127,7 +127,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// Returns when a family was confirmed. `wait` covers "the jobs that were confirmed before its start", and the job of a
+    /// Returns when a family was confirmed. `wait` covers "every job that was added before you ran it", and the job of a
     /// schedule has no reply: unless it is delayed, it is confirmed when it is queued.
     fn confirmed_at(&self, index: usize) -> u64 {
         let family = &self.families[index];
@@ -254,13 +254,13 @@ impl<'a> Model<'a> {
                 let is_crossed = || {
                     self.is_discarded(parent, later) && self.timeline.has_fault(parent.holders(at), at, at)
                 };
-                // "Other holders learn of it a round trip later", also of CANCEL KEY and CANCEL IN.
+                // Holders "normally learn of it one round trip later", also of CANCEL KEY and CANCEL IN.
                 let is_cancelled = || self.is_cancelled_in_bulk(parent, parent.gone().min(later));
                 !parent.was_queued() && (is_ended(parent) || is_cancelled() || is_crossed())
             });
         // A purge is a background scan at each node. Other ends take long only to reach a node that was away.
         let may_linger = || match self.end_of(job, at) {
-            // "Both sides deliver the jobs that they hold": one may drop a job that the other has dead-lettered.
+            // "The lone node keeps delivering the jobs that it holds": one may drop a job that the other has dead-lettered.
             Some("dead-lettered") => self.is_dropped(job, at) && !self.timeline.is_quiet(at, at),
             None | Some("moved") => false,
             Some(_) => {
@@ -344,11 +344,11 @@ impl<'a> Model<'a> {
     }
 
     /// Whether the job was created during a disruption in a way that allows it fewer replicas at first. For example,
-    /// "a dead letter created while holders are down lacks replicas until they return."
+    /// "A dead letter that is created while holders are down gets its missing replicas when they return."
     fn may_begin_with_fewer(&self, job: &Tracked<'a>, at: u64) -> bool {
         let is_bound_letter =
             job.origins.iter().all(|entry| entry.fanned_out && entry.origin == Origin::DeadLetter);
-        // "Both sides deliver the jobs that they hold": the other holders may have replaced the source by another successor.
+        // "The lone node keeps delivering the jobs that it holds": the other holders may have replaced the source by another successor.
         let shares_source = |entry: &Entry| {
             entry.source.is_some()
                 && job.origins.iter().any(|own| own.source == entry.source && own.origin != entry.origin)
