@@ -22,8 +22,8 @@ impl<'a> Model<'a> {
         let exhausted =
             limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
-        // A job that was attempted unsuccessfully and has deliveries left is dead-lettered when it expires. "If its TTL
-        // would end before its next attempt" includes an attempt that fails because its spilled body cannot be read.
+        // A job that was attempted unsuccessfully and has deliveries left is dead-lettered when it expires. The manual's
+        // "An attempt fails" includes an attempt that fails because its spilled body cannot be read.
         let is_unread = |entry: &Disruption| {
             entry.kind == Kind::ReadErrors && entry.affects(job.holders(job.expires.saturating_sub(SKEW + 1)))
         };

@@ -31,7 +31,8 @@ impl<'a> Model<'a> {
                     .then_some("at most once, in a fault"),
             };
         }
-        // "A crash while the disk is full can forget an end", also a fan-out. The revived parent then ends in another way.
+        // A node "can forget that a job has ended if it crashes while its disk is full", also by a fan-out.
+        // The revived parent then ends in another way.
         let is_undone = |parent: &Tracked<'a>| {
             parent.gone() >= gone
                 && self.is_distributed(parent)
