@@ -134,8 +134,8 @@ impl<'a> Model<'a> {
             })
     }
 
-    /// Whether a crash has undone the step that made this successor, and a worker got its source afterwards. "A crash
-    /// while the disk is full or hung can forget an end", here that of the source.
+    /// Whether a crash has undone the step that made this successor, and a worker got its source afterwards. "A node can forget
+    /// that a job has ended if it crashes while its disk is full or hung", here that of the source.
     fn is_undone_by_crash(&self, job: &Tracked<'a>) -> bool {
         let (born, gone) = (job.born(), job.gone());
         let has_lost_step = |node: usize| {
