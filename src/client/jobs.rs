@@ -97,7 +97,7 @@ impl Client {
         options: &AddOptions,
     ) -> Result<JobId, Error> {
         if options.is_rerun {
-            return rerun::add(self, (queue.as_ref(), body.as_ref()), options, |_| Ok(options.timeout));
+            return rerun::add(self, queue.as_ref(), body.as_ref(), options, |_| Ok(options.timeout));
         }
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
@@ -115,7 +115,7 @@ impl Client {
         options: &AddOptions,
     ) -> Result<Vec<JobId>, Error> {
         let bodies = bodies.iter().map(|body| body.as_ref().to_vec());
-        self.add_batch(queue.as_ref(), ("BODIES", bodies.collect()), options, Resend::Unsafe)
+        self.add_batch(queue.as_ref(), "BODIES", bodies.collect(), options, Resend::Unsafe)
     }
 
     /// Like [`Client::add_many`], for pairs of a key and a body. It adds only the jobs that are missing, so it is safe
@@ -130,7 +130,8 @@ impl Client {
         let has_window = !options.words.windows(2).any(|pair| pair[0] == b"WINDOW" && pair[1] == b"0");
         self.add_batch(
             queue.as_ref(),
-            ("KEYED", pairs.collect()),
+            "KEYED",
+            pairs.collect(),
             options,
             if has_window { Resend::Safe } else { Resend::Unsafe },
         )
@@ -139,7 +140,8 @@ impl Client {
     fn add_batch(
         &mut self,
         queue: &[u8],
-        (token, jobs): (&str, Vec<Vec<u8>>),
+        token: &str,
+        jobs: Vec<Vec<u8>>,
         options: &AddOptions,
         resend: Resend,
     ) -> Result<Vec<JobId>, Error> {

@@ -47,7 +47,8 @@ pub(super) fn refuse(options: &AddOptions) -> Result<(), Error> {
 /// Returns the ID of the new job. `before_command` returns the replication timeout of each command.
 pub(super) fn add(
     client: &mut Client,
-    (queue, body): (&[u8], &[u8]),
+    queue: &[u8],
+    body: &[u8],
     options: &AddOptions,
     mut before_command: impl FnMut(&Client) -> Result<Duration, Error>,
 ) -> Result<JobId, Error> {

@@ -291,7 +291,8 @@ impl Session {
         &mut self,
         requests: &[&[Vec<u8>]],
         replies: &mut Vec<Reply>,
-        (first, limit): (Duration, Duration),
+        first: Duration,
+        limit: Duration,
         mut patience: impl FnMut() -> Option<Duration>,
     ) -> Result<(), Lost> {
         let mut connection = self.connection.take().ok_or(Lost::Closed)?;

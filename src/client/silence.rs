@@ -42,7 +42,7 @@ impl Client {
             if !timeout.is_zero() || !names.any(|name| name.starts_with(b"ADDJOB")) {
                 return current.session.request_many(commands, limit).map(|all| *replies = all);
             }
-            return current.session.request_while(commands, replies, (CUT_OFF_TIME, limit), || {
+            return current.session.request_while(commands, replies, CUT_OFF_TIME, limit, || {
                 (!is_cut_off(config, &address, known)).then_some(PROBE_TIME)
             });
         }
@@ -54,7 +54,7 @@ impl Client {
                 Err(error) => matches!(error, AttemptError::Full(_)),
             }
         };
-        current.session.request_while(commands, replies, (timeout.saturating_add(PROBE_TIME), limit), || {
+        current.session.request_while(commands, replies, timeout.saturating_add(PROBE_TIME), limit, || {
             let mut others = known.iter().map(|node| node.address()).chain(config.seeds.iter().cloned());
             let may_leave = resend != Resend::Unsafe && others.any(is_alternative);
             (!may_leave || is_alive()).then_some(PROBE_TIME)

@@ -150,7 +150,7 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         return Err(CommandError::UnknownCronOption(b"WITHSTATE".to_vec()));
     }
     (job.queue, job.body) = (args.at(queue), BodyArg::Borrowed(args.at(body)));
-    let schedule = Schedule::new((&when, &zone), missed, &job, unique.as_ref());
+    let schedule = Schedule::new(&when, &zone, missed, &job, unique.as_ref());
     let schedule = schedule.map_err(CommandError::Timing)?;
     if schedule.bytes().len() > Schedule::MAX_LEN {
         return Err(TOO_LONG);

@@ -70,7 +70,7 @@ impl Fragmentation {
         self.most_used = self.most_used.max(used);
         let excess = excess(waste, used, limit);
         let is_due = (has_grown && waste > limit / 4 || excess > 0) && self.next_trim <= Instant::now();
-        if self.trim == Trim::Idle && (is_due || is_trim_urgent(waste, (used, self.most_used), limit)) {
+        if self.trim == Trim::Idle && (is_due || is_trim_urgent(waste, used, self.most_used, limit)) {
             (self.trim, self.most_used) = (Trim::Running, used);
         }
         // Waste that is about to be returned must not make the node refuse jobs or evict results.
@@ -96,7 +96,7 @@ impl Fragmentation {
 
 /// Whether the node would refuse or evict jobs because of its waste, although it has freed a quarter of its memory since
 /// the last trim. Each further trim needs another quarter, so a drain has few of them.
-fn is_trim_urgent(waste: u64, (used, most_used): (u64, u64), limit: u64) -> bool {
+fn is_trim_urgent(waste: u64, used: u64, most_used: u64, limit: u64) -> bool {
     let counted = excess(waste, used, limit);
     counted > 0 && used + counted > limit / 10 * 7 && most_used - used > (most_used / 4).max(limit / 32)
 }
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn the_pause_ends_early_only_if_waste_would_refuse_jobs_and_much_was_freed() {
         let is_urgent =
-            |waste: u64, most: u64| is_trim_urgent(waste << 20, (200 << 20, most << 20), 1000 << 20);
+            |waste: u64, most: u64| is_trim_urgent(waste << 20, 200 << 20, most << 20, 1000 << 20);
         assert_eq!([is_urgent(1100, 400), is_urgent(1100, 220), is_urgent(500, 400)], [true, false, false]);
     }
 

@@ -315,9 +315,9 @@ impl<'a> Pairs<'a> {
         Pairs(value)
     }
 
-    /// Appends a pair to a value. Neither part may be longer than 65,535 bytes.
-    pub fn push(value: &mut Vec<u8>, pair: (&[u8], &[u8])) {
-        for part in [pair.0, pair.1] {
+    /// Appends a pair to the value of an extra. Neither part may be longer than 65,535 bytes.
+    pub fn push(value: &mut Vec<u8>, name: &[u8], content: &[u8]) {
+        for part in [name, content] {
             value.extend_from_slice(&(part.len() as u16).to_le_bytes());
             value.extend_from_slice(part);
         }
@@ -406,7 +406,7 @@ mod tests {
         #[test]
         fn pairs_are_read_as_they_were_written(pairs: Vec<(Vec<u8>, Vec<u8>)>, cut: prop::sample::Index) {
             let mut value = Vec::new();
-            pairs.iter().for_each(|(name, content)| Pairs::push(&mut value, (name, content)));
+            pairs.iter().for_each(|(name, content)| Pairs::push(&mut value, name, content));
             let read: Vec<_> = Pairs::new(&value).map(|(name, content)| (name.to_vec(), content.to_vec())).collect();
             prop_assert_eq!(&read, &pairs);
             let read = Pairs::new(&value[..cut.index(value.len() + 1)]).count();

@@ -392,7 +392,7 @@ impl Net {
                 notices.push((job, notice));
             } else {
                 self.deliver_notices(to, &header, &mut notices);
-                self.step(to, Input::of_message(via, &header, message, (sent_at, now)));
+                self.step(to, Input::of_message(via, &header, message, sent_at, now));
             }
         }
         self.deliver_notices(to, &header, &mut notices);

@@ -24,8 +24,8 @@ pub(crate) fn duration_metrics(queues: &[(&str, &JobDurations)], rest: Option<&J
     let mut family = |metric: &Metric, part: fn(&JobDurations) -> &Durations| {
         head(metric, &mut text);
         let mut samples = Samples::new(metric.name, &mut text);
-        queues.iter().for_each(|(name, queue)| histogram(part(queue), ("queue", name), &mut samples));
-        rest.into_iter().for_each(|rest| histogram(part(rest), ("rest", "yes"), &mut samples));
+        queues.iter().for_each(|(name, queue)| histogram(part(queue), "queue", name, &mut samples));
+        rest.into_iter().for_each(|rest| histogram(part(rest), "rest", "yes", &mut samples));
     };
     family(&WAITING, |queue| &queue.waiting);
     family(&RUNNING, |queue| &queue.running);
@@ -33,7 +33,8 @@ pub(crate) fn duration_metrics(queues: &[(&str, &JobDurations)], rest: Option<&J
 }
 
 /// Writes the samples of one histogram: its cumulative buckets, sum and count.
-fn histogram(durations: &Durations, label: (&str, &str), out: &mut Samples<'_>) {
+fn histogram(durations: &Durations, label_name: &str, label_value: &str, out: &mut Samples<'_>) {
+    let label = (label_name, label_value);
     let seconds = |span: Millis| span.0 as f64 / 1e3;
     for (bound, count) in durations.cumulative() {
         let bound = bound.map_or("+Inf".to_owned(), |bound| seconds(bound).to_string());

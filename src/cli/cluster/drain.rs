@@ -82,8 +82,9 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
             writeln!(io::stdout(), "{} is forgotten by {others}. Stop it now.", gone.name())?;
         }
         None => {
-            let target = missing.iter().find(|(member, _)| member.id == id).expect("it was not reached");
-            make_sure_is_down(cluster, &mut nodes, target)?;
+            let (member, reason) =
+                missing.iter().find(|(member, _)| member.id == id).expect("it was not reached");
+            make_sure_is_down(cluster, &mut nodes, member, reason)?;
             if let Some(warning) = stranded_jobs_warning(&nodes, &missing) {
                 writeln!(io::stderr(), "Warning: {warning}")?;
             }
@@ -100,7 +101,8 @@ pub(super) fn remove(cluster: &Cluster, which: &str) -> Result<Exit, Fault> {
 fn make_sure_is_down(
     cluster: &Cluster,
     nodes: &mut [Node],
-    (member, reason): &(Member, String),
+    member: &Member,
+    reason: &str,
 ) -> Result<(), Fault> {
     let name = format!("{} ({})", member.address, short(&member.id));
     let running = || {

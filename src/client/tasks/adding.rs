@@ -43,20 +43,23 @@ struct Key {
 pub(super) fn add(
     client: &mut Client,
     caller: &Caller,
-    (queue, body): (&str, &str),
+    queue: &str,
+    body: &str,
     stated: AddOptions,
 ) -> Result<JobId, Error> {
-    add_all(client, vec![Adding::new(caller, (queue, body), stated)]).remove(0)
+    add_all(client, vec![Adding::new(caller, queue, body, stated)]).remove(0)
 }
 
 /// Adds a job with [`AddOptions::rerun`]. `start` is when its caller began to wait. The client is connected.
 pub(super) fn add_for_rerun(
     client: &mut Client,
     caller: &Caller,
-    (queue, body): (&str, &str),
-    (options, start): (&AddOptions, Instant),
+    queue: &str,
+    body: &str,
+    options: &AddOptions,
+    start: Instant,
 ) -> Result<JobId, Error> {
-    rerun::add(client, (queue.as_bytes(), body.as_bytes()), options, |client| {
+    rerun::add(client, queue.as_bytes(), body.as_bytes(), options, |client| {
         caller.announce_add(client.node().unwrap_or_default())?;
         Ok(replication_timeout(caller, options, start))
     })
@@ -155,11 +158,7 @@ impl Key {
 }
 
 impl<'a> Adding<'a> {
-    pub(super) fn new(
-        caller: &'a Caller,
-        (queue, body): (&'a str, &'a str),
-        stated: AddOptions,
-    ) -> Adding<'a> {
+    pub(super) fn new(caller: &'a Caller, queue: &'a str, body: &'a str, stated: AddOptions) -> Adding<'a> {
         let options = stated.with_task_defaults();
         let window = resend_window(&options);
         // This outcome remains only if the caller leaves before the job is sent.

@@ -76,7 +76,8 @@ impl Periodic {
         self,
         queue: String,
         declared: &Declared,
-        (json, own): (String, AddOptions),
+        json: String,
+        own: AddOptions,
     ) -> Declaration {
         let suffix = self.name.as_ref().map(|name| format!(":{name}")).unwrap_or_default();
         let name = format!("{PREFIX}{queue}{suffix}");

@@ -55,7 +55,8 @@ struct Outgoing {
 pub(super) async fn add(
     shared: &Arc<Shared>,
     caller: Arc<Caller>,
-    (queue, body): (String, String),
+    queue: String,
+    body: String,
     stated: AddOptions,
 ) -> Result<JobId, Error> {
     let kind = Arc::new(Kind {
@@ -102,7 +103,7 @@ fn send(client: &mut Client, queue: &str, jobs: &mut [Outgoing]) -> Result<Vec<R
     first.caller.connect_while(client, || jobs.iter().any(|job| !job.caller.has_left()))?;
     let jobs = jobs
         .iter_mut()
-        .map(|job| Adding::new(&job.caller, (queue, &job.body), std::mem::take(&mut job.stated)));
+        .map(|job| Adding::new(&job.caller, queue, &job.body, std::mem::take(&mut job.stated)));
     Ok(adding::add_all(client, jobs.collect()))
 }
 

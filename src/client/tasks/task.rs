@@ -181,7 +181,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         let options = self
             .cost
             .map_or_else(AddOptions::new, |cost| AddOptions::new().costs(&Vec::from_iter(data.map(cost))));
-        let ids = add_many(disque, self.name, &self.declared, (jsons, keys), &options).await?;
+        let ids = add_many(disque, self.name, &self.declared, jsons, keys, &options).await?;
         Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
@@ -255,7 +255,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         batch: Batch,
     ) -> Result<Handle<R>, Error> {
         let (json, options) = (self.encode(data)?, self.with_cost(data, options));
-        let id = add(disque, self.name, &self.declared, (json, batch), &options).await?;
+        let id = add(disque, self.name, &self.declared, json, batch, &options).await?;
         Ok(self.own_handle(disque, id))
     }
 }
@@ -269,7 +269,8 @@ async fn add(
     disque: &Disque,
     task: &str,
     declared: &Declared,
-    (json, batch): (String, Batch),
+    json: String,
+    batch: Batch,
     options: &AddOptions,
 ) -> Result<JobId, client::Error> {
     let (queue, stated) = (disque.queue_of(task), declared.merge(options));
@@ -285,17 +286,17 @@ async fn add(
         let start = Instant::now();
         let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
             let options = stated.with_task_defaults();
-            adding::add_for_rerun(client, caller, (&queue, &body), (&options, start))
+            adding::add_for_rerun(client, caller, &queue, &body, &options, start)
         });
         return adding.await;
     }
     if batch.members.is_empty() {
-        let adding = |caller| pipelining::add(&disque.shared, caller, (queue, body), stated);
+        let adding = |caller| pipelining::add(&disque.shared, caller, queue, body, stated);
         return disque.within_deadline(declared.enqueue_timeout, adding).await;
     }
     let after = Arc::clone(&disque.shared.after);
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let send = |options| adding::add(client, caller, (&queue, &body), options);
+        let send = |options| adding::add(client, caller, &queue, &body, options);
         after.add(&queue, &batch.members, stated, send)
     });
     adding.await
@@ -305,7 +306,8 @@ async fn add_many(
     disque: &Disque,
     task: &str,
     declared: &Declared,
-    (jsons, keys): (Vec<String>, Option<Vec<String>>),
+    jsons: Vec<String>,
+    keys: Option<Vec<String>>,
     options: &AddOptions,
 ) -> Result<Vec<JobId>, client::Error> {
     let queue = disque.queue_of(task);

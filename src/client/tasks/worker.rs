@@ -128,8 +128,9 @@ impl Worker {
     ) -> Worker {
         match task.encode(data) {
             Ok(json) => {
-                let job = (json, task.with_cost(data, &AddOptions::new()));
-                self.schedules.push(periodic.declare(self.disque.queue_of(task.name), &task.declared, job))
+                let (queue, own) =
+                    (self.disque.queue_of(task.name), task.with_cost(data, &AddOptions::new()));
+                self.schedules.push(periodic.declare(queue, &task.declared, json, own))
             }
             Err(error) => _ = self.mistake.get_or_insert(error),
         }

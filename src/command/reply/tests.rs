@@ -100,11 +100,11 @@ fn short_replies_have_the_published_types() {
 #[test]
 fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     let mut effects = Effects::new();
-    effects.add_row(id(), b"other", BodyView::Small(b"not asked for"), (9, 9), &Extras::NONE);
+    effects.add_row(id(), b"other", BodyView::Small(b"not asked for"), 9, 9, &Extras::NONE);
     let mark = effects.rows_mark();
     check(&Reply::Jobs { rows: Rows::EMPTY, with: With::default() }, &effects, "*0|");
-    effects.add_row(id(), b"q", BodyView::Small(b"body"), (0, 0), &Extras::NONE);
-    effects.add_row(id(), b"", BodyView::Small(b""), (3, 65535), &Extras::NONE);
+    effects.add_row(id(), b"q", BodyView::Small(b"body"), 0, 0, &Extras::NONE);
+    effects.add_row(id(), b"", BodyView::Small(b""), 3, 65535, &Extras::NONE);
     let rows = effects.rows_since(mark);
     check(
         &Reply::Jobs { rows, with: With::default() },
@@ -128,7 +128,7 @@ fn a_long_body_is_not_copied() {
     let Body::Shared(block) = &body else { panic!("bodies of this length are shared") };
     let block = block.as_ptr();
     let mut effects = Effects::new();
-    effects.add_row(id(), b"q", JobBody::from(body.clone()).view(), (1, 2), &Extras::NONE);
+    effects.add_row(id(), b"q", JobBody::from(body.clone()).view(), 1, 2, &Extras::NONE);
     let rows = effects.rows_since(0);
     let text = "x".repeat(Body::SHARED_FROM);
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);

@@ -98,7 +98,7 @@ pub(crate) fn admit(
     let stored = spilled.map(|at| Usage { jobs: 1, bytes: at.len.into() }).or(batch);
     if policy.has_admission_work && origin.obeys_limits() {
         let purpose = purpose_for_tenants(&local.store, &policy, origin);
-        local.store.check_tenants(&policy, purpose, (usage_of(&job, stored), &job), source)?;
+        local.store.check_tenants(&policy, purpose, usage_of(&job, stored), &job, source)?;
     }
     let has_limit = job.maxlen.is_some() || policy.has_length_limit();
     if origin.obeys_limits() && (policy.pause.input || has_limit && origin != Origin::Replacement) {
@@ -114,7 +114,7 @@ pub(crate) fn admit(
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)
         && capacity::check_queue_capacity(&local.store, replicator, &job, usage_of(&job, stored).bytes)?;
     if policy.has_admission_work {
-        charge(&mut local.store, &job, name, &policy, origin, source, (batch, queues_per_job))?;
+        charge(&mut local.store, &job, name, &policy, origin, source, batch, queues_per_job)?;
         policy.add_keep(&mut job.extras);
     }
     let queue = name.unwrap_or_else(|| local.store.queues.intern(job.queue));
@@ -154,7 +154,8 @@ fn charge(
     policy: &Policy,
     origin: Origin,
     source: Option<JobIndex>,
-    (batch, queues_per_job): (Option<Usage>, Option<usize>),
+    batch: Option<Usage>,
+    queues_per_job: Option<usize>,
 ) -> Result<(), Refusal> {
     if origin.obeys_limits() {
         // The model of a batch that is routed by body lists every queue that any body could reach. Charge for

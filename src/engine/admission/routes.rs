@@ -69,8 +69,8 @@ impl<'a> TargetLists<'a> {
         let Some(all_retries) = &self.retries else { return self.others.clone() };
         let (mut retries, mut ttls) = (Vec::new(), Vec::new());
         for queue in queues {
-            all_retries.get(queue).into_iter().for_each(|retry| Pairs::push(&mut retries, (queue, retry)));
-            self.ttls.get(queue).into_iter().for_each(|ttl| Pairs::push(&mut ttls, (queue, ttl)));
+            all_retries.get(queue).into_iter().for_each(|retry| Pairs::push(&mut retries, queue, retry));
+            self.ttls.get(queue).into_iter().for_each(|ttl| Pairs::push(&mut ttls, queue, ttl));
         }
         let mut extras = self.others.with(TARGETS, &retries);
         if !ttls.is_empty() {

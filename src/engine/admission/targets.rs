@@ -125,7 +125,7 @@ pub(super) fn add_targets(
             && bound.ttl != policy.ttl
             && local.store.queues.policies.is_set(queue, PolicyField::Ttl);
         if has_own_ttl {
-            Pairs::push(&mut ttls, (queue, &Span32::new(default_ttl(job, &bound)).show()));
+            Pairs::push(&mut ttls, queue, &Span32::new(default_ttl(job, &bound)).show());
         }
         let retry = match job.retry.or(bound.retry).filter(|retry| !retry.is_zero() || allows_at_most_once) {
             _ if is_at_most_once => Span32::ZERO,
@@ -134,7 +134,7 @@ pub(super) fn add_targets(
         };
         last_retry.take_if(|(last, _)| *last != retry);
         let (_, text) = last_retry.get_or_insert_with(|| (retry, retry.show()));
-        Pairs::push(&mut targets, (queue, text));
+        Pairs::push(&mut targets, queue, text);
         if !is_at_most_once {
             let majority = if is_strictly_ordered(job, &bound) { local.nodes.majority() } else { 1 };
             terms.replicate = terms.replicate.max(bound.replicate.unwrap_or(1)).max(majority);

@@ -473,7 +473,8 @@ impl Effects {
         id: JobId,
         queue: &[u8],
         body: BodyView<'_>,
-        (nacks, additional_deliveries): (u16, u16),
+        nacks: u16,
+        additional_deliveries: u16,
         extras: &Extras<'_>,
     ) {
         self.reply_size.add_row(queue, body.len());

@@ -151,7 +151,8 @@ impl<'a> Input<'a> {
         via: Via,
         header: &'a Header,
         message: Message<'a>,
-        (sent_at, now): (UnixMillis, UnixMillis),
+        sent_at: UnixMillis,
+        now: UnixMillis,
     ) -> Input<'a> {
         if sent_at < now {
             Input::LateMessage { via, header, message, sent_at }

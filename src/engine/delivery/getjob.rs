@@ -78,8 +78,7 @@ impl Delivery {
         request: &GetJob<'_>,
         out: &mut Effects,
     ) {
-        let fetch =
-            self.begin_fetch(local, client, (request.count, request.wait), (request.with, request.lease));
+        let fetch = self.begin_fetch(local, client, request.count, request.wait, request.with, request.lease);
         self.run(local, fetch, || request.queues.iter().map(Source::Queue), out);
     }
 
@@ -96,8 +95,7 @@ impl Delivery {
                 return out.reply(client, Reply::Refused(refusal));
             }
         }
-        let fetch =
-            self.begin_fetch(local, client, (request.count, request.wait), (request.with, request.lease));
+        let fetch = self.begin_fetch(local, client, request.count, request.wait, request.with, request.lease);
         self.run_listed(local, fetch, &request.sources, out);
     }
 
@@ -106,8 +104,10 @@ impl Delivery {
         &mut self,
         local: &Local,
         client: ClientId,
-        (count, wait): (u64, Wait),
-        (with, lease): (With, Option<Millis>),
+        count: u64,
+        wait: Wait,
+        with: With,
+        lease: Option<Millis>,
     ) -> Fetch {
         let deadline = match wait {
             Wait::Moment if local.coordinators.can_ask(&local.nodes) => local.store.now + NOHANG_TIMEOUT,

@@ -155,7 +155,7 @@ impl Delivery {
                 grants::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
             }
             Message::AskLimit { request_id, name, act } => {
-                self.ask_limit(local, (sender, request_id), (&name, act), out)
+                self.ask_limit(local, sender, request_id, &name, act, out)
             }
             Message::Limited { request_id, answer } => self.limited(local, request_id, answer, out),
             _ => unreachable!("{} is not about limits", message.name()),

@@ -67,7 +67,7 @@ impl FeatureSet {
                 self.schedules.schedule_failed(local, &schedule, why, out)
             }
             (OnceAdded::BatchPart { batch, position }, result) => {
-                self.keyed_batches.part_is_settled(local, (batch, position), result, out)
+                self.keyed_batches.part_is_settled(local, batch, position, result, out)
             }
             // The client has already received the refusal.
             (OnceAdded::EndJob { .. }, _) => {}

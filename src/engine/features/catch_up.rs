@@ -125,7 +125,7 @@ fn send_ends(local: &mut Local, node: NodeIndex, pass: &mut Pass, out: &mut Effe
     // `scan_slots` is the budget that all background scans share for visiting the job table.
     let slots = local.store.agenda.scan_slots.take();
     let Batch { jobs: missed, is_heavy, bytes } =
-        Batch::collect(&local.store, &mut pass.scan, (slots, ENDS_PER_BATCH), is_missed);
+        Batch::collect(&local.store, &mut pass.scan, slots, ENDS_PER_BATCH, is_missed);
     local.rt.windows.count(Bulk::CatchUp, bytes);
     let is_full = is_heavy || missed.len() == ENDS_PER_BATCH;
     let last = missed.last().filter(|_| is_full).map(|index| local.store.jobs[*index].id);

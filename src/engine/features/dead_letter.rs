@@ -337,7 +337,7 @@ fn admit_dead_letter(
         ("deliveries", deliveries.as_bytes()),
         ("added", added.as_bytes()),
     ] {
-        Pairs::push(&mut metadata, (name.as_bytes(), value));
+        Pairs::push(&mut metadata, name.as_bytes(), value);
     }
     let mut extras = store.jobs.extras(job).borrowed();
     after::end_wait(&mut extras);

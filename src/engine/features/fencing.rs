@@ -192,7 +192,8 @@ impl Forwards {
         commands: &mut JobCommands,
         id: JobId,
         caller: Caller,
-        (word, span): (&[u8], Option<Millis>),
+        word: &[u8],
+        span: Option<Millis>,
     ) {
         let (local, mut command) = (&*cx.local, WorkerCommand(Extras::NONE.with(COMMAND, word)));
         span.iter().for_each(|span| command.0.set(SPAN, &span.0.to_le_bytes()));

@@ -216,7 +216,8 @@ impl Joining {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        (follows_policies, reached): (bool, u32),
+        follows_policies: bool,
+        reached: u32,
         out: &mut Effects,
     ) {
         let Some(wait) = &mut self.wait else { return };

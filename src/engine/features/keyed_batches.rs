@@ -144,7 +144,8 @@ impl KeyedBatches {
     pub(super) fn part_is_settled(
         &mut self,
         local: &mut Local,
-        (number, position): (u64, u32),
+        number: u64,
+        position: u32,
         result: Result<JobId, Refusal>,
         out: &mut Effects,
     ) {

@@ -76,11 +76,12 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        (name, purge): (&[u8], Purge),
+        name: &[u8],
+        purge: Purge,
         guard: Guard,
         out: &mut Effects,
     ) {
-        self.purge_guard.begin(local, &mut self.purges, client, (name, purge), guard, out);
+        self.purge_guard.begin(local, &mut self.purges, client, name, purge, guard, out);
     }
 
     /// Runs QPURGE, unless its name is meant as that of a prefix's dead letters.
@@ -88,21 +89,22 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        (name, filter): (&[u8], Option<Box<Filter>>),
+        name: &[u8],
+        filter: Option<Box<Filter>>,
         guard: Guard,
         out: &mut Effects,
     ) {
         if purge_names::is_doubtful(name) {
             // A transaction cannot wait for other nodes.
             if guard == Guard::Pending && !local.nodes.is_alone() {
-                return self.global_queries.check_purge_name(local, client, (name, filter), out);
+                return self.global_queries.check_purge_name(local, client, name, filter, out);
             }
             let found = purge_names::queue_meant_by(&local.store, name).map(|id| local.store.queues.name(id));
             if let Some(refusal) = purge_names::refusal_of(name, found.as_slice()) {
                 return out.reply(client, refusal);
             }
         }
-        self.purge(local, client, (name, Purge::Jobs(filter)), guard, out);
+        self.purge(local, client, name, Purge::Jobs(filter), guard, out);
     }
 
     /// Continues a QPURGE whose name all nodes have checked, unless its client has disconnected.
@@ -110,11 +112,12 @@ impl FeatureSet {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        (name, filter): (&[u8], Option<Box<Filter>>),
+        name: &[u8],
+        filter: Option<Box<Filter>>,
         out: &mut Effects,
     ) {
         if local.rt.blocked.remove(client).is_some() {
-            self.purge(local, client, (name, Purge::Jobs(filter)), Guard::Pending, out);
+            self.purge(local, client, name, Purge::Jobs(filter), Guard::Pending, out);
         }
     }
 

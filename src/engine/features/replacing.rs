@@ -33,23 +33,23 @@ const SUSPENSION: Millis = Millis(2000);
 impl FeatureSet {
     /// Has the owner of `job` suspend it. The result arrives as an event for the search of `key`.
     pub(crate) fn suspend_for_key(&mut self, cx: &mut Context<'_>, key: KeyMark, job: JobId) {
-        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), (SUSPEND, None));
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Key(key), SUSPEND, None);
     }
 
     /// Tells the owner of the running `job` that another job now follows it.
     pub(crate) fn note_follower(&mut self, cx: &mut Context<'_>, job: JobId) {
-        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, (FOLLOW, None));
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, FOLLOW, None);
     }
 
     /// Undoes a suspension, if it has changed anything and is still in effect.
     pub(crate) fn resume_suspended(&mut self, cx: &mut Context<'_>, job: JobId, how: Suspension) {
         let now = cx.local.store.now;
-        let command = match how {
+        let (word, span) = match how {
             Suspension::Dequeued => (RESUME, None),
             Suspension::Postponed { due, until } if now < until => (RESCHEDULE, Some(due.since(now))),
             Suspension::Postponed { .. } | Suspension::Running | Suspension::Held => return,
         };
-        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, command);
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, word, span);
     }
 }
 

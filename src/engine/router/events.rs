@@ -111,7 +111,7 @@ impl Engine {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
             Event::SuspendedForKey { key, job, result } => {
-                searches.suspended(local, replicator, (key, job), result, out)
+                searches.suspended(local, replicator, key, job, result, out)
             }
             Event::FanOutUnconfirmed { node, created } => {
                 replicator.check_fan_out(&mut local.store, node, created)
@@ -131,7 +131,7 @@ impl Engine {
             Event::Dependency(event) => features.on_dependency(local, replicator, event, out),
             Event::KeyedJobFound { client, show } => features.statuses.show_global(local, client, *show, out),
             Event::PurgeNameChecked { client, name, filter } => {
-                features.purge_named(local, client, (&name, filter), out)
+                features.purge_named(local, client, &name, filter, out)
             }
             Event::Purged(name) => {
                 searches.refuse_purged(local, out);
@@ -257,7 +257,7 @@ impl Engine {
                 None => {}
             },
             Purpose::Bulk { asked_by, request } => {
-                features.bulk.resume_bulk(local, replicator, (asked_by, request), &reads, out);
+                features.bulk.resume_bulk(local, replicator, asked_by, request, &reads, out);
             }
             Purpose::Probe => local.store.spill.suspects.finish_probes(&fetch.bodies),
             Purpose::Filters => local.store.on_filter_bodies_fetched(fetch.bodies),

@@ -6,6 +6,7 @@
 
 use crate::bus::{Header, Matching, Message, Notice, extensions, frames, long_entries, short_entries};
 use crate::engine::Engine;
+use crate::engine::admission::unique::asking::{KeyQuestion, KeyReply};
 use crate::engine::admission::unique::conflicts;
 use crate::engine::api::Effects;
 use crate::engine::api::input::Via;
@@ -90,12 +91,15 @@ impl Engine {
         &mut self,
         via: Via,
         header: &Header,
-        late: (Message<'_>, UnixMillis),
+        message: Message<'_>,
+        sent_at: UnixMillis,
         out: &mut Effects,
     ) {
         let message = match self.local.nodes.find_member(&header.sender) {
-            Some(sender) => late_replicas::without_late_replicas(&mut self.local, sender, late, out),
-            None => Some(late.0),
+            Some(sender) => {
+                late_replicas::without_late_replicas(&mut self.local, sender, message, sent_at, out)
+            }
+            None => Some(message),
         };
         message.into_iter().for_each(|message| self.message(via, header, message, out));
     }
@@ -116,16 +120,17 @@ impl Engine {
                 jobs.into_iter().for_each(|job| features.end_waits.job_is_open(&mut local.store, job))
             }
             Message::AskKey { key, request_id, job, adds } => {
-                searches.ask_key(local, replicator, sender, (key, request_id), (job, adds), out);
+                searches.ask_key(local, replicator, sender, KeyQuestion { key, request_id, job, adds }, out);
             }
             Message::KeyIs { key, request_id, answer, job } => {
-                searches.key_is(local, replicator, sender, key, request_id, (answer, job.as_deref()), out);
+                let reply = KeyReply { key, request_id, answer, job: job.as_deref() };
+                searches.key_is(local, replicator, sender, reply, out);
             }
             Message::Commit { jobs } => {
                 features.commands.commit_message(&mut Context { local, replicator, searches, out }, &jobs)
             }
             Message::AskUnwritten { .. } | Message::Unwritten { .. } => {
-                features.purge_guard.on_message(local, &mut features.purges, (sender, message), out)
+                features.purge_guard.on_message(local, &mut features.purges, sender, message, out)
             }
             Message::Group { .. }
             | Message::TryPermits { .. }
@@ -293,7 +298,7 @@ impl Engine {
                 features.catch_ups.probed(local, sender, follows_policies, out)
             }
             Message::ProbeReply { follows_policies, reached } => {
-                features.joining.probe_answered(local, sender, (follows_policies, reached), out)
+                features.joining.probe_answered(local, sender, follows_policies, reached, out)
             }
             Message::Shipped { queue, is_partial } => {
                 features.moves.shipment_ended(&mut local.store, sender, &queue, is_partial)
@@ -306,14 +311,14 @@ impl Engine {
                 features.deletions.confirmed_by(local, sender, (until, digest), out)
             }
             Message::AskPurged { digests } => {
-                features.retirement.ask_purged_message(local, &features.purges, (sender, digests), out)
+                features.retirement.ask_purged_message(local, &features.purges, sender, digests, out)
             }
             Message::AskJobs { .. } | Message::JobStates { .. } | Message::JobLeft { .. } => {
                 features.on_awaited_jobs(local, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::AskReplicas { round, has_lost_jobs } => {
-                self.replica_request(sender, (round, has_lost_jobs), out)
+                self.replica_request(sender, round, has_lost_jobs, out)
             }
             Message::PermitsExhausted { .. } | Message::PermitUnused { .. } => {
                 self.delivery_message(sender, message, out)
@@ -340,7 +345,7 @@ impl Engine {
     }
 
     /// Handles ASKREPLICAS.
-    fn replica_request(&mut self, sender: NodeIndex, (round, has_lost_jobs): (u32, bool), out: &mut Effects) {
+    fn replica_request(&mut self, sender: NodeIndex, round: u32, has_lost_jobs: bool, out: &mut Effects) {
         if has_lost_jobs {
             self.local.nodes.note_empty_restart(sender);
         }
@@ -376,7 +381,7 @@ impl Engine {
                 delivery.want_jobs(local, sender, request_id, rows, out)
             }
             Message::HaveJobs { request_id, follows_loss, rows } => {
-                delivery.have_jobs(local, sender, (request_id, follows_loss), rows)
+                delivery.have_jobs(local, sender, request_id, follows_loss, rows)
             }
             Message::NeedJobs { queue, count } => delivery.need_jobs(local, sender, &queue, count, out),
             Message::Group(word) => delivery.group_message(local, replicator, sender, *word, out),
@@ -397,7 +402,8 @@ impl Engine {
                     sender,
                     request_id,
                     queue.as_deref(),
-                    (after, count),
+                    after,
+                    count,
                     out,
                 );
             }
@@ -409,7 +415,7 @@ impl Engine {
                 dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
             }
             Message::AskShow { request_id, job, follows, detail } => {
-                status::answer_show(local, sender, request_id, (job, follows, detail), out)
+                status::answer_show(local, sender, request_id, job, follows, detail, out)
             }
             Message::AskShows { request_id, jobs } => {
                 status::answer_shows(local, sender, request_id, jobs, out)

@@ -20,6 +20,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::bulk::purge_guard::{Guard, Purge};
 use crate::engine::features::bulk::turns::BulkCall;
+use crate::engine::features::history::replay::ReplayCommand;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{dashboard, inspect, scan};
@@ -254,7 +255,7 @@ impl Engine {
             Input::LinkRefused { link } => self.in_cluster(out, |nodes, step| nodes.link_refused(link, step)),
             Input::Message { via, header, message } => self.message(via, header, message, out),
             Input::LateMessage { via, header, message, sent_at } => {
-                self.late_message(via, header, (message, sent_at), out)
+                self.late_message(via, header, message, sent_at, out)
             }
             Input::Notices { .. } => unreachable!("a step sees to them itself"),
             Input::Spill(input) => self.spill_input(input, out),
@@ -429,7 +430,7 @@ impl Engine {
             QueueRequest::QConf(QConf::Set { queue, values })
                 if values.iter().any(|(field, _)| *field == PolicyField::PurgedUntil) =>
             {
-                return features.purge(local, client, (queue, Purge::SetPolicy(values)), guard, out);
+                return features.purge(local, client, queue, Purge::SetPolicy(values), guard, out);
             }
             QueueRequest::Limit(request) => return self.delivery.limit_command(local, client, request, out),
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
@@ -452,7 +453,7 @@ impl Engine {
                     searches,
                     &mut features.readings,
                     client,
-                    (queue, *what, restriction),
+                    ReplayCommand { queue, what: *what, restriction },
                     out,
                 );
             }
@@ -476,10 +477,10 @@ impl Engine {
                 return features.purges.reply_when_purged(client, None);
             }
             QueueRequest::QPurge { queue, filter } => {
-                return features.purge_jobs(local, client, (queue, filter), guard, out);
+                return features.purge_jobs(local, client, queue, filter, guard, out);
             }
             QueueRequest::CheckPurge(queue) => {
-                return features.purge(local, client, (queue, Purge::CheckOnly), guard, out);
+                return features.purge(local, client, queue, Purge::CheckOnly, guard, out);
             }
             QueueRequest::CheckedPurge(purge) => return self.checked_purge(client, *purge, out),
         };

@@ -94,7 +94,8 @@ impl JobScan {
     pub(crate) fn visit_selected(
         &mut self,
         jobs: &JobTable,
-        (slots, only_letters): (usize, bool),
+        slots: usize,
+        only_letters: bool,
         mut visit: impl FnMut(JobIndex, &Job) -> bool,
     ) {
         let Some(cursor) = self.cursor.filter(|_| only_letters) else {

@@ -161,7 +161,7 @@ impl Outcomes {
         self.purging.count_added();
         let row = self.rows.insert(id, outcome);
         self.bytes += self.index_bytes() - before;
-        self.expiry.insert((row, self.rows.at(row).1), is_of_tenant, now)
+        self.expiry.insert(row, self.rows.at(row).1, is_of_tenant, now)
     }
 
     fn remove(&mut self, id: &JobId) -> Option<Outcome> {

@@ -179,7 +179,7 @@ fn fingerprint(job: &JobId) -> u64 {
 }
 
 /// Returns the fingerprint of one term of a job. The creation time distinguishes jobs that get the same derived ID.
-fn term_fingerprint((id, ctime): (JobId, Ctime), term: u32) -> u64 {
+fn term_fingerprint(id: JobId, ctime: Ctime, term: u32) -> u64 {
     fingerprint_of_words([fingerprint(&id), ctime.0, u64::from(term)])
 }
 
@@ -224,7 +224,8 @@ impl Tombstones {
     /// Remembers that the terms of a job before `term` are over. The job itself does not count as gone.
     pub(crate) fn insert_terms_before(
         &mut self,
-        job: (JobId, Ctime),
+        id: JobId,
+        ctime: Ctime,
         term: u32,
         maxmemory: u64,
         now: UnixMillis,
@@ -234,13 +235,13 @@ impl Tombstones {
             _ => (maxmemory / MEMORY_PER_PAST_TERM).min(CAPACITY as u64) as usize,
         };
         for past in term.saturating_sub(MAX_PAST_TERMS)..term {
-            self.past_terms.insert_entry(term_fingerprint(job, past), capacity, now);
+            self.past_terms.insert_entry(term_fingerprint(id, ctime, past), capacity, now);
         }
     }
 
     /// Whether a term of a job is known to be over.
-    pub(crate) fn contains_term(&self, job: (JobId, Ctime), term: u32, now: UnixMillis) -> bool {
-        self.past_terms.entries(term_fingerprint(job, term), now).next().is_some()
+    pub(crate) fn contains_term(&self, id: JobId, ctime: Ctime, term: u32, now: UnixMillis) -> bool {
+        self.past_terms.entries(term_fingerprint(id, ctime, term), now).next().is_some()
     }
 
     /// Returns the time after which every past term is still remembered.

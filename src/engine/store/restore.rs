@@ -125,7 +125,10 @@ impl Restoring {
         let job = store.jobs.build(job, store.now);
         match store.jobs.try_insert(job, place) {
             Ok(index) => self.register_job(store, rows, index, extras, flags, queued),
-            Err(again) => self.restore_duplicate(store, rows, *again, extras, flags, queued),
+            Err(duplicate) => {
+                let (known, job) = *duplicate;
+                self.restore_duplicate(store, rows, known, job, extras, flags, queued)
+            }
         }
     }
 
@@ -158,7 +161,8 @@ impl Restoring {
         &mut self,
         store: &mut Store,
         rows: &impl NodeRows,
-        (known, job): (JobIndex, Job),
+        known: JobIndex,
+        job: Job,
         extras: Extras<'static>,
         flags: u8,
         queued: bool,
@@ -256,7 +260,7 @@ impl Restoring {
                 store.resume(index, store.now + Millis(ends / ENDS_PER_MILLI));
                 ends += 1;
             } else {
-                resume_waiting(store, index, restoring.was_queued(index), (restoring.reached, requeueing));
+                resume_waiting(store, index, restoring.was_queued(index), restoring.reached, requeueing);
             }
         }
         // Queue the jobs in creation order, so that most of them take the fast path into their queue's ring.
@@ -332,7 +336,8 @@ fn resume_waiting(
     store: &mut Store,
     index: JobIndex,
     was_queued: bool,
-    (reached, requeueing): (UnixMillis, Requeueing),
+    reached: UnixMillis,
+    requeueing: Requeueing,
 ) {
     let job = &store.jobs[index];
     // Whether the queued state can be trusted. Only the files of RC1 have `DUE_UNKNOWN`.

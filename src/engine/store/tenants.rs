@@ -486,7 +486,8 @@ impl Store {
         &mut self,
         policy: &Policy,
         purpose: Purpose,
-        (more, job): (Usage, &AddJob<'_>),
+        more: Usage,
+        job: &AddJob<'_>,
         source: Option<JobIndex>,
     ) -> Result<(), Refusal> {
         let before = source.map(|source| self.policy_of(source));

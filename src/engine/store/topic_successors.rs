@@ -66,7 +66,7 @@ impl TopicSuccessors {
         }
         let (successor, mut targets) = (successor_of(&source, why), Vec::new());
         for queue in queues.filter(|queue| jobs.find(&successor.derive(Derivation::Topic, queue)).is_some()) {
-            Pairs::push(&mut targets, (queue, b""));
+            Pairs::push(&mut targets, queue, b"");
         }
         if !targets.is_empty() {
             self.0.insert(source, Entry { successor, targets: targets.into(), served: NodeSet::EMPTY });

@@ -129,7 +129,7 @@ impl Peers {
         cx: LinkContext<'_>,
     ) {
         if let Some(slot) = self.slot_of(to) {
-            self.buffer(slot, (header, message), Urgency::Soon, cx);
+            self.buffer(slot, header, message, Urgency::Soon, cx);
         }
     }
 
@@ -142,7 +142,7 @@ impl Peers {
 
     #[inline]
     pub(super) fn send_on(&mut self, slot: u32, header: &Header, message: &Message<'_>, cx: LinkContext<'_>) {
-        self.buffer(slot, (header, message), Urgency::of(message), cx);
+        self.buffer(slot, header, message, Urgency::of(message), cx);
     }
 
     /// Buffers a message on the link in `slot`, and schedules a flush. Drops the message if the link is not
@@ -151,7 +151,8 @@ impl Peers {
     fn buffer(
         &mut self,
         slot: u32,
-        (header, message): (&Header, &Message<'_>),
+        header: &Header,
+        message: &Message<'_>,
         urgency: Urgency,
         cx: LinkContext<'_>,
     ) {

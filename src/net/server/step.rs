@@ -495,7 +495,7 @@ impl Server {
         } else if let Message::AskShow { .. } = message {
             self.answer_with_workers(Input::Message { via, header, message });
         } else {
-            self.step(Input::of_message(via, header, message, (sent_at, self.reactor.now())));
+            self.step(Input::of_message(via, header, message, sent_at, self.reactor.now()));
         }
     }
 

@@ -31,6 +31,27 @@ pub(super) const YIELD_DELAY: Millis = Millis(20);
 /// The placeholder in ASKKEY for a job that will get a random ID.
 const NO_JOB: JobId = JobId::from_bytes([0; 24]);
 
+/// The fields of ASKKEY.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyQuestion {
+    pub(crate) key: KeyMark,
+    pub(crate) request_id: u64,
+    /// The ID that the sender's new job must have, or `NO_JOB`.
+    pub(crate) job: JobId,
+    /// Whether the sender wants to give the key to a job, and not only to show or cancel one.
+    pub(crate) adds: bool,
+}
+
+/// The fields of KEYIS.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct KeyReply<'a> {
+    pub(crate) key: KeyMark,
+    pub(crate) request_id: u64,
+    pub(crate) answer: KeyAnswer,
+    /// The job that has the key, if the asker needs more than its ID.
+    pub(crate) job: Option<&'a JobImage<'a>>,
+}
+
 impl KeyLookups {
     /// Sends ASKKEY to the next nodes. If all nodes have answered, continues with the key as free.
     pub(super) fn ask_next_nodes(
@@ -88,16 +109,12 @@ impl KeyLookups {
     }
 
     /// Handles ASKKEY: answers another node's search for a key.
-    ///
-    /// `job` is the ID that the sender's new job must have, or `NO_JOB`. `adds`
-    /// says that the sender wants to give the key to a job, and not only to show or cancel one.
     pub(crate) fn ask_key(
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
-        (key, request_id): (KeyMark, u64),
-        (job, adds): (JobId, bool),
+        KeyQuestion { key, request_id, job, adds }: KeyQuestion,
         out: &mut Effects,
     ) {
         if !adds {
@@ -156,9 +173,7 @@ impl KeyLookups {
         local: &mut Local,
         replicator: &mut Replicator,
         sender: NodeIndex,
-        key: KeyMark,
-        request_id: u64,
-        (answer, job): (KeyAnswer, Option<&JobImage<'_>>),
+        KeyReply { key, request_id, answer, job }: KeyReply<'_>,
         out: &mut Effects,
     ) {
         local.nodes.note_answer(sender);

@@ -235,7 +235,8 @@ impl KeyLookups {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        (key, id): (KeyMark, JobId),
+        key: KeyMark,
+        id: JobId,
         result: Suspension,
         out: &mut Effects,
     ) {

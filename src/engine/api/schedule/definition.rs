@@ -81,7 +81,8 @@ impl Schedule {
 
     /// Creates a schedule that adds `job`. The job's AT time and replication timeout are not stored.
     pub fn new(
-        (when, zone): (&str, &str),
+        when: &str,
+        zone: &str,
         missed: Missed,
         job: &AddJob<'_>,
         unique: Option<&Unique>,
@@ -228,7 +229,7 @@ mod tests {
         let unique =
             Unique { key: (*b"one").into(), window: Some(Millis(5)), replace: true, ..Unique::default() };
         let schedule =
-            Schedule::new(("0 9 * * *", "Europe/Berlin"), Missed::All, &job, Some(&unique)).expect("one");
+            Schedule::new("0 9 * * *", "Europe/Berlin", Missed::All, &job, Some(&unique)).expect("one");
         let read = Schedule::read(schedule.bytes()).expect("what was written");
         assert_eq!(read.missed(), Missed::All);
         assert_eq!(format!("{:?}", read.job(Millis(7))), format!("{job:?}"));

@@ -126,8 +126,11 @@ impl Timing {
             }
             // A cron expression with a step, such as `0/15`.
             (_, [_, _, _, _, _]) if text.contains('/') => {
-                let mut plain: Vec<String> =
-                    words.iter().enumerate().map(with_full_ranges).collect::<Result<_, _>>()?;
+                let mut plain: Vec<String> = words
+                    .iter()
+                    .enumerate()
+                    .map(|(at, word)| with_full_ranges(at, word))
+                    .collect::<Result<_, _>>()?;
                 if needs_both_days(words[2], words[4]) {
                     plain[4].insert(0, '+');
                 }
@@ -229,7 +232,7 @@ fn needs_both_days(of_month: &str, of_week: &str) -> bool {
 
 /// Rewrites field `at` of an expression with explicit ranges: `0/15` becomes `0-59/15`. Rejects a step that
 /// exceeds the field's range, because it would be ignored.
-fn with_full_ranges((at, word): (usize, &&str)) -> Result<String, TimingError> {
+fn with_full_ranges(at: usize, word: &str) -> Result<String, TimingError> {
     let (last, longest, form) = STEPS[at];
     let items = word.split(',').map(|item| match item.split_once('/') {
         Some((_, step)) if step.parse::<u64>().is_ok_and(|step| step > longest) => {

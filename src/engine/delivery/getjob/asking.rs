@@ -112,7 +112,7 @@ impl Delivery {
             review_rivals(&mut local.store, queues);
         }
         let mut plan = std::mem::take(&mut self.asking.plan);
-        let awaited = self.request_round(local, fetch, (sources, queues), &mut plan, out);
+        let awaited = self.request_round(local, fetch, sources, queues, &mut plan, out);
         self.asking.plan = plan;
         let Some(awaited) = awaited else { return false };
         let is_new_round = !(std::mem::take(&mut fetch.was_blocked) && awaited.requests().is_empty());
@@ -150,13 +150,14 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         fetch: &mut Fetch,
-        (sources, queues): (&impl Sources<'a>, &mut [Option<QueueId>]),
+        sources: &impl Sources<'a>,
+        queues: &mut [Option<QueueId>],
         plan: &mut Plan,
         out: &mut Effects,
     ) -> Option<Awaited> {
         let mut peers = self.routing.peers(local);
         loop {
-            self.plan(local, fetch, (sources, queues), &mut peers, plan);
+            self.plan(local, fetch, sources, queues, &mut peers, plan);
             if plan.claims.is_empty() {
                 if fetch.wait == Wait::Moment && self.routing.has_pulled_from_late_node() {
                     // Those jobs come before the answer to this request.
@@ -165,7 +166,7 @@ impl Delivery {
                 return None;
             }
             let reports =
-                self.watch_for_fetch(local, (sources, queues), (plan.sources, fetch.wanted), peers, out);
+                self.watch_for_fetch(local, sources, queues, plan.sources, fetch.wanted, peers, out);
             fetch.first_request = fetch.first_request.or(self.routing.request_in_outbox());
             if let Some(request_id) = reports {
                 return Some(Awaited::Reports(request_id));
@@ -180,7 +181,7 @@ impl Delivery {
                 if requests.iter().any(|request| request.pulled.is_some()) {
                     let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
                     prefixes.for_each(|prefix| self.prefetch_by_pattern(&mut local.store, prefix, peers));
-                    self.prefetch_by_name(&mut local.store, (queues, fetch.wanted), peers);
+                    self.prefetch_by_name(&mut local.store, queues, fetch.wanted, peers);
                 }
                 if requests.iter().any(|request| request.requested_permits > 0) {
                     let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
@@ -220,7 +221,7 @@ impl Delivery {
                 self.call_votes_for_claims(local, queue_id, ahead.min(MAX_VOTES_AHEAD), out);
             }
             let pulled =
-                goes_on.then(|| self.routing.pull_for(local, (queue_id, claim.jobs), &mut unfilled, peers));
+                goes_on.then(|| self.routing.pull_for(local, queue_id, claim.jobs, &mut unfilled, peers));
             Request {
                 claim,
                 pulled: pulled.flatten(),
@@ -338,7 +339,7 @@ impl Delivery {
         let peers = self.routing.peers(local);
         let facts_of = |request: &Request| {
             let queue_id = request.claim.queue_id;
-            let facts = self.facts_of(local, (queue_id, local.store.queues.queue(queue_id)?), peers);
+            let facts = self.facts_of(local, queue_id, local.store.queues.queue(queue_id)?, peers);
             (rules::outlook(facts, true) != Outlook::Nothing)
                 .then_some((request.claim.is_fallback, facts.deliverable > 0))
         };

@@ -211,7 +211,7 @@ impl Delivery {
         let in_line = in_line.filter(|_| !queue.suppliers().is_empty() && lacks_jobs());
         let key = in_line.filter(is_first).or(by_pattern)?;
         let peers = self.routing.peers(local);
-        let facts = self.facts_of(local, (queue_id, queue), peers);
+        let facts = self.facts_of(local, queue_id, queue, peers);
         let has_chance = if Some(key) == in_line { facts.remote > 0 } else { true }
             && rules::unclaimed(facts) > 0
             || queue.next_to_vote_on(1, 0).is_some() && Some(key) != in_line
@@ -282,7 +282,7 @@ impl Delivery {
         let fetch = self.waiters.in_slot(key.slot).expect("the client waits").fetch;
         let (mark, terms) = (out.rows_mark(), Terms { lease: fetch.lease, prefix: None, permits: 1 });
         if let Some(chunk) = self.chunk_of(&local.store, key, queue_id) {
-            self.deliver_chunk(local, queue_id, (chunk, fetch.lease), None, out);
+            self.deliver_chunk(local, queue_id, chunk, fetch.lease, None, out);
         } else {
             let mut wanted =
                 if fetch.count == 1 { 1 } else { share_of_blocked(&local.store, queue_id).min(fetch.count) };

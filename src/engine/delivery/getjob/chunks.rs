@@ -45,7 +45,7 @@ impl Delivery {
         for run in entries.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
             let taken = out.rows_since(mark).len() as u64;
             match run[0].0.chunk() {
-                Some(chunk) if taken == 0 && self.take_chunk(local, run[0], (chunk, fetch.lease), out) => {
+                Some(chunk) if taken == 0 && self.take_chunk(local, run[0], chunk, fetch.lease, out) => {
                     return;
                 }
                 None if taken < fetch.wanted && (taken == 0 || !out.is_reply_full()) => {
@@ -65,17 +65,19 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         (source, queue_id): Entry<'_>,
-        terms: (Chunk, Option<Millis>),
+        chunk: Chunk,
+        lease: Option<Millis>,
         out: &mut Effects,
     ) -> bool {
         let Some(prefix) = source.prefix() else {
-            return queue_id.is_some_and(|queue_id| self.deliver_chunk(local, queue_id, terms, None, out));
+            return queue_id
+                .is_some_and(|queue_id| self.deliver_chunk(local, queue_id, chunk, lease, None, out));
         };
         let mut position = None;
         while let Some(next @ (_, queue_id)) =
             local.store.queues.next_by_age(prefix, position, &local.store.jobs)
         {
-            if self.deliver_chunk(local, queue_id, terms, Some(prefix), out) {
+            if self.deliver_chunk(local, queue_id, chunk, lease, Some(prefix), out) {
                 self.patterns.note_served(&mut local.store, prefix, queue_id);
                 return true;
             }
@@ -89,7 +91,8 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
-        (chunk, lease): (Chunk, Option<Millis>),
+        chunk: Chunk,
+        lease: Option<Millis>,
         prefix: Option<&[u8]>,
         out: &mut Effects,
     ) -> bool {

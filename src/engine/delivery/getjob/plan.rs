@@ -64,7 +64,8 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         fetch: &Fetch,
-        (sources, queues): (&impl Sources<'a>, &[Option<QueueId>]),
+        sources: &impl Sources<'a>,
+        queues: &[Option<QueueId>],
         peers: &mut Peers,
         plan: &mut Plan,
     ) {
@@ -81,13 +82,14 @@ impl Delivery {
             } else if let Some(prefix) = source.prefix() {
                 self.plan_pattern(
                     local,
-                    (prefix, at),
+                    prefix,
+                    at,
                     if chunk_size.is_some() { 1 } else { count },
                     peers,
                     plan,
                 );
             } else if let Some(queue_id) = queue_id {
-                let claim = self.claim_on(local, (*queue_id, at), &mut plan.doubts_left, peers);
+                let claim = self.claim_on(local, *queue_id, at, &mut plan.doubts_left, peers);
                 plan.claims.extend(claim);
             }
             let claims = &mut plan.claims[first..];
@@ -111,7 +113,8 @@ impl Delivery {
     fn plan_pattern(
         &mut self,
         local: &mut Local,
-        (prefix, source): (&[u8], usize),
+        prefix: &[u8],
+        source: usize,
         count: u32,
         peers: &mut Peers,
         plan: &mut Plan,
@@ -123,7 +126,7 @@ impl Delivery {
                 local.store.queues.next_by_age(prefix, position, &local.store.jobs)
         {
             position = Some(next);
-            if let Some(claim) = self.claim_on(local, (queue_id, source), &mut plan.doubts_left, peers) {
+            if let Some(claim) = self.claim_on(local, queue_id, source, &mut plan.doubts_left, peers) {
                 plan.claims.push(Claim { is_fallback: tally.claimed >= count, ..claim });
                 tally =
                     Tally { claimed: tally.claimed + 1, sure: tally.sure + u32::from(!claim.is_doubtful) };
@@ -140,14 +143,15 @@ impl Delivery {
     fn claim_on(
         &mut self,
         local: &mut Local,
-        (queue_id, source): (QueueId, usize),
+        queue_id: QueueId,
+        source: usize,
         doubts_left: &mut usize,
         peers: &mut Peers,
     ) -> Option<Claim> {
         self.routing.review_suppliers(local, queue_id, peers);
         let queue = local.store.queues.queue(queue_id)?;
         let (jobs, is_doubtful) =
-            match rules::outlook(self.facts_of(local, (queue_id, queue), *peers), *doubts_left > 0) {
+            match rules::outlook(self.facts_of(local, queue_id, queue, *peers), *doubts_left > 0) {
                 Outlook::Nothing => return None,
                 Outlook::Jobs(jobs) => (jobs, false),
                 Outlook::Doubtful(jobs) => (jobs, true),
@@ -156,12 +160,7 @@ impl Delivery {
         Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, chunk_size: None, source })
     }
 
-    pub(super) fn facts_of(
-        &self,
-        local: &Local,
-        (queue_id, queue): (QueueId, &Queue),
-        peers: Peers,
-    ) -> Facts {
+    pub(super) fn facts_of(&self, local: &Local, queue_id: QueueId, queue: &Queue, peers: Peers) -> Facts {
         let (now, leases) = (local.store.now, local.store.queues.in_flight(queue_id));
         let can_vote = !queue.has_groups() || self.may_await_votes(local, peers);
         let permits = queue.limiter().map(|limiter| {

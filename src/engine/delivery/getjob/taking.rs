@@ -57,7 +57,8 @@ impl Delivery {
                     self.deliver_by_pattern(
                         local,
                         &mut cursors[patterns - 1],
-                        (wanted, fetch.wanted),
+                        wanted,
+                        fetch.wanted,
                         terms,
                         out,
                     )
@@ -86,7 +87,8 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         cursor: &mut Cursor,
-        (wanted, total): (u64, u64),
+        wanted: u64,
+        total: u64,
         terms: Terms<'_>,
         out: &mut Effects,
     ) -> bool {
@@ -129,7 +131,7 @@ impl Delivery {
             Some(prefix) => store.deliver_by_pattern(queue_id, prefix, lease, out),
         };
         let is_delivered = deliver(&mut local.store, out)
-            || (self.try_to_make_deliverable(local, queue_id, (wanted, permits), out)
+            || (self.try_to_make_deliverable(local, queue_id, wanted, permits, out)
                 && deliver(&mut local.store, out));
         if is_delivered && !local.nodes.is_alone() {
             prefix.into_iter().for_each(|prefix| self.patterns.get(prefix).taken.note(local.store.now));
@@ -145,7 +147,8 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         queue_id: QueueId,
-        (wanted, permits): (u64, u32),
+        wanted: u64,
+        permits: u32,
         out: &mut Effects,
     ) -> bool {
         if local.store.queues.queue(queue_id).is_some_and(Queue::is_purging) {

@@ -42,7 +42,7 @@ impl Delivery {
             return out.reply(client, Reply::Refused(Refusal::LimitPaused));
         }
         let Some(coordinator) = coordinator_of(local, &draws) else {
-            let answer = self.apply_limit_act(local, (name, &draws), act, out);
+            let answer = self.apply_limit_act(local, name, &draws, act, out);
             return out.reply(client, reply_for(answer));
         };
         let (asked, deadline) = (NodeSet::only(coordinator), local.store.now + TIMEOUT);
@@ -61,8 +61,10 @@ impl Delivery {
     pub(super) fn ask_limit(
         &mut self,
         local: &mut Local,
-        (sender, request_id): (NodeIndex, u64),
-        (name, act): (&[u8], LimitAct),
+        sender: NodeIndex,
+        request_id: u64,
+        name: &[u8],
+        act: LimitAct,
         out: &mut Effects,
     ) {
         let draws = local.store.queues.policies.draws_of(name);
@@ -70,7 +72,7 @@ impl Delivery {
         let is_unsure = draws.root().is_none() || coordinator_of(local, &draws).is_some();
         let answer = match act {
             LimitAct::Take { .. } if is_unsure => LimitAnswer::RetryIn(REPORT_TIME),
-            _ => self.apply_limit_act(local, (name, &draws), act, out),
+            _ => self.apply_limit_act(local, name, &draws, act, out),
         };
         local.nodes.send_if_supported(NodeSet::only(sender), &Message::Limited { request_id, answer }, out);
     }
@@ -106,7 +108,8 @@ impl Delivery {
     fn apply_limit_act(
         &mut self,
         local: &mut Local,
-        (name, draws): (&[u8], &Draws),
+        name: &[u8],
+        draws: &Draws,
         act: LimitAct,
         out: &mut Effects,
     ) -> LimitAnswer {
@@ -117,7 +120,7 @@ impl Delivery {
         let policy = local.store.queues.policies.policy_of(name);
         if let Some(tenant) = policy.tenants.last().filter(|_| policy.tenant_max_bytes.0 > 0) {
             let most = (policy.tenant_max_bytes.0 / TENANT_QUOTA_DIVISOR) as usize;
-            if !local.store.queues.budgets.open_for_tenant(draws, (tenant, most), now) {
+            if !local.store.queues.budgets.open_for_tenant(draws, tenant, most, now) {
                 return LimitAnswer::TenantFull;
             }
         }

@@ -203,7 +203,8 @@ impl Routing {
     fn send_rows<Row>(
         &mut self,
         local: &mut Local,
-        (node, rows): (NodeIndex, Vec<Row>),
+        node: NodeIndex,
+        rows: Vec<Row>,
         message: impl Fn(Vec<Row>, bool) -> Message<'static>,
         out: &mut Effects,
     ) {
@@ -238,7 +239,7 @@ impl Routing {
             }
             let message =
                 |rows, is_last| Message::WantJobs { request_id: if is_last { id } else { 0 }, rows };
-            self.send_rows(local, (node, rows), message, out);
+            self.send_rows(local, node, rows, message, out);
         }
     }
 
@@ -250,7 +251,7 @@ impl Routing {
                     follows_loss: false,
                     rows,
                 };
-                self.send_rows(local, (node, rows), message, out);
+                self.send_rows(local, node, rows, message, out);
             }
         }
     }

@@ -30,14 +30,15 @@ impl Delivery {
         let ahead = self.patterns.get(prefix).taken.within(peers.pull_period, store.now);
         // The first queue is the one that the fetch has claimed. Each of the others may have the turn for one job only.
         let queues = Vec::from_iter(store.queues.with_jobs(prefix).take(1 + ahead.min(MAX_QUEUES) as usize));
-        self.routing.stock_in_order(store, &queues, (ahead, queues.len()), peers);
+        self.routing.stock_in_order(store, &queues, ahead, queues.len(), peers);
     }
 
     /// Prefetches from the queues that a fetch of `count` jobs names.
     pub(in crate::engine::delivery) fn prefetch_by_name(
         &mut self,
         store: &mut Store,
-        (named, count): (&[Option<QueueId>], u64),
+        named: &[Option<QueueId>],
+        count: u64,
         peers: Peers,
     ) {
         // Nobody knows how many jobs a limit will let through.
@@ -53,7 +54,7 @@ impl Delivery {
         }
         let queues = Vec::from_iter(with_jobs.map(|(id, _)| id).take(1 + ahead.min(MAX_QUEUES) as usize));
         if queues.len() > 1 {
-            self.routing.stock_in_order(store, &queues, (ahead, queues.len().min(count as usize)), peers);
+            self.routing.stock_in_order(store, &queues, ahead, queues.len().min(count as usize), peers);
         }
     }
 }
@@ -64,7 +65,8 @@ impl Routing {
         &mut self,
         store: &mut Store,
         queues: &[QueueId],
-        (ahead, in_turn): (u32, usize),
+        ahead: u32,
+        in_turn: usize,
         peers: Peers,
     ) {
         let (mut left, share) = (ahead, ahead.div_ceil(in_turn.max(1) as u32));

@@ -118,7 +118,8 @@ impl Routing {
     pub(in crate::engine::delivery) fn pull_for(
         &mut self,
         local: &mut Local,
-        (queue_id, jobs): (QueueId, u32),
+        queue_id: QueueId,
+        jobs: u32,
         unfilled: &mut u32,
         peers: Peers,
     ) -> Option<Pulled> {
@@ -153,7 +154,7 @@ impl Routing {
                 self.raise_stock(store, queue_id, here + ahead, peers);
             }
             let (queue, extra) = (store.queues.queue(queue_id)?, if incoming == 0 { ahead } else { 0 });
-            let (node, pull, is_awaited) = pull_beside_local_jobs(store, queue, (jobs, extra), peers)?;
+            let (node, pull, is_awaited) = pull_beside_local_jobs(store, queue, jobs, extra, peers)?;
             self.pull(store, queue_id, node, pull, peers);
             is_awaited.then_some(())?;
         }
@@ -174,8 +175,9 @@ impl Routing {
             .suppliers()
             .iter()
             .any(|supplier| supplier.node == node && supplier.supply.jobs == pull.likely_jobs());
-        let (counts, traffic) = ((queue.acknowledged(), queue.jobs_out()), queue.traffic_mut(now));
-        traffic.suppliers.note_pull(node, pull, counts, now);
+        let (acknowledged, jobs_out) = (queue.acknowledged(), queue.jobs_out());
+        let traffic = queue.traffic_mut(now);
+        traffic.suppliers.note_pull(node, pull, acknowledged, jobs_out, now);
         if pull.extra > 0 {
             traffic.watchers.keeps_until = now + peers.pull_period;
         }
@@ -196,7 +198,8 @@ fn best_supplier(store: &Store, queue_id: QueueId, peers: Peers) -> Option<Suppl
 fn pull_beside_local_jobs(
     store: &Store,
     queue: &Queue,
-    (jobs, extra): (u32, u32),
+    jobs: u32,
+    extra: u32,
     peers: Peers,
 ) -> Option<(NodeIndex, Pull, bool)> {
     let ranked = peers

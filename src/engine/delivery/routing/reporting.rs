@@ -85,6 +85,17 @@ impl Reporting {
     }
 }
 
+/// Why a node is told of a queue's supply.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Occasion {
+    /// The node watches the queue.
+    Update,
+    /// The node is offered a job, which it pulls or declines.
+    Offer,
+    /// The node has pulled jobs, and `missing` of them will not come.
+    Pull { missing: u32 },
+}
+
 impl Routing {
     /// Reports a queue's supply to a node, and records that.
     pub(super) fn tell(
@@ -92,9 +103,14 @@ impl Routing {
         store: &mut Store,
         node: NodeIndex,
         queue_id: QueueId,
-        report: (Supply, u32, bool),
+        supply: Supply,
+        occasion: Occasion,
     ) {
-        let (supply, missing, is_offer) = report;
+        let (missing, is_offer) = match occasion {
+            Occasion::Update => (0, false),
+            Occasion::Offer => (0, true),
+            Occasion::Pull { missing } => (missing, false),
+        };
         let since = store.now - WATCH_LIFETIME;
         let watch = store.queues.open(queue_id, store.now).traffic_mut(store.now).suppliers.watch;
         let has_workers = rules::is_in_force(watch, store.now)
@@ -118,7 +134,7 @@ impl Routing {
         let traffic = local.store.queues.queue(queue_id).and_then(|queue| queue.traffic.as_ref());
         let is_informed = traffic.is_some_and(|traffic| traffic.watchers.informed().contains(node));
         if is_informed || supply.availability != Availability::NoJobs {
-            self.tell(&mut local.store, node, queue_id, (supply, 0, false));
+            self.tell(&mut local.store, node, queue_id, supply, Occasion::Update);
         }
     }
 
@@ -130,7 +146,7 @@ impl Routing {
             let Some(node) = next.or(candidates.iter().next()) else { return };
             candidates.remove(node);
             self.reporting.last_offer = Some(node);
-            self.tell(&mut local.store, node, queue_id, (supply, 0, true));
+            self.tell(&mut local.store, node, queue_id, supply, Occasion::Offer);
             watchers_mut(&mut local.store, queue_id).offered_to.insert(node);
         }
     }
@@ -190,7 +206,7 @@ impl Delivery {
                 }
                 _ => {
                     uninformed.remove(node);
-                    self.routing.tell(&mut local.store, node, queue_id, (supply, 0, false));
+                    self.routing.tell(&mut local.store, node, queue_id, supply, Occasion::Update);
                 }
             }
         }

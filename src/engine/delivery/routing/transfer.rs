@@ -2,7 +2,7 @@
 //!
 //! `replication/ownership/transfer.rs` changes the jobs' owner.
 
-use super::reporting::{supply_of, watchers_mut};
+use super::reporting::{Occasion, supply_of, watchers_mut};
 use super::rules;
 use crate::bus::MAX_JOBS;
 use crate::bus::routing::{Availability, Pull, Report, Supply};
@@ -62,7 +62,7 @@ impl Delivery {
         if pull.is_last && missing == 0 && supply.availability == Availability::NoJobs {
             watchers_mut(&mut local.store, queue_id).note_told(to, supply);
         } else {
-            self.routing.tell(&mut local.store, to, queue_id, (supply, missing, false));
+            self.routing.tell(&mut local.store, to, queue_id, supply, Occasion::Pull { missing });
         }
     }
 

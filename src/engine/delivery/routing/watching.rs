@@ -82,7 +82,8 @@ impl Routing {
     fn renew(
         &mut self,
         watch: &mut Watch,
-        (name, want): (&[u8], Want),
+        name: &[u8],
+        want: Want,
         renew_after: Millis,
         now: UnixMillis,
     ) -> WatchState {
@@ -114,8 +115,10 @@ impl Delivery {
     pub(in crate::engine::delivery) fn watch_for_fetch<'a>(
         &mut self,
         local: &mut Local,
-        (sources, queues): (&impl Sources<'a>, &mut [Option<QueueId>]),
-        (considered, wanted): (usize, u64),
+        sources: &impl Sources<'a>,
+        queues: &mut [Option<QueueId>],
+        considered: usize,
+        wanted: u64,
         peers: Peers,
         out: &mut Effects,
     ) -> Option<u64> {
@@ -181,7 +184,7 @@ impl Delivery {
     fn watch_queue(&mut self, local: &mut Local, queue_id: QueueId) -> Watch {
         let (queues, now) = (&mut local.store.queues, local.store.now);
         let mut watch = queues.open(queue_id, now).traffic_mut(now).suppliers.watch;
-        let state = self.routing.renew(&mut watch, (queues.name(queue_id), Want::Reports), RENEW_AFTER, now);
+        let state = self.routing.renew(&mut watch, queues.name(queue_id), Want::Reports, RENEW_AFTER, now);
         let traffic = queues.open(queue_id, now).traffic_mut(now);
         traffic.suppliers.watch = watch;
         if state == WatchState::Lapsed {
@@ -194,7 +197,7 @@ impl Delivery {
     fn watch_prefix(&mut self, local: &mut Local, prefix: &[u8], out: &mut Effects) -> Watch {
         let (renew_after, now) = (prefix_renewal(local), local.store.now);
         let watch = &mut self.patterns.get(prefix).watch;
-        let state = self.routing.renew(watch, (prefix, Want::ReportsByPrefix), renew_after, now);
+        let state = self.routing.renew(watch, prefix, Want::ReportsByPrefix, renew_after, now);
         let watch = *watch;
         if state != WatchState::Fresh {
             self.ask_rc1_nodes_by_prefix(local, prefix, out);
@@ -235,7 +238,8 @@ impl Delivery {
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
-        (request_id, follows_loss): (u64, bool),
+        request_id: u64,
+        follows_loss: bool,
         rows: Vec<Report>,
     ) {
         let mut spare_queues = QUEUES_BEYOND_CAPACITY;

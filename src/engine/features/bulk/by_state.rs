@@ -317,11 +317,14 @@ impl BulkOperations {
         &mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        which: (NodeId, u64),
+        asked_by: NodeId,
+        request: u64,
         reads: &BodyReads,
         out: &mut Effects,
     ) {
-        if let Some(task) = self.tasks.iter_mut().find(|task| (task.asked_by, task.request) == which) {
+        if let Some(task) =
+            self.tasks.iter_mut().find(|task| task.asked_by == asked_by && task.request == request)
+        {
             run_batch(local, replicator, task, reads, out);
             local.store.agenda.work_by(task.next_at);
             self.continue_bulk(local, replicator, out);

@@ -42,7 +42,7 @@ impl GroupSearch {
     pub(super) fn advance(&mut self, local: &Local, search: &Search) -> Option<Vec<u8>> {
         let reads = BodyReads::default();
         let matcher = JobMatcher::new(local, search, &reads);
-        self.scan.visit_selected(&local.store.jobs, (SLOTS_PER_BATCH, search.dead), |_, job| {
+        self.scan.visit_selected(&local.store.jobs, SLOTS_PER_BATCH, search.dead, |_, job| {
             let patterns = matcher.failure_patterns(local, job).into_iter();
             self.found.extend(patterns.filter(|pattern| failure::covers(&self.widest, pattern)));
             self.found.len() < MAX_PATTERNS && !matcher.is_exhausted()

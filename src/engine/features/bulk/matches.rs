@@ -58,7 +58,7 @@ impl Matches {
         // If the filter reads bodies, stop before the first job whose body has yet to be read from disk.
         let end = match (&self.filter, self.scan.cursor()) {
             (Some(filter), Some(cursor)) if filter.reads_body() => {
-                store.filterable_slots((cursor, slots), filter, is_waiting)
+                store.filterable_slots(cursor, slots, filter, is_waiting)
             }
             _ => None,
         };
@@ -90,7 +90,7 @@ impl Matches {
     }
 
     /// Puts back a match that could not be moved, so that it is retried next.
-    pub(super) fn put_back(&mut self, job: (Ctime, JobId)) {
-        self.found.insert(job);
+    pub(super) fn put_back(&mut self, created: Ctime, job: JobId) {
+        self.found.insert((created, job));
     }
 }

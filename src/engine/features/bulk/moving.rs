@@ -301,7 +301,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
         let Some((job, to)) = next_to_move(&mut local.store, task) else {
             return ask_for_more_to_move(local, task, out);
         };
-        let (order, source) = (local.store.jobs[job].order(), local.store.jobs[job].id);
+        let (created, source) = local.store.jobs[job].order();
         task.last_job_at = local.store.now;
         if task.collection == Collection::NotNeededYet
             && is_ordered_dead_letter(local.store.jobs.extras_at(job))
@@ -309,7 +309,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
             task.collection = Collection::Awaits { nodes: local.nodes.members(), ask_at: local.store.now };
             continue;
         }
-        task.refusal = move_in_bulk(local, replicator, (job, &to), Bulk::Move, out).err();
+        task.refusal = move_in_bulk(local, replicator, job, &to, Bulk::Move, out).err();
         let is_unreadable =
             || matches!(local.store.spill.for_filters.body_of(&local.store.jobs[job]), Some(Err(_)));
         let is_final = |why: &mut Refusal| {
@@ -321,7 +321,7 @@ fn move_some(local: &mut Local, replicator: &mut Replicator, task: &mut Task, ou
             continue;
         }
         if task.refusal.is_some() {
-            return task.matches.iter_mut().for_each(|matches| matches.put_back(order));
+            return task.matches.iter_mut().for_each(|matches| matches.put_back(created, source));
         }
         task.in_transit.extend(handoff::is_in_transit(local, &source).then_some(source));
         task.next_job_at += task.nanos_apart;
@@ -449,7 +449,8 @@ fn ask_for_more_to_move(local: &mut Local, task: &mut Task, out: &mut Effects) {
 pub(crate) fn move_in_bulk(
     local: &mut Local,
     replicator: &mut Replicator,
-    (index, to): (JobIndex, &[u8]),
+    index: JobIndex,
+    to: &[u8],
     work: Bulk,
     out: &mut Effects,
 ) -> Result<(), Refusal> {

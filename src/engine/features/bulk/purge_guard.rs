@@ -91,7 +91,8 @@ impl PurgeGuard {
         local: &mut Local,
         purges: &mut Purges,
         client: ClientId,
-        (name, purge): (&[u8], Purge),
+        name: &[u8],
+        purge: Purge,
         guard: Guard,
         out: &mut Effects,
     ) {
@@ -129,7 +130,8 @@ impl PurgeGuard {
         &mut self,
         local: &mut Local,
         purges: &mut Purges,
-        (sender, message): (NodeIndex, Message<'_>),
+        sender: NodeIndex,
+        message: Message<'_>,
         out: &mut Effects,
     ) {
         match message {

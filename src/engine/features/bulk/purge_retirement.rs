@@ -181,7 +181,8 @@ impl Retirement {
         &self,
         local: &mut Local,
         purges: &Purges,
-        (sender, mut digests): (NodeIndex, Vec<u64>),
+        sender: NodeIndex,
+        mut digests: Vec<u64>,
         out: &mut Effects,
     ) {
         let store = &local.store;

@@ -173,7 +173,7 @@ pub(super) fn run_batch(
         let known = task.search.criteria.ids.iter().filter_map(|id| local.store.jobs.find(id));
         found.extend(known.filter(|index| is_wanted(&local.store.jobs[*index])));
     } else {
-        scan.visit_selected(&local.store.jobs, (slots, task.search.dead), |index, job| {
+        scan.visit_selected(&local.store.jobs, slots, task.search.dead, |index, job| {
             if is_wanted(job) {
                 found.push(index);
                 free = free.saturating_sub(if is_redrive { replica_bytes(&local.store, index) } else { 0 });
@@ -244,7 +244,7 @@ fn queue_now(
         Phase::Queued if is_letter => {
             let source_queue = dead_letter_source(local.store.jobs.extras_at(index)).map(<[u8]>::to_vec);
             source_queue
-                .map(|to| moving::move_in_bulk(local, replicator, (index, &to), Bulk::ByState, out))
+                .map(|to| moving::move_in_bulk(local, replicator, index, &to, Bulk::ByState, out))
                 .transpose()?
                 .is_some()
         }

@@ -41,6 +41,15 @@ const REPLICATION_TIMEOUT: Millis = Millis(10_000);
 /// How long a drain waits for a replay that makes no progress.
 const DRAIN_TIMEOUT: Millis = Millis(10_000);
 
+/// The arguments of one REPLAY.
+#[derive(Debug)]
+pub(crate) struct ReplayCommand<'a> {
+    pub(crate) queue: &'a [u8],
+    pub(crate) what: ReplayJobs<'a>,
+    /// The client's user and its permissions.
+    pub(crate) restriction: Option<Box<Restriction>>,
+}
+
 /// All REPLAYs of this node, running or ended.
 #[derive(Debug, Default)]
 pub(crate) struct Replays {
@@ -193,7 +202,7 @@ impl Replays {
         searches: &mut KeyLookups,
         readings: &mut RetainedReads,
         client: ClientId,
-        (queue, what, restriction): (&[u8], ReplayJobs<'_>, Option<Box<Restriction>>),
+        ReplayCommand { queue, what, restriction }: ReplayCommand<'_>,
         out: &mut Effects,
     ) {
         let tasks = &mut self.tasks;

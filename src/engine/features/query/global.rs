@@ -71,6 +71,13 @@ pub(crate) struct GlobalQueries {
     index_until: Option<UnixMillis>,
 }
 
+/// One node's answer to ASKFIGURES.
+struct StatisticsPage {
+    queues: Vec<QueueFigures>,
+    /// False if the node has more queues than the page holds.
+    whole: bool,
+}
+
 impl GlobalQueries {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
         // Time 0 means at once.
@@ -97,7 +104,7 @@ impl GlobalQueries {
             Global::Queue(queue) => (GlobalAbout::Queue, Some(queue), 0, 1),
             Global::Scan { cursor, count } => (GlobalAbout::Scan { cursor }, None, cursor, count),
         };
-        self.ask(local, PendingRequest::new(client, about, queue, local.store.now), (after, count), out);
+        self.ask(local, PendingRequest::new(client, about, queue, local.store.now), after, count, out);
     }
 
     /// Asks all nodes what the name in a client's QPURGE means. Then refuses the purge, or emits `PurgeNameChecked`.
@@ -105,20 +112,16 @@ impl GlobalQueries {
         &mut self,
         local: &mut Local,
         client: ClientId,
-        (name, filter): (&[u8], Option<Box<Filter>>),
+        name: &[u8],
+        filter: Option<Box<Filter>>,
         out: &mut Effects,
     ) {
         let request = PendingRequest::new(client, GlobalAbout::Len, Some(name), local.store.now);
-        self.ask(local, PendingRequest { purge: Some(filter), ..request }, (0, FOR_PURGE), out);
+        let (after, count) = (0, FOR_PURGE);
+        self.ask(local, PendingRequest { purge: Some(filter), ..request }, after, count, out);
     }
 
-    fn ask(
-        &mut self,
-        local: &mut Local,
-        merged: PendingRequest,
-        (after, count): (u64, u32),
-        out: &mut Effects,
-    ) {
+    fn ask(&mut self, local: &mut Local, merged: PendingRequest, after: u64, count: u32, out: &mut Effects) {
         let (asked, deadline) = (local.nodes.query_recipients(), local.store.now + ANSWER_TIMEOUT);
         let (client, name) = (merged.client, merged.name.clone());
         let queue = name.as_deref();
@@ -128,7 +131,7 @@ impl GlobalQueries {
         let message =
             Message::AskFigures { request_id, queue: queue.map(|queue| queue.to_vec().into()), after, count };
         local.nodes.send_all(asked, &message, out);
-        self.answer_statistics_request(local, NodeIndex::MYSELF, request_id, queue, (after, count), out);
+        self.answer_statistics_request(local, NodeIndex::MYSELF, request_id, queue, after, count, out);
     }
 
     /// Handles ASKFIGURES from another node or from this one: sends this node's statistics for one queue, or for the
@@ -139,7 +142,8 @@ impl GlobalQueries {
         sender: NodeIndex,
         request_id: u64,
         queue: Option<&[u8]>,
-        (after, count): (u64, u32),
+        after: u64,
+        count: u32,
         out: &mut Effects,
     ) {
         if let Some(name) = queue {
@@ -154,7 +158,8 @@ impl GlobalQueries {
                 None => statistics_of(&local.store, id, &Queue::new(Default::default(), local.store.now)),
             });
             let found = found.or_else(|| sum_of_prefix(&local.store, name).filter(|_| count != FOR_PURGE));
-            return self.send_statistics(local, sender, request_id, (found.into_iter().collect(), true), out);
+            let page = StatisticsPage { queues: found.into_iter().collect(), whole: true };
+            return self.send_statistics(local, sender, request_id, page, out);
         }
         self.deferred.push_back(PageRequest { node: local.nodes.id(sender), request_id, after, count });
         self.answer_deferred(local, out);
@@ -168,8 +173,8 @@ impl GlobalQueries {
             && let Some(node) =
                 local.nodes.find_member(&node).or((node == local.nodes.me()).then_some(NodeIndex::MYSELF))
         {
-            let page = page_of_statistics(&local.store, after, count as usize);
-            self.send_statistics(local, node, request_id, page, out);
+            let (queues, whole) = page_of_statistics(&local.store, after, count as usize);
+            self.send_statistics(local, node, request_id, StatisticsPage { queues, whole }, out);
         }
         local.store.agenda.work_by(if self.deferred.is_empty() { until } else { local.store.now });
     }
@@ -179,7 +184,7 @@ impl GlobalQueries {
         local: &mut Local,
         to: NodeIndex,
         request_id: u64,
-        (queues, whole): (Vec<QueueFigures>, bool),
+        StatisticsPage { queues, whole }: StatisticsPage,
         out: &mut Effects,
     ) {
         if to == NodeIndex::MYSELF {

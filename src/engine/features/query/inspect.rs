@@ -48,8 +48,8 @@ pub(crate) fn peek(store: &Store, name: &[u8], count: i64, out: &mut Effects) ->
         let mut show = |index| {
             let job: &Job = &store.jobs[index];
             debug_assert_eq!(job.state(), JobState::Queued);
-            let counters = (job.nacks(), job.additional_deliveries());
-            out.add_row(job.id, name, job.body(), counters, store.jobs.extras(job));
+            let (nacks, additional) = (job.nacks(), job.additional_deliveries());
+            out.add_row(job.id, name, job.body(), nacks, additional, store.jobs.extras(job));
         };
         if count >= 0 {
             queue.iter(&store.jobs).take(wanted).for_each(&mut show);

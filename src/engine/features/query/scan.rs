@@ -80,7 +80,7 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     let start = if request.cursor == FIRST_SLOT { 0 } else { request.cursor };
     let by_body = request.filter.as_deref().filter(|filter| filter.reads_body());
     let end =
-        by_body.and_then(|filter| local.store.filterable_slots((start, extent.slots), filter, is_candidate));
+        by_body.and_then(|filter| local.store.filterable_slots(start, extent.slots, filter, is_candidate));
     let (local, mut has_reached_end) = (&*local, false);
     let admits = |job: &Job| {
         is_candidate(job)

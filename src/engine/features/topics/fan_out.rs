@@ -383,5 +383,5 @@ pub(crate) fn enter_topic_again(
     out: &mut Effects,
 ) -> bool {
     let topic = local.store.queues.name(local.store.jobs[index].queue).to_vec();
-    moving::move_in_bulk(local, replicator, (index, &topic), Bulk::Move, out).is_ok()
+    moving::move_in_bulk(local, replicator, index, &topic, Bulk::Move, out).is_ok()
 }

@@ -338,7 +338,7 @@ fn send_in_one_message(local: &mut Local, jobs: &[JobIndex], min_replicas: u32, 
     let candidates = placement::candidates(local, Replication::Sync);
     let holders = job.holders();
     let eligible = placement::prefer_healthy(local, jobs, candidates, wanted, needed);
-    let chosen = placement::choose_first_holders(local, jobs, (holders, eligible), wanted);
+    let chosen = placement::choose_first_holders(local, jobs, holders, eligible, wanted);
     let chosen = chosen.union(placement::trial_holders(local, *first, candidates.without(chosen)));
     for index in jobs {
         local.store.add_holders(*index, chosen);

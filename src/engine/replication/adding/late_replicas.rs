@@ -18,7 +18,8 @@ use crate::types::{NodeIndex, UnixMillis};
 pub(crate) fn without_late_replicas<'a>(
     local: &mut Local,
     sender: NodeIndex,
-    (message, sent_at): (Message<'a>, UnixMillis),
+    message: Message<'a>,
+    sent_at: UnixMillis,
     out: &mut Effects,
 ) -> Option<Message<'a>> {
     let store = &local.store;

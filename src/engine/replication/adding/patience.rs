@@ -109,8 +109,10 @@ impl Confirmations {
     pub(super) fn expected_until(
         &self,
         local: &Local,
-        (job, nodes): (&Job, NodeSet),
-        (asked_at, sending): (UnixMillis, Millis),
+        job: &Job,
+        nodes: NodeSet,
+        asked_at: UnixMillis,
+        sending: Millis,
     ) -> Option<UnixMillis> {
         let of_node = |node: NodeIndex| {
             let (confirmed_at, created) = self.0[usize::from(node.0)];

@@ -19,13 +19,14 @@ use crate::types::{JobImage, NodeSet};
 pub(in crate::engine::replication) fn choose_first_holders(
     local: &mut Local,
     jobs: &[JobIndex],
-    (holders, mut nodes): (NodeSet, NodeSet),
+    holders: NodeSet,
+    mut nodes: NodeSet,
     wanted: u32,
 ) -> NodeSet {
     if needs_capable_holders(&local.store, jobs[0]) {
         // Two sendings of one key must meet at a node, so that it can refuse the second.
         if local.store.jobs.extras_at(jobs[0]).get(KEY).is_some() {
-            return across_zones(local, (holders, nodes), wanted, |local, nodes, wanted| {
+            return across_zones(local, holders, nodes, wanted, |local, nodes, wanted| {
                 choose_holders(local, jobs[0], nodes, wanted)
             });
         }
@@ -36,7 +37,7 @@ pub(in crate::engine::replication) fn choose_first_holders(
     }
     let bytes = jobs.iter().map(|index| replica_bytes(&local.store, *index)).sum();
     local.nodes.review_partners(bytes, local.store.now, &mut local.rt.rng);
-    across_zones(local, (holders, nodes), wanted, |local, nodes, wanted| {
+    across_zones(local, holders, nodes, wanted, |local, nodes, wanted| {
         local.nodes.best_partners(nodes, wanted)
     })
 }
@@ -130,7 +131,8 @@ pub(in crate::engine::replication) fn max_backlog(store: &Store) -> u64 {
 #[inline(always)]
 pub(super) fn across_zones(
     local: &mut Local,
-    (holders, nodes): (NodeSet, NodeSet),
+    holders: NodeSet,
+    nodes: NodeSet,
     wanted: u32,
     choose: impl Fn(&mut Local, NodeSet, u32) -> NodeSet,
 ) -> NodeSet {

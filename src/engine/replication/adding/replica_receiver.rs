@@ -267,7 +267,7 @@ fn report_in(store: &Store, image: &JobImage<'_>) -> Option<JobReport> {
 pub(in crate::engine::replication) fn is_outdated(local: &Local, image: &JobImage<'_>) -> bool {
     let term = report_in(&local.store, image).map_or(0, |report| report.record.version.term);
     local.nodes.rc1_members().is_empty()
-        && local.store.tombstones.contains_term((image.id, image.ctime), term, local.store.now)
+        && local.store.tombstones.contains_term(image.id, image.ctime, term, local.store.now)
 }
 
 /// Makes this node known as a holder to the owner and to Disque 1.0-rc1 holders. A job's creator sends all holders the

@@ -190,10 +190,10 @@ fn choose_new_holders(
     }
     let eligible = placement::prefer_healthy(local, &[index], useful, wanted, needed);
     if resend == Resend::No {
-        let chosen = placement::choose_first_holders(local, &[index], (holders, eligible), wanted);
+        let chosen = placement::choose_first_holders(local, &[index], holders, eligible, wanted);
         return chosen.union(placement::trial_holders(local, index, unasked.without(chosen)));
     }
-    placement::across_zones(local, (holders, eligible), wanted, |local, nodes, wanted| {
+    placement::across_zones(local, holders, eligible, wanted, |local, nodes, wanted| {
         if placement::needs_capable_holders(&local.store, index) {
             placement::choose_holders(local, index, nodes, wanted)
         } else {

@@ -299,8 +299,7 @@ impl Replicator {
         if can_ask_more || holders.len() < wait.min_replicas || self.has_enough_replicas(local, index) {
             return None;
         }
-        let until =
-            self.confirmations.expected_until(local, (job, awaited), (wait.asked_at?, wait.sending))?;
+        let until = self.confirmations.expected_until(local, job, awaited, wait.asked_at?, wait.sending)?;
         let min_suffices_at = Some(wait.min_suffices_at).filter(|at| *at > now || !is_needed);
         Some(until.min(wait.deadline).min(min_suffices_at.unwrap_or(wait.deadline)))
             .filter(|until| *until > now)

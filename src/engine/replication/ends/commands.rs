@@ -51,19 +51,19 @@ impl Replicator {
         // The job may have been dead-lettered while its worker was still running it.
         self.withdraw_dead_letter(local, &id, out);
         if let Some(result) = result {
-            add_to_outcome(local, id, EndReason::Acknowledged, (RESULT, result));
+            add_to_outcome(local, id, EndReason::Acknowledged, RESULT, result);
         }
         self.end_by_id(local, id, EndReason::Acknowledged, out)
     }
 
     /// Records the successor of a job that is about to be acknowledged.
     pub(crate) fn note_successor(local: &mut Local, id: JobId, successor: JobId) {
-        add_to_outcome(local, id, EndReason::Acknowledged, (SUCCESSOR, &successor.text()));
+        add_to_outcome(local, id, EndReason::Acknowledged, SUCCESSOR, &successor.text());
     }
 
     /// Cancels a job because the job `new` replaces it.
     pub(crate) fn cancel_replaced(&mut self, local: &mut Local, id: JobId, new: JobId, out: &mut Effects) {
-        add_to_outcome(local, id, EndReason::Cancelled, (REPLACED_BY, &new.text()));
+        add_to_outcome(local, id, EndReason::Cancelled, REPLACED_BY, &new.text());
         self.cancel(local, &[id], out);
     }
 
@@ -194,7 +194,7 @@ impl Replicator {
 
 /// Stores a field of the outcome of a job that is about to end for the reason `why`. If this node does not know the job,
 /// it records an outcome, which is sent to the holders ahead of the END.
-fn add_to_outcome(local: &mut Local, id: JobId, why: EndReason, (tag, value): (Tag, &[u8])) {
+fn add_to_outcome(local: &mut Local, id: JobId, why: EndReason, tag: Tag, value: &[u8]) {
     let store = &mut local.store;
     let is_foreign = match store.jobs.find(&id) {
         Some(index) if store.jobs[index].phase != Phase::Ended => {

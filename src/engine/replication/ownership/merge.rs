@@ -181,8 +181,8 @@ impl Replicator {
         if job.is_at_most_once() {
             // Replicas from earlier terms may still be under way (`replica_receiver::is_outdated`).
             if local.nodes.rc1_members().is_empty() {
-                let (job, limit, now) = ((id, job.ctime), local.store.memory.limit, local.store.now);
-                local.store.tombstones.insert_terms_before(job, record.version.term, limit, now);
+                let (ctime, limit, now) = (job.ctime, local.store.memory.limit, local.store.now);
+                local.store.tombstones.insert_terms_before(id, ctime, record.version.term, limit, now);
             }
             // The sender drops its stub when it receives the first step of this term.
             local.store.jobs.remove_holders(index, NodeSet::only(sender));

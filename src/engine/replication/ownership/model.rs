@@ -253,7 +253,7 @@ impl State {
 }
 
 impl Protocol {
-    fn merge(&self, state: &mut State, (from, at): (usize, usize), received: Record) -> Merge {
+    fn merge(&self, state: &mut State, from: usize, at: usize, received: Record) -> Merge {
         let node = state.nodes[at];
         let role = match state.owns(at) {
             true => Role::Owner { defends: node.record.is_leased && !received.is_leased },
@@ -289,7 +289,7 @@ impl Protocol {
         merged
     }
 
-    fn receive(&self, state: &mut State, (from, at): (usize, usize), message: Message) {
+    fn receive(&self, state: &mut State, from: usize, at: usize, message: Message) {
         match (state.nodes[at].holding, message) {
             (Holding::Lost, Message::State(_) | Message::Bid { .. }) => {
                 state.links[at][from].push_back(Message::Lack)
@@ -299,7 +299,7 @@ impl Protocol {
             }
             (Holding::Lost | Holding::Ended, _) => {}
             (Holding::Live, Message::End) => state.end(at),
-            (Holding::Live, Message::State(received)) => _ = self.merge(state, (from, at), received),
+            (Holding::Live, Message::State(received)) => _ = self.merge(state, from, at, received),
             (Holding::Live, Message::Consent(number)) => state.count_answer(at, from, Some(number)),
             (Holding::Live, Message::Lack) => {
                 let owner = &mut state.nodes[at].record.version.owner;
@@ -307,7 +307,7 @@ impl Protocol {
                 state.count_answer(at, from, None);
             }
             (Holding::Live, Message::Bid { record, number, is_for_command }) => {
-                let merged = self.merge(state, (from, at), record);
+                let merged = self.merge(state, from, at, record);
                 let node = state.nodes[at];
                 let own_rank = node.bid.map(|_| Rank::of(&JOB, id(at), node.record.version.owner));
                 let rank = Rank::of(&JOB, id(from), record.version.owner);
@@ -378,7 +378,7 @@ impl Model for Protocol {
         match action {
             Action::Receive(from, to) => {
                 let message = state.links[from][to].pop_front()?;
-                self.receive(&mut state, (from, to), message);
+                self.receive(&mut state, from, to, message);
             }
             Action::Lose(from, to) => {
                 state.budget.losses -= 1;

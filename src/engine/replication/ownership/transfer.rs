@@ -43,7 +43,7 @@ pub(crate) fn send_to_queue(local: &mut Local, jobs: &[JobIndex], to: NodeIndex,
             knows_ownership && images == 0 && local.store.jobs[index].replicas().confirmed().contains(to);
         local.store.confirm_replicas(index, NodeSet::only(to));
         let is_at_most_once = local.store.jobs[index].is_at_most_once();
-        local.store.issue_term(index, (to, knows_ownership), Stage::Waiting, UnixMillis::NEVER);
+        local.store.issue_term(index, to, knows_ownership, Stage::Waiting, UnixMillis::NEVER);
         if has_replica {
             report(local, NodeSet::only(to), index);
             records += 1;
@@ -144,7 +144,7 @@ pub(in crate::engine::replication) fn hand_over(
     if is_new {
         local.store.activate(index);
     }
-    local.store.issue_term(index, (to, knows_ownership), record.stage, record.due);
+    local.store.issue_term(index, to, knows_ownership, record.stage, record.due);
     if is_at_most_once {
         local.store.jobs.marks(index).set_term_repeats(0);
         repeat_term(local, index);

@@ -55,7 +55,8 @@ impl Batch {
     pub(crate) fn collect(
         store: &Store,
         scan: &mut JobScan,
-        (slots, most): (usize, usize),
+        slots: usize,
+        most: usize,
         mut wanted: impl FnMut(&Job) -> bool,
     ) -> Batch {
         let (mut jobs, mut bytes, max_bytes) = (Vec::new(), 0, max_backlog(store) / 2);

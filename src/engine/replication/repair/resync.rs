@@ -199,7 +199,7 @@ impl Replicator {
         let (nodes, slots, mut referred) =
             (events.nodes(), local.store.agenda.scan_slots.take(), NodeSet::EMPTY);
         let (mut scan, batch_size) = (self.resync.scan, pace::batch_size(&local.store));
-        let batch = Batch::collect(&local.store, &mut scan, (slots, batch_size), |job| {
+        let batch = Batch::collect(&local.store, &mut scan, slots, batch_size, |job| {
             let named = job.named_nodes();
             referred = referred.union(named);
             // A job that was added while nodes were away may have too few replicas, which a returning node can take.

@@ -135,7 +135,8 @@ impl Budgets {
     pub(crate) fn open_for_tenant(
         &mut self,
         draws: &Draws,
-        (tenant, most): (&[u8], usize),
+        tenant: &[u8],
+        most: usize,
         now: UnixMillis,
     ) -> bool {
         let (before, added) =

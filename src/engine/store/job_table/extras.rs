@@ -96,7 +96,7 @@ impl ExtrasTable {
         let before = TagSet::of(if job.has_extras() { self.at(index) } else { &Extras::NONE });
         let after = TagSet::of(&extras);
         if before.has_any(&INDEXED) || after.has_any(&INDEXED) {
-            self.update_indexes(job, index, &extras, (before, after));
+            self.update_indexes(job, index, &extras, before, after);
         }
         if job.has_extras() {
             self.remove_list(index);
@@ -133,7 +133,8 @@ impl ExtrasTable {
         job: &Job,
         index: JobIndex,
         new: &Extras<'_>,
-        (before, after): (TagSet, TagSet),
+        before: TagSet,
+        after: TagSet,
     ) {
         let describe = |extras: &Extras<'_>, tags: TagSet| {
             let entry = if tags.has(PLACE) { self.groups.entry(job, index, extras) } else { None };

@@ -8,7 +8,7 @@ use crate::engine::runtime::Event;
 use crate::engine::store::Store;
 use crate::engine::store::outcomes::EvictedFor;
 use crate::engine::store::phase::Phase;
-use crate::types::EndReason;
+use crate::types::{EndReason, JobId};
 
 /// For how many evictions one search for the largest tenant is used, since it visits all tenants.
 const EVICTIONS_PER_SEARCH: u32 = 32;
@@ -28,11 +28,11 @@ impl Store {
         let leftovers = &mut self.memory.leftovers;
         let Some(tenant) = leftovers.over_allowance.first() else { return false };
         let share = leftovers.shares.get(tenant).filter(|share| share.exceeds_allowance());
-        let Some(next) = share.and_then(Share::next_to_evict) else {
+        let Some((kind, (_, id))) = share.and_then(Share::next_to_evict) else {
             return leftovers.over_allowance.pop_first().is_some();
         };
         self.memory.reclaimed.warn_of_tenant(tenant, self.now);
-        self.evict(next, EvictedFor::Tenant, may_end_jobs)
+        self.evict(kind, id, EvictedFor::Tenant, may_end_jobs)
     }
 
     /// Evicts a leftover of whoever has the most: one tenant, the outcomes of no tenant, or the jobs. Returns false if
@@ -43,7 +43,7 @@ impl Store {
         let of_jobs = jobs.oldest().map(|age| (jobs.bytes(), (Kind::Job, age)));
         let candidates = [of_tenant, of_jobs, self.outcomes.next_to_evict()];
         let next = candidates.into_iter().flatten().max_by_key(|(bytes, _)| *bytes);
-        next.is_some_and(|(_, next)| self.evict(next, EvictedFor::Node, may_end_jobs))
+        next.is_some_and(|(_, (kind, (_, id)))| self.evict(kind, id, EvictedFor::Node, may_end_jobs))
     }
 
     /// Returns the leftovers of the tenant that had the most a few evictions ago.
@@ -59,7 +59,7 @@ impl Store {
         shares.get(&largest.as_ref()?.0)
     }
 
-    fn evict(&mut self, (kind, (_, id)): (Kind, Age), why: EvictedFor, may_end_jobs: bool) -> bool {
+    fn evict(&mut self, kind: Kind, id: JobId, why: EvictedFor, may_end_jobs: bool) -> bool {
         match kind {
             Kind::LongResult => self.evict_result(id, why),
             Kind::Outcome => self.evict_outcome(id),

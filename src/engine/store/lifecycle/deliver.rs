@@ -183,8 +183,15 @@ impl Store {
             }
         }
         let job = &self.jobs[index];
-        let counters = (job.nacks(), job.additional_deliveries());
-        out.add_row(job.id, self.queues.name(job.queue), job.body(), counters, self.jobs.extras_at(index));
+        let (nacks, additional) = (job.nacks(), job.additional_deliveries());
+        out.add_row(
+            job.id,
+            self.queues.name(job.queue),
+            job.body(),
+            nacks,
+            additional,
+            self.jobs.extras_at(index),
+        );
     }
 
     /// Arranges the removal of a delivered at-most-once job, in case its worker does not acknowledge it.

@@ -377,7 +377,8 @@ impl Store {
     pub(crate) fn issue_term(
         &mut self,
         index: JobIndex,
-        (to, announces): (NodeIndex, bool),
+        to: NodeIndex,
+        announces: bool,
         stage: Stage,
         due: UnixMillis,
     ) {

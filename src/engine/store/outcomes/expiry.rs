@@ -54,7 +54,8 @@ impl Expiry {
     /// Adds an outcome to its list, and returns its due time. `is_of_tenant` says whether a tenant has listed it.
     pub(super) fn insert(
         &mut self,
-        (row, outcome): (Row, &Outcome),
+        row: Row,
+        outcome: &Outcome,
         is_of_tenant: bool,
         now: UnixMillis,
     ) -> UnixMillis {

@@ -105,13 +105,20 @@ impl Suppliers {
         (supply.availability != Availability::NoJobs).then(|| self.known.push_mut(supplier))
     }
 
-    /// Records a pull. `counts` are the queue's acknowledged jobs, and those that have left it.
-    pub(crate) fn note_pull(&mut self, node: NodeIndex, pull: Pull, counts: (u64, u64), now: UnixMillis) {
+    /// Records a pull. `acknowledged` counts the queue's acknowledged jobs, and `jobs_out` those that have left it.
+    pub(crate) fn note_pull(
+        &mut self,
+        node: NodeIndex,
+        pull: Pull,
+        acknowledged: u64,
+        jobs_out: u64,
+        now: UnixMillis,
+    ) {
         self.expected = self.expected.min(self.incoming());
         for supplier in self.known.iter_mut().filter(|supplier| supplier.node == node) {
             self.expected = self.expected.saturating_add(supplier.supply.jobs.min(pull.likely_jobs()));
             supplier.supply.jobs = supplier.supply.jobs.saturating_sub(pull.likely_jobs());
-            (supplier.acknowledged, supplier.pulled_at_job) = (Some(counts.0), Some(counts.1));
+            (supplier.acknowledged, supplier.pulled_at_job) = (Some(acknowledged), Some(jobs_out));
         }
         self.known.retain(|supplier| {
             supplier.supply.jobs > 0 || supplier.supply.availability == Availability::Held

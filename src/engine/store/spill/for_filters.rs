@@ -141,7 +141,8 @@ impl Store {
     /// the scan must stop, if any, and requests the bodies that are missing from there on.
     pub(crate) fn filterable_slots(
         &mut self,
-        (cursor, slots): (u64, usize),
+        cursor: u64,
+        slots: usize,
         filter: &Filter,
         is_candidate: impl Fn(&Job) -> bool,
     ) -> Option<u64> {

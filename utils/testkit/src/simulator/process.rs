@@ -533,7 +533,7 @@ impl World {
             } else {
                 let at_stake = only_in(&message);
                 let now = self.nodes[node].clock.tick(self.now);
-                self.step(node, Input::of_message(via, &header, message, (sent_at, now)));
+                self.step(node, Input::of_message(via, &header, message, sent_at, now));
                 self.exempt_if_unread(node, &header, &at_stake);
             }
             if let Some(job) = confirmed {

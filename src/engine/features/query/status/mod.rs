@@ -338,7 +338,9 @@ pub(crate) fn answer_show(
     local: &mut Local,
     sender: NodeIndex,
     request_id: u64,
-    (job, follows, detail): (JobId, bool, Detail),
+    job: JobId,
+    follows: bool,
+    detail: Detail,
     out: &mut Effects,
 ) {
     let views = local_views(local, job, follows, detail).into_iter();

@@ -290,7 +290,7 @@ impl Count {
             let members = pass.unasked.drain(..pass.unasked.len().min(MEMBERS_PER_ROUND)).collect();
             let has_cancelled = pass.polls.iter().any(|poll| !poll.cancelled.is_empty());
             let timeout = if has_cancelled { ROUND_TIMEOUT_AFTER_CANCEL } else { ROUND_TIMEOUT };
-            begin_round(local, &self.tally, (request_id, members), (pass.missing, timeout), out)
+            begin_round(local, &self.tally, request_id, members, pass.missing, timeout, out)
         });
         // The counts of an unfinished pass are partial, even if no node is silent.
         let silent = round.awaited.without(round.answered).union(pass.missing).len().max(1);
@@ -348,8 +348,10 @@ impl Count {
 fn begin_round(
     local: &mut Local,
     tally: &Tally,
-    (request_id, members): (u64, Vec<Position>),
-    (missing, timeout): (NodeSet, Millis),
+    request_id: u64,
+    members: Vec<Position>,
+    missing: NodeSet,
+    timeout: Millis,
     out: &mut Effects,
 ) -> Round {
     let asked = local.nodes.query_recipients();
