@@ -301,7 +301,7 @@ impl Engine {
                 self.local.store.memory.set_limit(&settings);
                 self.local.rt.windows.set_maxmemory(settings.maxmemory);
                 self.local.rt.settings = settings;
-                self.local.store.relieve_memory();
+                self.local.store.evict_jobs();
                 self.plan_work();
             }
             Control::LinksWritten => {

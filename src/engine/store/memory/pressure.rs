@@ -1,0 +1,66 @@
+//! Says how close this node is to `maxmemory`.
+
+use super::MIN_HEADROOM;
+use crate::engine::store::Store;
+
+/// The percentages of `maxmemory` above which the level is `High` and `Critical`.
+const HIGH_PERCENT: u64 = 75;
+const CRITICAL_PERCENT: u64 = 95;
+
+/// How much of `maxmemory` is in use.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum MemoryLevel {
+    /// Up to 75 %, or no limit.
+    Normal,
+    /// Above 75 %: this node stores no new replicas.
+    High,
+    /// Above 95 %: jobs are evicted, and new jobs are refused if that is not enough.
+    Critical,
+}
+
+impl Store {
+    /// How much of `maxmemory` is in use.
+    pub(crate) fn memory_level(&self) -> MemoryLevel {
+        let max = self.memory.limit;
+        if max == 0 {
+            return MemoryLevel::Normal;
+        }
+        match self.used_memory() {
+            used if used <= max / 100 * HIGH_PERCENT => MemoryLevel::Normal,
+            used if used <= max / 100 * CRITICAL_PERCENT => MemoryLevel::High,
+            _ => MemoryLevel::Critical,
+        }
+    }
+
+    /// Whether this node may store the replicas of other nodes' jobs, which it does up to 75 % of `maxmemory`.
+    ///
+    /// Blocked requests, and new jobs that wait for their own replicas, do not count towards the 75 %. Workers cannot free
+    /// their memory, so nodes that are filled with them would wait for each other for ever. They do count towards
+    /// `maxmemory` itself.
+    #[inline]
+    pub(crate) fn has_memory_for_replicas(&self) -> bool {
+        let (max, used) = (self.memory.limit, self.used_memory());
+        let is_normal = |bytes: u64| bytes <= max / 100 * HIGH_PERCENT;
+        let waiting = || (self.memory.unconfirmed + self.memory.waiters) as u64;
+        max == 0 || is_normal(used) || (used <= max && is_normal(used.saturating_sub(waiting())))
+    }
+
+    /// Whether more than 95 % of `maxmemory` is in use, so that the level is `Critical`.
+    ///
+    /// This runs for every request, so it first checks whether an estimate is below a quarter of `maxmemory`. The estimate
+    /// leaves out the most recently changed queue, which is slow to measure. That queue cannot make up the difference:
+    /// apart from a small constant, a queue's structures are smaller than the records of its jobs.
+    #[inline(always)]
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        let max = self.memory.limit;
+        max > 0
+            && self.used_memory_with(self.queues.bytes_without_changing()).saturating_add(MIN_HEADROOM)
+                > max / 4
+            && self.is_memory_critical()
+    }
+
+    #[inline(never)]
+    fn is_memory_critical(&self) -> bool {
+        self.memory_level() == MemoryLevel::Critical
+    }
+}
