@@ -105,11 +105,11 @@ struct OpenLoad {
     may_sleep: bool,
     /// The pipeline depth, at saturation.
     pipeline_depth: Option<u64>,
-    tally: Tally,
+    tally: LatencyTally,
 }
 
 /// The schedule, counters and latency histograms of a run.
-struct Tally {
+struct LatencyTally {
     started: Instant,
     /// Nanoseconds between two jobs.
     interval: f64,
@@ -162,7 +162,7 @@ impl OpenLoad {
             body: adapter.bodies.of(0).to_vec(),
             may_sleep: process::is_realtime() && rate != Rate::Saturation,
             pipeline_depth: (rate == Rate::Saturation).then_some(u64::from(target.pipeline_depth)),
-            tally: Tally::new(target, rate),
+            tally: LatencyTally::new(target, rate),
         })
     }
 
@@ -225,7 +225,7 @@ impl Client {
         &mut self,
         adapter: &Adapter,
         scratch: &mut Scratch,
-        tally: &mut Tally,
+        tally: &mut LatencyTally,
     ) -> Result<bool, Fault> {
         let Client { connection, inbox, queue, role } = self;
         match role {
@@ -259,8 +259,8 @@ impl Client {
     }
 }
 
-impl Tally {
-    fn new(target: &Target, rate: Rate) -> Tally {
+impl LatencyTally {
+    fn new(target: &Target, rate: Rate) -> LatencyTally {
         let (interval, total, end) = match rate {
             Rate::PerSecond(rate) => {
                 let jobs_in = |time: Duration| (f64::from(rate) * time.as_secs_f64()) as u64;
@@ -271,7 +271,7 @@ impl Tally {
             }
             Rate::Saturation => (0.0, u64::MAX, (WARM_UP + target.duration).as_nanos() as u64),
         };
-        Tally {
+        LatencyTally {
             started: Instant::now(),
             interval,
             total,

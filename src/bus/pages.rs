@@ -119,11 +119,14 @@ impl Answer {
                 Matches::default(),
                 groups.iter().map(|(key, group)| named(failure_text(key, group))).collect(),
             ),
-            Page::Activity(queues) => (Matches::default(), queues.into_iter().map(activity_row).collect()),
+            Page::Activity(queues) => (
+                Matches::default(),
+                queues.into_iter().map(|(name, activity)| activity_row(name, activity)).collect(),
+            ),
             Page::Changes(queues, sum) => {
                 let rows = queues
                     .into_iter()
-                    .flat_map(|(row, activity)| [row, activity_row((Box::default(), activity))]);
+                    .flat_map(|(row, activity)| [row, activity_row(Box::default(), activity)]);
                 (Matches::default(), std::iter::once(*sum).chain(rows).collect())
             }
             Page::Report(text) => (Matches::default(), text.into_iter().map(named).collect()),
@@ -257,7 +260,8 @@ fn parse_failure(text: &[u8]) -> Option<(FailureKey, FailureGroup)> {
 }
 
 fn activity_row(
-    (queue, Activity { failed, waits, wait_ms, runs, run_ms }): (Box<[u8]>, Activity),
+    queue: Box<[u8]>,
+    Activity { failed, waits, wait_ms, runs, run_ms }: Activity,
 ) -> QueueFigures {
     let mut numbers = [0; QueueFigures::NUMBERS];
     numbers[..5].copy_from_slice(&[failed, waits, wait_ms, runs, run_ms]);

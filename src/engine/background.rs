@@ -81,7 +81,7 @@ fn next_work(engine: &Engine) -> Option<(UnixMillis, &'static str)> {
 impl Engine {
     /// Does the background work that is due.
     pub(crate) fn work_in_background(&mut self, out: &mut Effects) {
-        // Refill the budget of job slots that the scans of this round share.
+        // Refill the budget of job slots that the scans of this run share.
         self.local.store.agenda.scan_slots = ScanSlots::FULL;
         for work in ALL {
             (work.run)(self, out);

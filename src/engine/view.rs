@@ -43,7 +43,8 @@ impl Engine {
         (end < self.local.store.queues.slots()).then_some(end)
     }
 
-    /// Returns the queues in these slots that were removed as idle ("retired") while workers still have their jobs.
+    /// Returns the queues that were removed as idle while workers still have their jobs. It looks at `slots` slots of the queue
+    /// table, starting at `from`.
     pub(crate) fn retired_queues(&self, from: usize, slots: usize) -> impl Iterator<Item = QueueFacts> {
         let store = &self.local.store;
         let names = (from..from + slots).filter_map(|slot| store.queues.retired_with_jobs_in_flight(slot));
@@ -125,9 +126,8 @@ impl Engine {
         }
     }
 
-    /// Whether a message that has waited for the disk confirms a replica that this node has since given up.
-    /// The driver must drop such a message, because its receiver may be leaving by now and would remove the
-    /// last replica.
+    /// Whether a message confirms a replica that this node gave up while the message waited for the disk. The driver must
+    /// drop such a message. Its receiver may be leaving by now, and would rely on it to remove the job's last replica.
     pub fn is_withdrawn(&self, message: &Message<'_>) -> bool {
         self.replicator.is_withdrawn(&self.local.store, message)
     }
@@ -239,8 +239,8 @@ impl Engine {
         PolicyView(&self.local)
     }
 
-    /// Adds the queue name, as another node has reported it, to an outcome that this node created without
-    /// one. Permissions and quotas depend on that name.
+    /// Stores the queue of an outcome, as another node has reported it. This node may have created the outcome without
+    /// knowing the queue, on which permissions and quotas depend.
     pub(crate) fn set_queue_of_outcome(&mut self, id: JobId, queue: &[u8]) {
         self.local.store.set_queue_of_outcome(id, queue);
     }
@@ -283,13 +283,14 @@ pub(crate) struct PolicyView<'a>(&'a Local);
 impl PolicyView<'_> {
     /// Returns how many bound queues get a job that a client adds, or `None` if its queue is not a topic.
     pub(crate) fn bound_queues_for(&self, job: &AddJob<'_>) -> Option<usize> {
-        let (policies, body) = (&self.0.store.queues.policies, JsonBody::new(job.body.bytes()));
+        let policies = &self.0.store.queues.policies;
+        let body = JsonBody::new(job.body.bytes());
         let queues =
             policies.bindings(job.queue).flat_map(|bindings| bindings.queues_for(&job.extras, &body));
         policies.policy_of(job.queue).is_topic().then(|| queues.collect::<BTreeSet<_>>().len())
     }
 
-    /// Whether a pause of the output of `name` may hold back a bound queue that passes `test`.
+    /// Whether pausing the output of the topic or pattern `name` may hold back a bound queue whose name passes `test`.
     pub(crate) fn may_hold_back(&self, name: &[u8], test: impl Fn(&[u8]) -> bool) -> bool {
         self.0.store.queues.policies.queues_following(name).any(test)
     }
@@ -304,7 +305,8 @@ impl PolicyView<'_> {
         matches!(request, Request::Queue(request) if pauses::weakens_hold(&self.0.store.queues.policies, request, test))
     }
 
-    /// Returns a name's own pause, when those of its input and its output end, and the paused topic that holds it back.
+    /// Returns three facts about a name: its own pause, the times at which the pauses of its input and its output end, and
+    /// the paused topic that holds it back, if any.
     pub(crate) fn pause_of(&self, name: &[u8]) -> (PauseState, [Option<UnixMillis>; 2], Option<Vec<u8>>) {
         let policies = &self.0.store.queues.policies;
         let policy = policies.policy_of(name);
@@ -337,8 +339,8 @@ impl PolicyView<'_> {
         !self.0.store.queues.policies.policy_of(name).tenants.is_empty()
     }
 
-    /// Whether a user that is restricted to some queues stays within its share of the policy map with this
-    /// request. `is_own` identifies the user's queue names.
+    /// Whether what a request stores in the policy map fits both the quotas of its tenants, and the share of a user who is
+    /// restricted to some queues. `is_own` identifies that user's queue names.
     pub(crate) fn is_within_share(&self, request: &Request<'_>, is_own: impl Fn(&[u8]) -> bool) -> bool {
         if let Request::Queue(QueueRequest::QPurge { queue, filter: Some(filter) }) = request
             && !self.has_capacity_for_purge(queue, filter)

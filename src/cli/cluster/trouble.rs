@@ -261,7 +261,7 @@ fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Fi
 
 /// The jobs of one queue in one state, on all nodes.
 #[derive(Default)]
-struct Tally {
+struct JobsInState {
     /// Each job once, however many nodes hold it.
     ids: BTreeSet<Vec<u8>>,
     /// Milliseconds until the first of them is queued again.
@@ -270,23 +270,23 @@ struct Tally {
 }
 
 /// Collects the jobs in `state` from all nodes, by queue. Snoozed jobs that have never failed are left out.
-fn tally(nodes: &mut [Node], state: &str) -> Result<BTreeMap<String, Tally>, Fault> {
-    let mut queues: BTreeMap<String, Tally> = BTreeMap::new();
+fn jobs_by_queue(nodes: &mut [Node], state: &str) -> Result<BTreeMap<String, JobsInState>, Fault> {
+    let mut queues: BTreeMap<String, JobsInState> = BTreeMap::new();
     for node in nodes {
         let mut jobs = Vec::new();
         scan(node, state, |job| jobs.push(ScannedJob::of(job)))?;
         let snoozed = only_snoozed(node, &jobs)?;
         for job in jobs.into_iter().filter(|job| !snoozed.contains(&job.id)) {
-            let tally = queues.entry(job.queue).or_default();
-            tally.ids.insert(job.id);
-            tally.next = Some(tally.next.map_or(job.next, |known| known.min(job.next)));
-            tally.error = job.error.or(tally.error.take());
+            let of_queue = queues.entry(job.queue).or_default();
+            of_queue.ids.insert(job.id);
+            of_queue.next = Some(of_queue.next.map_or(job.next, |known| known.min(job.next)));
+            of_queue.error = job.error.or(of_queue.error.take());
         }
     }
     Ok(queues)
 }
 
-/// What a [`Tally`] needs of one job.
+/// What a [`JobsInState`] needs of one job.
 struct ScannedJob {
     id: Vec<u8>,
     queue: String,
@@ -325,7 +325,7 @@ fn only_snoozed(node: &mut Node, jobs: &[ScannedJob]) -> Result<BTreeSet<Vec<u8>
 
 /// Jobs that failed, and wait for their next try.
 fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
-    for (queue, Tally { ids, next, error }) in tally(nodes, "retrying")? {
+    for (queue, JobsInState { ids, next, error }) in jobs_by_queue(nodes, "retrying")? {
         let said = error.map_or(String::new(), |error| format!(". Last error: {error}"));
         let failed = counted(ids.len(), "job has", "jobs have");
         let next = span(next.unwrap_or_default().div_ceil(1000));
@@ -339,7 +339,7 @@ fn failing_jobs(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Faul
 
 /// Finds the jobs whose producers are still waiting for replication.
 fn jobs_awaiting_replicas(nodes: &mut [Node], found: &mut Vec<Finding>) -> Result<(), Fault> {
-    for (queue, Tally { ids, .. }) in tally(nodes, "wait-repl")? {
+    for (queue, JobsInState { ids, .. }) in jobs_by_queue(nodes, "wait-repl")? {
         let jobs = counted(ids.len(), "job lacks", "jobs lack");
         let why = format!("{jobs} replicas on other nodes. disque --cluster check says which nodes are down");
         found.push(Finding { queue, why });

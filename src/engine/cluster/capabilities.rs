@@ -15,7 +15,7 @@ use crate::types::{NodeIndex, NodeSet};
 impl Cluster {
     #[inline]
     pub(crate) fn current_members(&self) -> NodeSet {
-        self.table.current()
+        self.table.with_features()
     }
 
     #[inline]

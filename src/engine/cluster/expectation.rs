@@ -1,14 +1,14 @@
 //! Detects that this node runs alone at the address of a cluster's member, as after the loss of its directory.
 //!
-//! The members find another ID at that address, and ping it every second, since the node may lose its directory again. From
-//! the first ping on, this node is *not joined*: it is neither ready nor the master, and refuses jobs with the default
-//! number of replicas.
+//! Say that node C loses its directory, and restarts with a new ID. Nodes A and B find that ID at C's address, and ping it
+//! every second. They keep pinging, since the new node may lose its directory again. From the first ping on, the new node is
+//! *not joined*: it is not ready, is not the master of Sentinel mode, and refuses jobs with the default number of replicas.
 //!
-//! That ends when it joins, when it gets CLUSTER READY, or when a member *releases* the address because the old
-//! node was forgotten or has answered elsewhere.
+//! That ends when the node joins, when it gets CLUSTER READY, or when a member *releases* the address. A member does so
+//! when C is forgotten, or answers at another address.
 //!
-//! A node that is not joined is marked as bootstrapping. `nodes.conf` therefore carries the state over a restart, and the
-//! node waits for its replicas when it joins. A node that has started with its own AOF does not store the mark: it has
+//! A node that is not joined counts as bootstrapping, so it waits for its replicas when it joins. `nodes.conf` stores that
+//! flag, which keeps the node not joined after a restart. The exception is a node that has started with its own AOF. It has
 //! lost no directory, and may be an unrelated server that has the address only for a while.
 
 use std::net::SocketAddr;
@@ -23,16 +23,16 @@ use crate::types::{NodeId, NodeIndex, UnixMillis};
 /// Whether a cluster expects a member at this node's address.
 #[derive(Debug)]
 pub(super) enum Expectation {
-    /// This node has started without a past, and has had no member since.
+    /// This node has started without other members or forgotten nodes in `nodes.conf`, and has had no member since.
     Possible {
-        /// Whether this node has started with an AOF, and without the mark.
+        /// Whether this node has started with an AOF, and was not bootstrapping then.
         has_own_aof: bool,
-        /// The last node that has pinged this one without meeting it.
-        by: Option<SocketAddr>,
+        /// The client address of the last non-member that has pinged this node.
+        pinged_by: Option<SocketAddr>,
     },
-    /// An operator has ended the condition. `nodes.conf` stores that, because the pings go on.
+    /// This node was not joined, and an operator has sent CLUSTER READY. `nodes.conf` stores that, because the pings go on.
     Declined,
-    /// This node has a past, has had a member, or is wanted as it is.
+    /// This node has known other nodes, its address was released, or it got CLUSTER READY before any ping.
     RuledOut,
 }
 
@@ -40,7 +40,7 @@ impl Expectation {
     pub(super) fn new(is_new: bool, own_flags: NodeFlags) -> Expectation {
         match is_new {
             true if own_flags.has(NodeFlags::STANDALONE) => Expectation::Declined,
-            true => Expectation::Possible { has_own_aof: false, by: None },
+            true => Expectation::Possible { has_own_aof: false, pinged_by: None },
             false => Expectation::RuledOut,
         }
     }
@@ -73,15 +73,16 @@ impl Cluster {
         self.is_bootstrapping && !(has_own_aof && self.is_not_joined())
     }
 
-    /// Returns the client address of a member of that cluster, unless this node has restarted since it was pinged.
+    /// Returns the client address of a member of the cluster that expects this node. It is not kept over a restart.
     pub(in crate::engine) fn expected_by(&self) -> Option<SocketAddr> {
         match self.expectation {
-            Expectation::Possible { by, .. } => by,
+            Expectation::Possible { pinged_by, .. } => pinged_by,
             Expectation::Declined | Expectation::RuledOut => None,
         }
     }
 
-    /// Handles a PING from a non-member. One that this node is meeting, or has forgotten, proves nothing.
+    /// Handles a PING from a non-member, which shows that a cluster expects a member here. The PING is ignored if this node
+    /// is meeting some node, or has forgotten the sender.
     pub(super) fn note_stray_ping(
         &mut self,
         sender: &NodeId,
@@ -92,19 +93,20 @@ impl Cluster {
         if !self.expectation.is_possible() || !self.is_alone() {
             return;
         }
-        if gossip.iter().any(|about| about.flags == FORGOTTEN) {
+        let releases_address = gossip.iter().any(|about| about.flags == FORGOTTEN);
+        if releases_address {
             self.end_expectation();
             self.set_bootstrapping(false);
         } else if self.handshakes.is_empty()
             && !self.forgotten.contains(sender, now)
-            && let Expectation::Possible { by, .. } = &mut self.expectation
+            && let Expectation::Possible { pinged_by, .. } = &mut self.expectation
         {
-            *by = address.map(Address::client);
+            *pinged_by = address.map(Address::client);
             self.set_bootstrapping(true);
         }
     }
 
-    /// Records that this node has had a member, or is wanted as it is.
+    /// Makes this node ignore the pings of non-members from now on.
     pub(super) fn end_expectation(&mut self) {
         if self.expectation.is_possible() {
             self.expectation = Expectation::RuledOut;
@@ -137,7 +139,7 @@ impl Cluster {
         self.table.update(node, |row| row.lost_address = None);
     }
 
-    /// Records that the node at `address` has joined, so that nobody waits for it if it leaves that address later.
+    /// Records that the node at `address` has joined. No member is expected there any more, even if that node moves away.
     pub(super) fn note_joined_address(&mut self, address: Address) {
         for node in self.members().filter(|node| self.table[node].lost_address == Some(address)).iter() {
             self.table.update(node, |row| row.lost_address = None);

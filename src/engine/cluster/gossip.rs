@@ -160,8 +160,8 @@ impl Cluster {
         step.out.push(Effect::Send { to, message: Outgoing::Other(Box::new(message)) });
     }
 
-    /// Handles the answer of another process that has this node's ID, such as a copy of the same machine image. It cannot
-    /// become a member, so its address stays a seed that is not met.
+    /// Handles the answer of another process that has this node's ID, such as a copy of the same machine image. That process
+    /// cannot become a member. If its address is a seed, the seed still counts as not met.
     pub(in crate::engine) fn on_duplicate_id(&mut self, link: LinkId, step: &mut StepContext<'_>) {
         match self.owner(link) {
             Some(Owner::Handshake(at)) => {
@@ -226,7 +226,7 @@ impl Cluster {
             }
         };
         let mut gossip = self.gossip(step);
-        // A sender without features runs RC1, and gets no such notice.
+        // Tell the sender if it was forgotten here. A sender without features runs RC1, and would not understand that.
         if header.features.is_some() {
             gossip.extend(self.removal_notices(header.sender, step.now));
         }
@@ -241,20 +241,20 @@ impl Cluster {
         let _ = self.invite(address, Origin::Stranger, step);
     }
 
-    /// Learns this node's IP address from `to`, the local address of an incoming link, which is the only place to
-    /// see it.
+    /// Learns this node's IP address from `local_ip`, the address at which a peer has reached it. The node has no other
+    /// way to know that address.
     ///
     /// The known address is replaced on a MEET, or when no peer has used it for a node timeout: the machine's
     /// address may change while the process runs.
-    fn learn_own_ip(&mut self, to: IpAddr, heartbeat: Heartbeat, step: &StepContext<'_>) {
-        let to = to.to_canonical();
+    fn learn_own_ip(&mut self, local_ip: IpAddr, heartbeat: Heartbeat, step: &StepContext<'_>) {
+        let local_ip = local_ip.to_canonical();
         let is_unused = step.now.since(self.ip_used) > step.settings.node_timeout;
         let may_replace = heartbeat == Heartbeat::Meet || self.ip.is_none() || is_unused;
-        if self.ip == Some(to) || may_replace {
+        if self.ip == Some(local_ip) || may_replace {
             self.ip_used = step.now;
         }
-        if may_replace && !to.is_unspecified() && self.ip != Some(to) {
-            self.ip = Some(to);
+        if may_replace && !local_ip.is_unspecified() && self.ip != Some(local_ip) {
+            self.ip = Some(local_ip);
             self.unsaved = true;
         }
     }
@@ -321,17 +321,17 @@ impl Cluster {
                 cluster-announce-ip there if addresses are translated, or else two nodes have the same ID"
             );
         }
-        let (address, before) = (row.address, row.answered_at);
+        let (address, previous) = (row.address, row.answered_at);
         self.table.update(node, |row| {
             row.alternate_address = None;
             row.answered_at = row.address;
         });
-        if let (Some(address), Some(before)) = (address, before)
-            && address != before
+        if let (Some(address), Some(previous)) = (address, previous)
+            && address != previous
         {
-            tracing::info!("node {} has moved there from {}", self.table[node].name(), before.client());
+            tracing::info!("node {} has moved there from {}", self.table[node].name(), previous.client());
         }
-        self.unsaved |= address != before;
+        self.unsaved |= address != previous;
         self.pong(node, step);
         self.release_lost_address(node, step);
         if let Some(address) = announced
@@ -393,11 +393,11 @@ impl Cluster {
     fn may_probe_address(&mut self, node: NodeIndex, step: &StepContext<'_>) -> bool {
         let now = step.now;
         self.table.update(node, |row| {
-            let may = row.probed_at.is_none_or(|at| now.since(at) >= step.settings.node_timeout);
-            if may {
+            let may_probe = row.probed_at.is_none_or(|at| now.since(at) >= step.settings.node_timeout);
+            if may_probe {
                 row.probed_at = Some(now);
             }
-            may
+            may_probe
         })
     }
 
@@ -424,9 +424,9 @@ impl Cluster {
         }
         if self.table[node].leaving != header.leaving {
             self.table.update(node, |row| row.leaving = header.leaving);
-            let does =
+            let change =
                 if header.leaving { "is leaving, and gets no more replicas" } else { "is no longer leaving" };
-            tracing::info!("node {} {does}", self.table[node].name());
+            tracing::info!("node {} {change}", self.table[node].name());
             if !header.leaving {
                 // The member stays after all, and can take back the replicas that it gave away.
                 self.events.push(Event::Back(node));
@@ -459,7 +459,8 @@ impl Cluster {
     /// Applies a member's gossip: records its failure reports, and begins handshakes with nodes that are unknown
     /// here.
     fn apply_gossip(&mut self, source: NodeIndex, gossip: &[Gossip], step: &mut StepContext<'_>) {
-        // Only a PONG reports a ban of this node.
+        // The cluster may have removed this node while it was down. Until a PONG from `source` has shown that there is no
+        // such ban, this node must not send MEET, which would lift it.
         let is_accepted = self.table[source].answers() && knows_bans(&self.table[source], step.now);
         let may_be_removed = !is_accepted && !self.former_members().is_empty();
         let origin = if may_be_removed { Origin::Rejoin } else { Origin::Gossip };
@@ -506,7 +507,7 @@ impl Cluster {
         if !row.pfail && !row.fail && row.address.is_some() {
             return;
         }
-        // RC1 does not relay bus ports, so their absence says nothing.
+        // RC1 does not relay bus ports, so an entry without one matches any bus port.
         let is_same = |known: Address| {
             about.ip.map(|ip| ip.to_canonical()) == Some(known.ip)
                 && about.port == known.port
@@ -521,8 +522,8 @@ impl Cluster {
 
     /// Chooses the gossip entries for one heartbeat.
     ///
-    /// Draws nodes at random as RC1 does, with two differences: unreachable nodes are always included, and need no
-    /// link to be included. A majority on a failure then forms sooner, and each side of a network partition learns
+    /// Draws nodes at random as RC1 does, but always includes the unreachable nodes, even those to which there is no
+    /// link. A majority on a failure then forms sooner, and each side of a network partition learns
     /// which nodes belong to it.
     fn gossip(&mut self, step: &mut StepContext<'_>) -> Vec<Gossip> {
         let mut chosen = NodeSet::EMPTY;
@@ -538,7 +539,7 @@ impl Cluster {
             }
             let position = step.rng.next_u64() % total;
             let Some(node) = self.nth_member(position) else {
-                // Position 0 is this node, and the last positions are handshakes.
+                // The position is that of this node (0) or of a handshake. Only a handshake was counted as available.
                 available -= u64::from(position != 0);
                 continue;
             };

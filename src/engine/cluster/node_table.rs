@@ -108,11 +108,11 @@ pub(super) struct Node {
     pub(super) address: Option<Address>,
     /// An address to try when `address` does not answer: one that the node has connected from, or its previous one.
     pub(super) alternate_address: Option<Address>,
-    /// The last address at which another node has answered instead.
+    /// The address that the node had until a node with another ID answered there (`expectation.rs`).
     pub(super) lost_address: Option<Address>,
     /// When `address` was last probed because the node appeared at another one.
     pub(super) probed_at: Option<UnixMillis>,
-    /// The address at which the node last answered.
+    /// The address, not the time, at which the node last answered.
     pub(super) answered_at: Option<Address>,
     /// When the node last sent PING or MEET on a link of its own, which shows that it treats this node as a member.
     pub(super) ping_received: Option<UnixMillis>,
@@ -143,9 +143,13 @@ pub(super) struct Node {
     /// The members that report the node as failing, each with the time of its latest report.
     pub(super) reports: Vec<(NodeIndex, UnixMillis)>,
     pub(super) dial: Dial,
+    /// The evidence that the node's process has ended.
     pub(super) absence: Absence,
+    /// How promptly the node has answered recently.
     pub(super) lag: PeerLag,
+    /// Which other members still hear the node.
     pub(super) hearsay: super::witnesses::Hearsay,
+    /// What the node has announced in ABOUT.
     pub(super) about: super::about::About,
     /// Whether to send MEET instead of PING, because the node may not have this node as a member yet (see
     /// `links.rs`).
@@ -154,7 +158,7 @@ pub(super) struct Node {
     pub(super) has_forgotten_me: bool,
     /// When the node became a member. `None` if that was in an earlier run.
     pub(super) admitted_at: Option<UnixMillis>,
-    /// Whether this node found it through a seed or through gossip, in this run.
+    /// Whether the node was found through a seed or through gossip, in this run.
     pub(super) is_discovered: bool,
     pub(super) losses: super::unverified::Losses,
 }
@@ -213,8 +217,8 @@ impl Node {
         self.ping_received = Some(now);
     }
 
-    /// Returns the time from which the interval until the next ping to the node counts. Frequent pings from the node do not
-    /// restart it. Otherwise the first ping after a partition would always wait for the whole interval.
+    /// Returns when the interval before the next ping to the node began. A ping from the node normally restarts the interval.
+    /// Frequent pings do not, or this node's first ping after a partition would always wait for the whole interval.
     pub(super) fn ping_interval_start(&self) -> Option<UnixMillis> {
         if self.pings_often { self.pong_received } else { self.last_exchange() }
     }
@@ -234,8 +238,8 @@ impl Node {
         self.link.filter(|link| link.up && self.is_member()).map(|link| link.id)
     }
 
-    /// Whether the node has answered on its current link, so that its features are known.
-    fn has_announced_features(&self) -> bool {
+    /// Whether the node has answered on its current link, which shows its features, or that it has none.
+    fn are_features_known(&self) -> bool {
         self.link.is_some_and(|link| link.answered)
     }
 
@@ -268,7 +272,10 @@ impl Node {
     /// Behind NAT, an address that the node has only connected from may accept no connections. If only that address
     /// were stored, the next run would never find the node.
     pub(super) fn stored_line(&self) -> NodeLine {
-        self.line_at(self.address.and(self.answered_at).or(self.address).or(self.lost_address))
+        self.line_at(match self.address {
+            Some(address) => Some(self.answered_at.unwrap_or(address)),
+            None => self.lost_address,
+        })
     }
 
     fn line_at(&self, address: Option<Address>) -> NodeLine {
@@ -286,11 +293,11 @@ impl Node {
 
     /// Whether the node speaks only RC1's protocol, or did when it last answered.
     pub(super) fn speaks_rc1(&self) -> bool {
-        if self.has_announced_features() { self.features.is_none() } else { self.spoke_rc1 }
+        if self.are_features_known() { self.features.is_none() } else { self.spoke_rc1 }
     }
 }
 
-/// The nodes in those conditions of `health.rs` that follow from a row alone.
+/// For each condition of `health.rs` that depends only on a node's row, the nodes that are in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct HealthSets {
     pub(super) addressed: NodeSet,
@@ -328,8 +335,9 @@ pub(super) struct NodeTable {
     /// The number of members, including this node. Cached because ADDJOB reads it.
     size: u16,
     sets: HealthSets,
-    /// This set and the next are described at the methods of the same names.
-    current: NodeSet,
+    /// The members that have announced features on their current link, which RC1 nodes never do.
+    with_features: NodeSet,
+    /// The members that have answered on their current link without announcing features.
     rc1: NodeSet,
 }
 
@@ -343,7 +351,7 @@ impl NodeTable {
             members: NodeSet::EMPTY,
             size: 1,
             sets: HealthSets::default(),
-            current: NodeSet::EMPTY,
+            with_features: NodeSet::EMPTY,
             rc1: NodeSet::EMPTY,
         }
     }
@@ -367,11 +375,11 @@ impl NodeTable {
     }
 
     /// Returns the members that have announced features on their current link.
-    pub(super) fn current(&self) -> NodeSet {
-        self.current
+    pub(super) fn with_features(&self) -> NodeSet {
+        self.with_features
     }
 
-    /// Returns the members that have answered on their current link without any.
+    /// Returns the members that have answered on their current link without announcing features.
     pub(super) fn rc1(&self) -> NodeSet {
         self.rc1
     }
@@ -501,9 +509,9 @@ impl NodeTable {
         self.members.set(node, member);
         self.size = 1 + self.members.len() as u16;
         self.sets.update(node, row);
-        let is_current = member && row.is_some_and(|row| row.features.is_some());
-        self.current.set(node, is_current);
-        self.rc1.set(node, member && !is_current && row.is_some_and(Node::has_announced_features));
+        let has_features = member && row.is_some_and(|row| row.features.is_some());
+        self.with_features.set(node, has_features);
+        self.rc1.set(node, member && !has_features && row.is_some_and(Node::are_features_known));
     }
 
     /// Checks the ID index and the cached sets against the rows.
@@ -516,7 +524,7 @@ impl NodeTable {
                 return Err(format!("{} is not found in its row {node:?}", row.id));
             }
         }
-        let sets = |table: &NodeTable| (table.members, table.sets, table.current, table.rc1);
+        let sets = |table: &NodeTable| (table.members, table.sets, table.with_features, table.rc1);
         if sets(&rebuilt) != sets(self) || self.by_id.len() != self.iter().count() {
             return Err(format!("sets of nodes: {:?} kept, {:?} exist", sets(self), sets(&rebuilt)));
         }

@@ -2,8 +2,8 @@
 //!
 //! A node whose ping is overdue sends ASKHEARD to the others. Each pings the member in question, and answers HEARD if
 //! it gets a PONG. Such a *witness* proves that the member's process is running, even if its port refuses this node. A
-//! job is not taken over while one of its holders is a witness for its owner. A lost node has no witness, so its jobs
-//! are taken over as fast as without the request.
+//! job is not taken over while one of its holders is a witness for its owner. A lost node has no witness, so asking does
+//! not delay the takeover of its jobs.
 
 use super::health::Pace;
 use super::{Cluster, StepContext};
@@ -17,10 +17,10 @@ const ASK_INTERVAL: Millis = Millis(300);
 /// What is known about who hears one member.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Hearsay {
-    /// The members that have answered HEARD since this node last asked, and after each of the two requests before.
+    /// The members that have answered HEARD, for each of this node's last three requests. The latest request is first.
     witnesses: [NodeSet; 3],
     asked_at: UnixMillis,
-    /// The members that get HEARD after the next PONG.
+    /// The members that have asked about this member. They get HEARD when its next PONG arrives.
     requesters: NodeSet,
 }
 
@@ -43,10 +43,11 @@ impl Cluster {
                     self.table.update(node, |row| row.hearsay.witnesses = Default::default());
                 }
             } else if now.since(asked_at) >= ASK_INTERVAL {
-                let (message, others) =
-                    (Message::AskHeard { node: row.id }, self.members().without(NodeSet::only(node)));
+                let message = Message::AskHeard { node: row.id };
+                let others = self.members().without(NodeSet::only(node));
                 self.table.update(node, |row| {
-                    (row.hearsay.witnesses, row.hearsay.asked_at) = ([NodeSet::EMPTY, last, earlier], now);
+                    row.hearsay.witnesses = [NodeSet::EMPTY, last, earlier];
+                    row.hearsay.asked_at = now;
                 });
                 self.send_if_supported(others.without(self.with(Pace::Lagging)), &message, step.out);
             }
@@ -67,7 +68,7 @@ impl Cluster {
         }
     }
 
-    /// Tells those who have asked that a member has just answered.
+    /// Sends HEARD to the members that have asked about `node`, which has just answered a ping.
     pub(super) fn bear_witness(&mut self, node: NodeIndex, step: &mut StepContext<'_>) {
         let requesters = self.table[node].hearsay.requesters.intersection(self.members());
         if !requesters.is_empty() {

@@ -47,7 +47,7 @@ use crate::engine::store::queue::spending::Spending;
 use crate::engine::store::{Queue, Store};
 use crate::types::NodeIndex;
 
-/// How many slots of the queue table the limits scan visits in one round of background work.
+/// How many slots of the queue table the limits scan visits in one run of background work.
 const SLOTS_PER_ROUND: usize = 256;
 
 /// A running scan of the queue table that repeats the messages about permits.

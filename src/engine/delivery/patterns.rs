@@ -18,7 +18,7 @@ use crate::types::{Ctime, Millis, UnixMillis};
 const INDEX_LIFETIME: Millis = Millis(2 * WATCH_LIFETIME.0);
 /// How many slots of the queue table are indexed in one step.
 const INDEX_SLOTS_PER_STEP: usize = 32_768;
-/// The maximum number of prefix timers that one round of background work fires.
+/// The maximum number of prefix timers that one run of background work fires.
 const PREFIXES_PER_ROUND: usize = 16;
 /// What a prefix counts against the memory limit, in addition to two copies of its text. The queue table counts the index.
 const PATTERN_BYTES: usize = 400;

@@ -7,7 +7,7 @@ use crate::engine::runtime::QueueId;
 use crate::engine::store::Store;
 use crate::types::UnixMillis;
 
-/// The maximum number of review timers that one round of background work fires.
+/// The maximum number of review timers that one run of background work fires.
 const REVIEWS_PER_ROUND: usize = 100;
 
 impl Delivery {

@@ -8,14 +8,14 @@ use super::job::Job;
 use super::job_table::JobTable;
 use crate::engine::runtime::JobIndex;
 
-/// How many slots all scans together visit in one round of background work, which takes about half a millisecond.
+/// How many slots all scans together visit in one run of background work, which takes about half a millisecond.
 const SLOTS_PER_ROUND: usize = 8192;
 /// The bounds on the size of a batch. A scan gets the minimum even when the round's budget is spent, so that no scan
 /// starves.
 const MAX_BATCH_SLOTS: usize = 4096;
 const MIN_BATCH_SLOTS: usize = 1024;
 
-/// The number of slots that scans may still visit in this round of background work.
+/// The number of slots that scans may still visit in this run of background work.
 #[derive(Debug)]
 pub(crate) struct ScanSlots(usize);
 

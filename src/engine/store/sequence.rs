@@ -84,8 +84,8 @@ impl Store {
         for (queue, _) in Pairs::new(&targets).filter(|(queue, _)| seen.insert(*queue)) {
             let queue = self.queues.intern(queue);
             self.queues.retain(queue);
-            let position = self.jobs.groups().group(queue, &group).position(sequence_number, &id);
-            self.jobs.groups_mut().add_placeholder(position.of(index));
+            let position = self.jobs.groups().group(queue, &group).search_key(sequence_number, &id);
+            self.jobs.groups_mut().add_placeholder(position.for_job(index));
         }
     }
 

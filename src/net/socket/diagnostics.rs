@@ -1,7 +1,7 @@
 //! Asks the kernel whether a TCP peer still answers, with the netlink protocol of sock_diag(7). Only Linux has it.
 //!
-//! The socket option `TCP_INFO` has the same data, but no safe interface. A request, in native byte order except for
-//! ports and addresses:
+//! The socket option `TCP_INFO` has the same data, but needs unsafe code. A request has this layout, in native byte order
+//! except for ports and addresses:
 //!
 //! | offset | size | field                                                         |
 //! |--------|------|---------------------------------------------------------------|

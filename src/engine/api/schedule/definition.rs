@@ -56,8 +56,8 @@ const DEDUP: Tag = Tag(1011);
 const WINDOW: Tag = Tag(1012);
 const REPLACE: Tag = Tag(1013);
 
-/// Each tag with its field name in CRON GET and the type of its value.
-const ROWS: [(Tag, &str, ExtraKind); 14] = [
+/// Each of these tags, with its field name in CRON GET and the type of its value.
+const FIELDS: [(Tag, &str, ExtraKind); 14] = [
     (WHEN, "schedule", ExtraKind::Text),
     (ZONE, "tz", ExtraKind::Text),
     (QUEUE, "queue", ExtraKind::Text),
@@ -79,7 +79,8 @@ impl Schedule {
     /// with its node table.
     pub const MAX_LEN: usize = 16 * 1024;
 
-    /// Creates a schedule that adds `job`. The job's AT time and replication timeout are not stored.
+    /// Creates a schedule that adds `job`. `when` is a cron expression or an interval, and an empty `zone` means UTC. The
+    /// job's AT time and replication timeout are not stored.
     pub fn new(
         when: &str,
         zone: &str,
@@ -95,8 +96,8 @@ impl Schedule {
         set(QUEUE, job.queue);
         set(BODY, job.body.bytes());
         set(MISSED, missed.word().as_bytes());
-        if let Some(copies) = job.replicate {
-            set(REPLICATE, copies.to_string().as_bytes());
+        if let Some(replicas) = job.replicate {
+            set(REPLICATE, replicas.to_string().as_bytes());
         }
         let delay = Some(job.delay).filter(|delay| !delay.is_zero());
         let spans =
@@ -109,8 +110,8 @@ impl Schedule {
         if let Some(maxlen) = job.maxlen {
             set(MAXLEN, maxlen.to_string().as_bytes());
         }
-        // The stored word is ADDJOB's option. SYNC waits for the disks, and `Replication::Sync` is the
-        // default.
+        // The stored word is the option of ADDJOB. The option SYNC is `OnDisk`, whereas `Replication::Sync` is the
+        // default, which has no option.
         match job.replication {
             Replication::Sync => {}
             Replication::Async => set(REPLICATION, b"async"),
@@ -187,10 +188,10 @@ impl Schedule {
 
     /// Returns the name, type and value of each field that is set, for CRON GET.
     pub fn fields(&self) -> impl Iterator<Item = (&'static str, ExtraKind, &[u8])> {
-        ROWS.iter().filter_map(|(tag, name, kind)| Some((*name, *kind, self.0.get(*tag)?)))
+        FIELDS.iter().filter_map(|(tag, name, kind)| Some((*name, *kind, self.0.get(*tag)?)))
     }
 
-    /// The whole list: the extras of its jobs, and the schedule's own tags, which `Extras::known` skips.
+    /// Returns the extras of the schedule's jobs. The list also has the tags of this file, which `Extras::known` skips.
     pub fn extras(&self) -> &Extras<'static> {
         &self.0
     }

@@ -2,13 +2,14 @@
 //!
 //! Say that a worker repeats `GETJOB FROM urgent bulk` at node A, which has a backlog in `bulk`. The jobs of `urgent` are at
 //! node B, or lack a vote (`groups/`) or a permit (`limits.rs`). Each takes a round trip, so if the worker took what is
-//! deliverable, `urgent` would starve. The fetch therefore spends a *round*:
+//! deliverable, `urgent` would starve. The fetch therefore spends a round on asking:
 //!
 //! 1. It plans its claims (`plan.rs`). If the reports about its sources have yet to come, it waits for those instead.
 //! 2. It requests the jobs, permits and votes that the claims lack, all at once.
 //! 3. It waits for the answers, or until the nodes count as late. Then the fetch runs again.
 //!
-//! Meanwhile the client is in no line. Votes and permits are requested for the claimed jobs, and other nodes cannot pull them.
+//! A client in such a round is an *asker*. It is not in the line of any queue. Other nodes cannot pull the jobs that it has
+//! claimed.
 
 use super::askers::{Askers, Awaited};
 use super::plan::{Claim, Plan};
@@ -30,11 +31,11 @@ use crate::types::{NodeSet, UnixMillis};
 /// How many votes may be called in advance, for later fetches. Few, because a job that has won its vote is delivered
 /// before any job that arrives meanwhile.
 const MAX_VOTES_AHEAD: u32 = 8;
-/// How many clients that still wait can be overtaken by a later one that has its answers. Each change of a queue
-/// examines them, and there are about as many changes as clients.
+/// How many askers that still wait can be overtaken by a later one that has its answers. Each change of a queue examines
+/// the waiting askers, so without this bound the work would grow with the square of their number.
 const MAX_OVERTAKEN: usize = 16;
-/// How many fetches run again between two rounds of background work.
-const RESUMED_PER_ROUND: usize = 256;
+/// How many fetches run again between two runs of background work.
+const MAX_RESUMED_PER_RUN: usize = 256;
 
 /// The clients that ask.
 #[derive(Debug, Default)]
@@ -44,23 +45,24 @@ pub(in crate::engine::delivery) struct Asking {
     /// Until when no client waits for a vote, because one has waited in vain. A stalled node or a missing majority delays the
     /// votes of all queues.
     skips_votes_until: UnixMillis,
-    /// How many fetches have run again since the last round of background work.
+    /// How many fetches have run again since the last run of background work.
     resumed: usize,
-    /// Whether answers have come in this step, and whether clients that have theirs wait for the next round.
+    /// Whether reports have come in this step.
     pub(in crate::engine::delivery) has_reports: bool,
+    /// Whether askers that have their reports must wait for the next run of background work.
     pub(in crate::engine::delivery) has_backlog: bool,
 }
 
 impl Asking {
-    /// Counts a fetch that runs again. Returns false if it must wait for the next round of background work.
+    /// Counts a fetch that runs again. Returns false if it must wait for the next run of background work.
     pub(super) fn may_resume(&mut self) -> bool {
         self.resumed += 1;
-        self.resumed <= RESUMED_PER_ROUND
+        self.resumed <= MAX_RESUMED_PER_RUN
     }
 
     /// Whether [`Asking::may_resume`] would return true.
     pub(super) fn could_resume(&self) -> bool {
-        self.resumed < RESUMED_PER_ROUND
+        self.resumed < MAX_RESUMED_PER_RUN
     }
 
     /// Sums the claims on a queue. The audit compares this with its count.
@@ -81,8 +83,9 @@ pub(super) struct Request {
     /// Say that a worker acknowledges a job of a queue with `in-flight 1`, and fetches again at once. An earlier
     /// refusal must not send it to another queue, because its acknowledgement has just freed the permit.
     finished_permits: u64,
-    /// The total of requested permits, and the token of the last motion. The claim waits for no later request.
+    /// How many permits the queue had requested in all when the claim was made. The claim waits for no later permits.
     requested_permits: u64,
+    /// The token of the last vote that had been called then. The claim waits for no later vote.
     last_motion: u64,
 }
 
@@ -95,7 +98,7 @@ struct Lacks {
 }
 
 impl Delivery {
-    /// Begins a round if the fetch should not take what is here. Returns true if the client waits.
+    /// Begins a round if the jobs that the fetch should get are not deliverable here yet. Returns true if the client waits.
     #[inline]
     pub(super) fn ask<'a>(
         &mut self,
@@ -115,7 +118,9 @@ impl Delivery {
         let awaited = self.request_round(local, fetch, sources, queues, &mut plan, out);
         self.asking.plan = plan;
         let Some(awaited) = awaited else { return false };
-        let is_new_round = !(std::mem::take(&mut fetch.was_blocked) && awaited.requests().is_empty());
+        // A client that was blocked, and awaits only reports, continues its last round.
+        let was_blocked = std::mem::take(&mut fetch.was_blocked);
+        let is_new_round = !was_blocked || !awaited.requests().is_empty();
         fetch.rounds = fetch.rounds.saturating_add(is_new_round.into());
         fetch.has_claimed |= !awaited.requests().is_empty();
         let until = local.store.now + local.nodes.answer_timeout();
@@ -124,7 +129,8 @@ impl Delivery {
         true
     }
 
-    /// Whether the first queues are known to have only local jobs that lack nothing, which is the common case.
+    /// Whether the queues that the fetch will use have no limit, no groups, and no jobs on other nodes. That is the common
+    /// case.
     #[inline]
     fn needs_no_plan(&self, local: &Local, fetch: &Fetch, queues: &[Option<QueueId>]) -> bool {
         let mut with_jobs = 0;
@@ -160,7 +166,7 @@ impl Delivery {
             self.plan(local, fetch, sources, queues, &mut peers, plan);
             if plan.claims.is_empty() {
                 if fetch.wait == Wait::Moment && self.routing.has_pulled_from_late_node() {
-                    // Those jobs come before the answer to this request.
+                    // The pulled jobs will arrive before the answer to this request, so NOHANG waits for that answer.
                     fetch.first_request = Some(self.routing.request_answers());
                 }
                 return None;
@@ -214,14 +220,14 @@ impl Delivery {
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
             let lacks_permit = queue.limiter().is_some_and(|limiter| limiter.permits() == 0);
             let requested_permits = queue.limiter().map_or(0, Limiter::requested);
-            let goes_on = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
-            if goes_on && queue.has_groups() && queue.voted_count() < queue.claimed() {
+            let may_get_permit = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
+            if may_get_permit && queue.has_groups() && queue.voted_count() < queue.claimed() {
                 // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
                 let ahead = if queue.limiter().is_some() { 0 } else { peers.jobs_ahead(queue, now) };
                 self.call_votes_for_claims(local, queue_id, ahead.min(MAX_VOTES_AHEAD), out);
             }
-            let pulled =
-                goes_on.then(|| self.routing.pull_for(local, queue_id, claim.jobs, &mut unfilled, peers));
+            let pulled = may_get_permit
+                .then(|| self.routing.pull_for(local, queue_id, claim.jobs, &mut unfilled, peers));
             Request {
                 claim,
                 pulled: pulled.flatten(),
@@ -233,8 +239,8 @@ impl Delivery {
         plan.claims.iter().map(request).collect()
     }
 
-    /// Requests one permit for each queue under a shared limit, before any gets a second. So they take turns as on one node, if
-    /// the limit allows fewer jobs than the fetch wants.
+    /// Requests one permit for each queue under a shared limit, before any queue requests a second. If the limit allows fewer
+    /// jobs than the fetch wants, the queues then take turns, as they would on one node.
     fn request_first_permits(&mut self, local: &mut Local, plan: &Plan, peers: Peers, out: &mut Effects) {
         let Some((_, earlier)) = plan.claims.split_last() else { return };
         let shares_limit = |local: &Local, claim: &Claim| {
@@ -260,6 +266,7 @@ impl Delivery {
         self.asking.skips_votes_until <= local.store.now && peers.are_all_prompt()
     }
 
+    /// Returns the answers that a claim still waits for.
     fn lacks(&self, local: &Local, request: &Request) -> Lacks {
         let Some(queue) = local.store.queues.queue(request.claim.queue_id) else { return Lacks::default() };
         let possible = |limiter: &Limiter| match limiter.is_refusal_outdated(request.finished_permits) {
@@ -281,12 +288,19 @@ impl Delivery {
         }
     }
 
-    /// Runs the fetches again that have all their answers, oldest first: those with a claim on a queue, or with `None` those
-    /// that wait for reports. A client that leaves marks its queues as ready, so those behind it are examined then.
-    pub(super) fn resume_askers(&mut self, local: &mut Local, subject: Option<QueueId>, out: &mut Effects) {
+    /// Resumes the askers that have all their answers, oldest first. It examines the askers with a claim on `claimed_queue`,
+    /// or the askers that wait for reports if that is `None`.
+    ///
+    /// It may stop early. An asker that leaves marks its queues as ready, so the askers behind it are examined then.
+    pub(super) fn resume_askers(
+        &mut self,
+        local: &mut Local,
+        claimed_queue: Option<QueueId>,
+        out: &mut Effects,
+    ) {
         let (mut numbers, mut overtaken) = (self.asking.askers.numbers(), 0);
         while overtaken <= MAX_OVERTAKEN
-            && let Some((key, awaited)) = self.asking.askers.next(subject, &mut numbers)
+            && let Some((key, awaited)) = self.asking.askers.next(claimed_queue, &mut numbers)
         {
             local.store.agenda.effort.add_jobs(1);
             let (slot, now) = (key.slot, local.store.now);
@@ -297,26 +311,27 @@ impl Delivery {
                 Awaited::AllReports(request_id) => self.routing.awaits_any_peer(local, request_id),
                 Awaited::Claims(_) => lacking.is_some(),
             };
-            // This client still waits for one vote or permit of this queue. Later clients must not overtake it.
-            if lacking.is_some_and(|it| {
-                (Some(it.claim.queue_id), it.claim.jobs) == (subject, 1) && it.pulled.is_none()
-            }) {
+            let awaits_one_vote_or_permit = lacking.is_some_and(|Request { claim, pulled, .. }| {
+                Some(claim.queue_id) == claimed_queue && claim.jobs == 1 && pulled.is_none()
+            });
+            if awaits_one_vote_or_permit {
+                // That vote or permit is for this asker, so later ones must not overtake it.
                 return;
             } else if is_waiting {
                 overtaken += 1;
             } else if self.asking.may_resume() {
                 self.resume(local, slot, None, out);
             } else {
-                self.asking.has_backlog |= subject.is_none();
-                subject
-                    .into_iter()
-                    .for_each(|queue_id| self.review_queue_by(&mut local.store, queue_id, now));
+                self.asking.has_backlog |= claimed_queue.is_none();
+                if let Some(queue_id) = claimed_queue {
+                    self.review_queue_by(&mut local.store, queue_id, now);
+                }
                 return local.store.agenda.work_by(now);
             }
         }
     }
 
-    /// Resumes the clients that have their reports, if answers have come. Returns whether they have.
+    /// If reports have come in this step, resumes the askers that have all of theirs, and returns true.
     #[inline]
     pub(crate) fn resume_after_reports(&mut self, local: &mut Local, out: &mut Effects) -> bool {
         let has_reports = std::mem::take(&mut self.asking.has_reports);
@@ -326,13 +341,13 @@ impl Delivery {
         has_reports
     }
 
-    /// Begins a round of background work, in which the clients go on that the last one has left.
+    /// Renews the budget for resuming askers, at the start of a run of background work.
     pub(in crate::engine::delivery) fn continue_resuming(&mut self) {
         self.asking.resumed = 0;
         self.asking.has_reports |= std::mem::take(&mut self.asking.has_backlog);
     }
 
-    /// Ends the claims of the waiter in `slot`, if it asks. Returns whether it can now take the jobs that it has asked for.
+    /// Ends the claims of the waiter in `slot`, if it is an asker. Returns whether it can now take the jobs that it has claimed.
     pub(super) fn end_asking(&mut self, local: &mut Local, slot: u32) -> bool {
         let Some(Awaited::Claims(requests)) = self.asking.askers.remove(slot) else { return false };
         release(local, &requests);
@@ -343,7 +358,7 @@ impl Delivery {
             (rules::outlook(facts, true) != Outlook::Nothing)
                 .then_some((request.claim.is_fallback, facts.deliverable > 0))
         };
-        // A fallback counts only in the place of the claims that have failed.
+        // The first remaining claim must have a job, even if it is a fallback. Later fallbacks need none.
         let mut remaining = requests.iter().filter_map(facts_of);
         remaining.next().is_some_and(|(_, has_job)| has_job)
             && remaining.all(|(is_fallback, has_job)| is_fallback || has_job)
@@ -372,7 +387,7 @@ impl Delivery {
     }
 }
 
-/// Ends claims, and has the permits that they leave unused returned at the end of the step.
+/// Ends claims. Their unused permits are returned at the end of the step.
 fn release(local: &mut Local, requests: &[Request]) {
     for Request { claim: Claim { queue_id, jobs, .. }, .. } in requests {
         if local.store.queues.queue(*queue_id).is_some_and(Queue::is_parked) {

@@ -141,7 +141,7 @@ impl Delivery {
         key
     }
 
-    /// Has a fetch run again after the next round of background work.
+    /// Has a fetch run again after the next run of background work.
     pub(super) fn retry_soon<'a>(&mut self, local: &mut Local, fetch: Fetch, sources: impl Sources<'a>) {
         self.suspend(local, fetch, &sources, local.store.now + Millis(1));
     }

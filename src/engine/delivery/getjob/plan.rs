@@ -52,7 +52,7 @@ pub(super) struct Plan {
 
 /// Counts the sources of a fetch, or the queues of a pattern, that have a job for it.
 #[derive(Clone, Copy, Default)]
-struct Tally {
+struct ClaimCounts {
     claimed: u32,
     /// Those that are not doubtful.
     sure: u32,
@@ -71,13 +71,13 @@ impl Delivery {
     ) {
         let mut count = fetch.wanted.min(MAX_CLAIMED_JOBS) as u32;
         plan.doubts_left = rules::doubts(fetch.has_claimed, fetch.rounds >= MAX_ROUNDS - 1);
-        let mut tally = Tally::default();
+        let mut counts = ClaimCounts::default();
         plan.claims.clear();
         for (at, (source, queue_id)) in sources().zip(queues).enumerate() {
             let first = plan.claims.len();
             plan.sources = at + 1;
             let chunk_size = source.chunk().map(|chunk| chunk.size.get().min(MAX_CLAIMED_JOBS as u32));
-            if chunk_size.is_some() && tally.sure > 0 {
+            if chunk_size.is_some() && counts.sure > 0 {
                 continue;
             } else if let Some(prefix) = source.prefix() {
                 self.plan_pattern(
@@ -94,15 +94,15 @@ impl Delivery {
             }
             let claims = &mut plan.claims[first..];
             for claim in &mut *claims {
-                claim.is_fallback |= tally.claimed >= count || (chunk_size.is_some() && tally.claimed > 0);
+                claim.is_fallback |= counts.claimed >= count || (chunk_size.is_some() && counts.claimed > 0);
                 (claim.chunk_size, claim.jobs) = (chunk_size, claim.jobs.min(chunk_size.unwrap_or(u32::MAX)));
             }
-            if chunk_size.is_some() && tally.claimed == 0 && !claims.is_empty() {
+            if chunk_size.is_some() && counts.claimed == 0 && !claims.is_empty() {
                 count = 1;
             }
-            tally.claimed += u32::from(!claims.is_empty());
-            tally.sure += u32::from(claims.iter().any(|claim| !claim.is_doubtful));
-            if tally.sure >= count || plan.claims.len() >= count as usize + MAX_FALLBACKS {
+            counts.claimed += u32::from(!claims.is_empty());
+            counts.sure += u32::from(claims.iter().any(|claim| !claim.is_doubtful));
+            if counts.sure >= count || plan.claims.len() >= count as usize + MAX_FALLBACKS {
                 break;
             }
         }
@@ -119,17 +119,19 @@ impl Delivery {
         peers: &mut Peers,
         plan: &mut Plan,
     ) {
-        let (mut tally, mut position, mut late) = (Tally::default(), None, 0);
-        while tally.sure < count
-            && tally.claimed < count + MAX_FALLBACKS_BY_PATTERN as u32
+        let (mut counts, mut position, mut late) = (ClaimCounts::default(), None, 0);
+        while counts.sure < count
+            && counts.claimed < count + MAX_FALLBACKS_BY_PATTERN as u32
             && let Some(next @ (_, queue_id)) =
                 local.store.queues.next_by_age(prefix, position, &local.store.jobs)
         {
             position = Some(next);
             if let Some(claim) = self.claim_on(local, queue_id, source, &mut plan.doubts_left, peers) {
-                plan.claims.push(Claim { is_fallback: tally.claimed >= count, ..claim });
-                tally =
-                    Tally { claimed: tally.claimed + 1, sure: tally.sure + u32::from(!claim.is_doubtful) };
+                plan.claims.push(Claim { is_fallback: counts.claimed >= count, ..claim });
+                counts = ClaimCounts {
+                    claimed: counts.claimed + 1,
+                    sure: counts.sure + u32::from(!claim.is_doubtful),
+                };
             } else if peers.has_late_supplier(local, queue_id) {
                 late += 1;
                 if late > MAX_LATE_QUEUES {

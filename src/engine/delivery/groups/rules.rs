@@ -82,7 +82,7 @@ pub(super) fn objection(verdict: Verdict, jobs_ahead: usize, blocking_count: usi
 
 /// The state of a vote that has a quorum and no objection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tally {
+pub(super) struct Turnout {
     pub(super) order: GroupOrder,
     /// Whether all members have answered.
     pub(super) is_complete: bool,
@@ -105,12 +105,12 @@ pub(super) enum Decision {
     RepeatWithLongRetention,
 }
 
-pub(super) fn decide(tally: Tally) -> Decision {
-    match tally {
-        Tally { order: GroupOrder::Soft, .. } => Decision::Grant,
-        Tally { is_complete: true, .. } => Decision::GrantUntilExpiry,
-        Tally { is_overtaken: true, .. } => Decision::Refuse,
-        Tally { has_long_retention: false, .. } => Decision::RepeatWithLongRetention,
-        Tally { has_long_retention: true, .. } => Decision::GrantUntilExpiry,
+pub(super) fn decide(turnout: Turnout) -> Decision {
+    match turnout {
+        Turnout { order: GroupOrder::Soft, .. } => Decision::Grant,
+        Turnout { is_complete: true, .. } => Decision::GrantUntilExpiry,
+        Turnout { is_overtaken: true, .. } => Decision::Refuse,
+        Turnout { has_long_retention: false, .. } => Decision::RepeatWithLongRetention,
+        Turnout { has_long_retention: true, .. } => Decision::GrantUntilExpiry,
     }
 }

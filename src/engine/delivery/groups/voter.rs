@@ -49,7 +49,7 @@ pub(super) type BlockedVotes = BTreeMap<GroupId, Vec<BlockedVote>>;
 pub(super) type LeaseChecks = BTreeSet<(UnixMillis, GroupId)>;
 
 const LEASE_CHECK_INTERVAL: Millis = Millis(1000);
-/// The maximum number of groups that one round of background work checks.
+/// The maximum number of groups that one run of background work checks.
 const LEASE_CHECKS_PER_ROUND: usize = 1000;
 
 impl Delivery {
@@ -83,7 +83,7 @@ impl Delivery {
     fn collect_jobs_ahead(&mut self, local: &mut Local, caller: NodeIndex, motion: &Motion) -> Vec<JobId> {
         let Some(queue_id) = local.store.queues.find(&motion.queue) else { return Vec::new() };
         let group = local.store.jobs.groups().group(queue_id, &motion.group);
-        let position = group.position(motion.place, &motion.job);
+        let position = group.search_key(motion.place, &motion.job);
         let is_barrier = motion.in_flight == BARRIER_MOTION;
         if caller != NodeIndex::MYSELF {
             restart_later_vote(&mut local.store, position, motion, GroupLine::Barriers);

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use rand::Rng as _;
 
-use super::rules::{self, Candidate, Decision, Objection, Tally};
+use super::rules::{self, Candidate, Decision, Objection, Turnout};
 use super::tokens::last_token_of;
 use super::vote_table::{Attempt, Vote};
 use super::{GroupLine, voter};
@@ -42,11 +42,11 @@ const TOKEN_CONFLICT_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(10), MAX_RETRY
 const REFUSAL_BACKOFF: ExpBackoff = ExpBackoff::new(Millis(1000), MAX_RETRY_DELAY);
 const MAX_RETRY_DELAY: Millis = Millis(16_000);
 
-/// The maximum number of votes that one GETJOB starts, and of timers that one round of background work fires.
+/// The maximum number of votes that one GETJOB starts, and of timers that one run of background work fires.
 const MAX_VOTES_PER_CALL: usize = 1000;
 
-/// A queue runs one extra vote in parallel for every so many blocked votes in a row, up to a maximum. A worker thus gets
-/// past many blocked groups in few round trips.
+/// Each time that this many votes in a row find their group blocked, a queue runs one more vote in parallel, up to
+/// [`MAX_EXTRA_VOTES`]. A worker thus gets past many blocked groups in few round trips.
 const BLOCKED_PER_EXTRA_VOTE: usize = 8;
 const MAX_EXTRA_VOTES: usize = 128;
 
@@ -107,8 +107,8 @@ impl Delivery {
             group_in_flight: policy.group_in_flight,
             is_barrier: local.store.jobs.extras_at(index).get(BARRIER).is_some(),
         };
-        if !candidate.needs_vote(|| !local.nodes.is_alone() || voter::is_overtaken_here(&local.store, index))
-        {
+        let may_be_blocked = || !local.nodes.is_alone() || voter::is_overtaken_here(&local.store, index);
+        if !candidate.needs_vote(may_be_blocked) {
             local.store.jobs.set_extra(index, TOKEN, &token.to_le_bytes());
             return set_stage(&mut local.store, index, Stage::Granted { token, until: UnixMillis::NEVER });
         }
@@ -139,7 +139,7 @@ impl Delivery {
             is_overtaken: false,
             is_blocked: false,
         };
-        self.keep_vote(local, token, vote, local.store.now + QUORUM_TIMEOUT);
+        self.store_vote(local, token, vote, local.store.now + QUORUM_TIMEOUT);
         set_stage(&mut local.store, index, Stage::Asked(token));
         // This node votes first. If it objects, the other nodes need not be asked.
         let own_ballot = self.vote_on(local, NodeIndex::MYSELF, &motion, out);
@@ -166,17 +166,18 @@ impl Delivery {
             // The vote is already granted or refused. Put it back unchanged. A fetch may have waited for this ballot.
             local.store.signal(head.entry.group.queue);
             let due = vote.due;
-            return self.keep_vote(local, token, vote, due);
+            return self.store_vote(local, token, vote, due);
         }
         vote.answered.insert(voter);
         vote.ahead.extend(ahead);
         vote.is_overtaken |= verdict == Verdict::Overtaken;
-        let blocking_count = if head.is_barrier {
+        // The job must wait if this many earlier jobs of its group are unfinished.
+        let jobs_that_block = if head.is_barrier {
             1
         } else {
             usize::from(local.store.queues.policy(head.entry.group.queue).group_in_flight)
         };
-        match rules::objection(verdict, vote.ahead.len(), blocking_count) {
+        match rules::objection(verdict, vote.ahead.len(), jobs_that_block) {
             Some(objection) => self.refuse(local, token, vote, head, objection),
             None => self.try_to_conclude(local, token, vote, head, out),
         }
@@ -197,15 +198,15 @@ impl Delivery {
             *self.grouping.votes.blocked_in_a_row.entry(head.entry.group.queue).or_default() += 1;
         }
         set_stage(&mut local.store, head.entry.job, Stage::Refused(token));
-        self.keep_vote(local, token, vote, local.store.now + delay);
+        self.store_vote(local, token, vote, local.store.now + delay);
     }
 
-    /// Concludes a running vote without objections if it has expired or has a quorum. Otherwise keeps waiting.
+    /// Concludes a vote to which nobody has objected, if it has expired or has a quorum. Otherwise keeps waiting.
     fn try_to_conclude(&mut self, local: &mut Local, token: u64, vote: Vote, head: Head, out: &mut Effects) {
         debug_assert_eq!(head.stage, Stage::Asked(token));
         let (job, queue_id) = (head.entry.job, head.entry.group.queue);
-        let (order, expires_at) =
-            (local.store.queues.policy(queue_id).group_order, vote.asked_at + VOTE_LIFETIME);
+        let order = local.store.queues.policy(queue_id).group_order;
+        let expires_at = vote.asked_at + VOTE_LIFETIME;
         if expires_at <= local.store.now {
             return set_stage(&mut local.store, job, Stage::Ready);
         }
@@ -213,26 +214,26 @@ impl Delivery {
         if !quorum::is_quorum(local, vote.answered, vote.attempt.started_at, order) {
             // Wait until the quorum timeout, and after that until the vote expires.
             let due = if vote.due > local.store.now { vote.due } else { expires_at };
-            return self.keep_vote(local, token, vote, due);
+            return self.store_vote(local, token, vote, due);
         }
         self.grouping.votes.blocked_in_a_row.remove(&queue_id);
-        let tally = Tally {
+        let turnout = Turnout {
             order,
             is_complete: vote.answered.contains_all(local.nodes.members()),
             is_overtaken: vote.is_overtaken,
             has_long_retention: vote.attempt.has_long_retention,
         };
-        match rules::decide(tally) {
+        match rules::decide(turnout) {
             Decision::Grant => {
                 set_stage(&mut local.store, job, Stage::Granted { token, until: UnixMillis::NEVER })
             }
             Decision::GrantUntilExpiry => {
                 set_stage(&mut local.store, job, Stage::Granted { token, until: expires_at });
-                self.keep_vote(local, token, vote, expires_at);
+                self.store_vote(local, token, vote, expires_at);
             }
             Decision::Refuse => {
                 set_stage(&mut local.store, job, Stage::Refused(token));
-                self.keep_vote(local, token, vote, expires_at);
+                self.store_vote(local, token, vote, expires_at);
             }
             Decision::RepeatWithLongRetention => {
                 self.begin_vote(local, job, Attempt { has_long_retention: true, ..vote.attempt }, out);
@@ -277,7 +278,7 @@ impl Delivery {
     }
 
     /// Puts a vote into the table, with its timer set to `due`.
-    fn keep_vote(&mut self, local: &mut Local, token: u64, vote: Vote, due: UnixMillis) {
+    fn store_vote(&mut self, local: &mut Local, token: u64, vote: Vote, due: UnixMillis) {
         self.grouping.votes.insert(token, Vote { due, ..vote });
         local.store.agenda.work_by(due);
     }
@@ -289,7 +290,7 @@ fn send_motion(local: &mut Local, motion: Motion, out: &mut Effects) {
     quorum::send_group_message(local, voters, &GroupMessage::AskTurn(motion), out);
 }
 
-/// Starts an attempt. It asks for long retention from the start if some member cannot vote.
+/// Starts an attempt. If some member cannot vote, the voters are at once asked to remember the vote until it may be back.
 fn new_attempt(local: &Local, renewals: u8) -> Attempt {
     Attempt {
         started_at: local.store.now,
@@ -298,7 +299,7 @@ fn new_attempt(local: &Local, renewals: u8) -> Attempt {
     }
 }
 
-/// Returns a job's [`Head`] if the job is the head of either line of its group.
+/// Returns a job's [`Head`] if it is the first waiting barrier of its group, or the first of its other waiting jobs.
 fn as_head(store: &Store, job: JobIndex) -> Option<Head> {
     let group = store.jobs.group_entry(job)?.group;
     let queue = store.queues.queue(group.queue)?;
@@ -312,7 +313,7 @@ pub(super) fn set_stage(store: &mut Store, job: JobIndex, stage: Stage) {
     let head = as_head(store, job).expect("callers have found the job as a head");
     let queue_id = head.entry.group.queue;
     if let Stage::Granted { .. } = stage {
-        store.jobs.groups_mut().begin(head.entry);
+        store.jobs.groups_mut().mark_begun(head.entry);
     }
     store.queues.open(queue_id, store.now).set_stage(head, stage, &store.jobs);
     store.signal(queue_id);

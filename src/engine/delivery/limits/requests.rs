@@ -22,8 +22,8 @@ use crate::types::{HeldBy, Meter, Millis, NodeId, NodeIndex, NodeSet, extras};
 
 /// How often a node checks whether the leases that it has transferred to other nodes are still running.
 const LEASE_CHECK_INTERVAL: Millis = Millis(10);
-/// From how many jobs the cost of the next ones is estimated.
-const MAX_SAMPLE: u32 = 64;
+/// The most jobs whose costs are averaged to estimate the cost of a permit.
+const MAX_COST_SAMPLE: u32 = 64;
 
 impl Delivery {
     /// Requests permits for the queue's blocked clients and for `extra_clients` more, and drops any permits beyond that.
@@ -39,23 +39,25 @@ impl Delivery {
         let (now, me) = (local.store.now, local.nodes.me());
         let coordinator = local.coordinator(queue_id).unwrap_or(me);
         let in_flight = local.store.queues.in_flight(queue_id);
-        let is_for_claims = |queue: &Queue| queue.claimed() > 0 && queue.line.len() + extra_clients == 0;
+        let has_only_claims = |queue: &Queue| queue.claimed() > 0 && queue.line.len() + extra_clients == 0;
+        // The workers with claims can take other jobs instead, so their request may end with its refusal.
         let may_try = coordinator != me
-            && local.store.queues.queue(queue_id).is_some_and(is_for_claims)
+            && local.store.queues.queue(queue_id).is_some_and(has_only_claims)
             && may_withdraw(local, queue_id);
-        let in_line = self.jobs_per_call_in_line(&mut local.store, queue_id);
+        let jobs_per_blocked_call = self.jobs_per_call_in_line(&mut local.store, queue_id);
         let blocked = self.clients_needing_permits(&mut local.store, queue_id);
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
         let Some(limiter) = queue.limiter_mut() else { return };
-        let jobs_per_call = in_line.unwrap_or(limiter.jobs_per_call.max(1));
+        let jobs_per_call = jobs_per_blocked_call.unwrap_or(limiter.jobs_per_call.max(1));
         limiter.jobs_per_call = jobs_per_call;
-        let expects_until = limiter.expects_worker_until(now);
-        let clients = (blocked + extra_clients)
+        let expects_worker_until = limiter.expects_worker_until(now);
+        // How many jobs the clients would take now. A worker that is expected back counts if there is no other.
+        let wanted_jobs = (blocked + extra_clients)
             .saturating_mul(jobs_per_call)
             .saturating_add(queue.claimed())
-            .max(expects_until.is_some().into());
-        let (jobs, cost_per_job) =
-            (queue.obtainable_count(), estimate_cost(queue, clients, &local.store.jobs));
+            .max(expects_worker_until.is_some().into());
+        let jobs = queue.obtainable_count();
+        let cost_per_job = estimate_cost(queue, wanted_jobs, &local.store.jobs);
         let Some(limiter) = queue.limiter_mut() else { return };
         let was_parked = limiter.is_parked();
         // A transferred lease counts here until its new owner has had time to report it.
@@ -64,7 +66,8 @@ impl Delivery {
             job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
                 && !local.store.tombstones.removed.contains(id, now)
         });
-        let load = Load { jobs, clients, in_flight: in_flight + transferred, may_try, cost_per_job };
+        let load =
+            Load { jobs, clients: wanted_jobs, in_flight: in_flight + transferred, may_try, cost_per_job };
         let Review { request, has_unused, wants_permits, rests_until } =
             limiter.review(coordinator, load, now);
         // A request to this node itself cannot be lost, so it is not repeated.
@@ -73,7 +76,8 @@ impl Delivery {
             .filter(|_| coordinator != me)
             .map(|at| if at > now { at } else { now + ASK_AGAIN });
         let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
-        if let Some(at) = [rests_until, repeat_at, lease_check_at, expects_until].into_iter().flatten().min()
+        if let Some(at) =
+            [rests_until, repeat_at, lease_check_at, expects_worker_until].into_iter().flatten().min()
         {
             self.review_queue_by(&mut local.store, queue_id, at);
         }
@@ -131,8 +135,8 @@ impl Delivery {
         );
     }
 
-    /// Handles the coordinator's message that it can grant no more permits at the moment. `finished` identifies the refused
-    /// request.
+    /// Handles the coordinator's message that it can grant no more permits at the moment. `finished` is how many of this
+    /// node's permits the coordinator knew to be finished, which shows whether the refusal is out of date.
     pub(super) fn permits_exhausted(
         &mut self,
         local: &mut Local,
@@ -142,7 +146,8 @@ impl Delivery {
         limit: Option<HeldBy>,
     ) {
         let Some(queue_id) = local.store.queues.find(queue) else { return };
-        // A node that stands in for a member of higher rank drops the request if it hears that member again.
+        // Only the member of the highest rank is sure to remember the request. A node that stands in for that member drops
+        // the request when it hears the member again.
         let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
         let ranks_first =
             local.nodes.coordinator_of(RendezvousKey::of_queue(local.coordinated_name(queue_id)), all)
@@ -157,20 +162,20 @@ impl Delivery {
     }
 }
 
-/// Returns the mean cost of the jobs that the next permits are for, if their cost is limited and any is here. A standing request
-/// has no clients, and is for one call.
-fn estimate_cost(queue: &Queue, clients: u32, jobs: &JobTable) -> Option<u32> {
+/// Returns the mean cost of the queue's next `wanted_jobs` jobs. It covers at least the jobs of one call, because a request
+/// may stand while no client waits. Returns `None` if the queue has no `cost-rate`, or no job on this node.
+fn estimate_cost(queue: &Queue, wanted_jobs: u32, jobs: &JobTable) -> Option<u32> {
     let limiter = queue.limiter().filter(|limiter| limiter.draws.have(Meter::CostRate))?;
     if queue.has_groups() {
         return queue.likely_next(jobs).map(|job| cost_of(jobs, job));
     }
-    let sample = queue.iter(jobs).take(clients.max(limiter.jobs_per_call).min(MAX_SAMPLE) as usize);
+    let sample = queue.iter(jobs).take(wanted_jobs.max(limiter.jobs_per_call).min(MAX_COST_SAMPLE) as usize);
     let (count, sum) =
         sample.fold((0, 0), |(count, sum), job| (count + 1, sum + u64::from(cost_of(jobs, job))));
     (count > 0).then(|| sum.div_ceil(count) as u32)
 }
 
-/// Takes the permits of a grant, and has the queue's blocked clients served at the end of the step.
+/// Takes the permits of a grant. The queue's blocked clients are served at the end of the step.
 pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
     let Some(queue) = store.queues.queue_mut(queue_id) else { return };
     let Some(limiter) = queue.limiter_mut() else { return };

@@ -24,7 +24,7 @@ use crate::types::{Millis, NodeIndex, NodeSet, UnixMillis};
 const RENEW_AFTER: Millis = Millis(10_000);
 /// Replaces that for a prefix while some member reports only the queues that it is asked about.
 const RENEW_BY_POLLING_AFTER: Millis = Millis(1000);
-/// For how many sources of blocked clients one round of background work renews the watches.
+/// For how many sources of blocked clients one run of background work renews the watches.
 const SOURCES_PER_ROUND: usize = 4096;
 /// How many reported queues one message may create on a node without capacity, whose workers must still get jobs.
 const QUEUES_BEYOND_CAPACITY: usize = 32;

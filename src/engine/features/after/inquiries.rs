@@ -1,6 +1,6 @@
 //! Asks the other nodes about the awaited jobs that this node does not hold.
 //!
-//! A *round* is one ASKJOBS to all nodes. It is complete when every node that has not failed has answered, so a silent
+//! Each round sends one ASKJOBS to all nodes. It is complete when every node that has not failed has answered, so a silent
 //! node makes jobs wait. An awaited job that nobody has in two complete rounds in a row has ended. One round would not do,
 //! because the job can move from a node that answers late to one that has answered early.
 //!

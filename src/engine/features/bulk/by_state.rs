@@ -72,7 +72,7 @@ impl Omission {
 
 /// The result of one node, or the sum of the results reported so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Tally {
+pub(super) struct BulkResult {
     pub(super) jobs: u64,
     pub(super) omission: Option<Omission>,
 }
@@ -84,7 +84,7 @@ struct Operation {
     user: Option<UserName>,
     /// How many jobs it names by their IDs, if it does. It is then complete as soon as that many are handled.
     named: Option<u64>,
-    tally: Tally,
+    result: BulkResult,
     /// The reply in place of a count of 0.
     if_none: Option<Refusal>,
     /// While it runs for the exact name: the command, its deadline, and what the nodes say about that name.
@@ -199,8 +199,8 @@ impl BulkOperations {
         let named = search.criteria.job_id().map_or(search.criteria.ids.len() as u64, |_| 1);
         let named = (named > 0).then_some(named);
         let if_none = mistakes::refusal_if_none(&local.store, order, &search);
-        let tally = Tally { jobs: handled.unwrap_or(0), omission: None };
-        let operation = Operation { client, user, named, tally, if_none, maybe_prefix, again };
+        let result = BulkResult { jobs: handled.unwrap_or(0), omission: None };
+        let operation = Operation { client, user, named, result, if_none, maybe_prefix, again };
         let number = self.counts.begin(operation, local.nodes.members(), asked, deadline);
         let message =
             Message::Order { number, ends: order == Order::End, search: Box::new(search.to_wire()) };
@@ -259,7 +259,7 @@ impl BulkOperations {
             scan: JobScan::START,
             created_until,
             in_transit: Vec::new(),
-            done: Tally { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
+            done: BulkResult { jobs: 0, omission: is_draining.then_some(Omission::Draining) },
             began: local.store.now,
             next_at: local.store.now,
             asked_by,
@@ -271,7 +271,7 @@ impl BulkOperations {
             self.waiting_bytes += task.bytes();
             return self.waiting.push_back(task);
         } else {
-            let done = Tally { jobs: 0, omission: Some(Omission::Busy) };
+            let done = BulkResult { jobs: 0, omission: Some(Omission::Busy) };
             return self.report_count(local, asked_by, request, done, out);
         }
         // Run the first batch now, so that a small operation completes in this step.
@@ -337,7 +337,7 @@ impl BulkOperations {
         local: &mut Local,
         asked_by: NodeId,
         number: u64,
-        Tally { jobs, omission }: Tally,
+        BulkResult { jobs, omission }: BulkResult,
         out: &mut Effects,
     ) {
         let is_mine = asked_by == local.nodes.me();
@@ -377,11 +377,11 @@ impl BulkOperations {
 
     /// Records that a node has skipped jobs, or whether it has a queue of the exact name. Its count arrives later.
     pub(crate) fn incomplete_message(&mut self, sender: NodeIndex, number: u64, cause: u64) {
-        let Some(Operation { tally, maybe_prefix, .. }) = self.counts.merged_mut(number) else { return };
+        let Some(Operation { result, maybe_prefix, .. }) = self.counts.merged_mut(number) else { return };
         match (cause, maybe_prefix.as_deref_mut()) {
             (HAS_QUEUE, Some((.., reports))) => reports.with_queue.insert(sender),
             (HAS_NO_QUEUE, Some((.., reports))) => reports.without_queue.insert(sender),
-            _ => tally.omission = Some(Omission::from_number(cause)),
+            _ => result.omission = Some(Omission::from_number(cause)),
         }
     }
 
@@ -394,8 +394,8 @@ impl BulkOperations {
         jobs: u64,
         out: &mut Effects,
     ) {
-        let merge = |Operation { tally, maybe_prefix, .. }: &mut Operation| {
-            tally.jobs = tally.jobs.saturating_add(jobs);
+        let merge = |Operation { result, maybe_prefix, .. }: &mut Operation| {
+            result.jobs = result.jobs.saturating_add(jobs);
             maybe_prefix.iter_mut().for_each(|pending| pending.2.answered.insert(sender));
         };
         if let Some(gathered) = self.counts.reply(number, sender, merge) {
@@ -406,19 +406,19 @@ impl BulkOperations {
     /// Replies to a finished operation, or has it run again for a prefix. A plain count guarantees that no matching job
     /// was skipped; otherwise the reply is PARTIAL.
     fn finish(&mut self, local: &mut Local, gathered: Gathered<Operation>, out: &mut Effects) {
-        let (Operation { client, user, named, tally, if_none, maybe_prefix, again }, missing) = match gathered
-        {
-            Gathered::Complete(operation) => (operation, 0),
-            Gathered::Partial(operation, missing) => (operation, missing.len()),
-        };
+        let (Operation { client, user, named, result, if_none, maybe_prefix, again }, missing) =
+            match gathered {
+                Gathered::Complete(operation) => (operation, 0),
+                Gathered::Partial(operation, missing) => (operation, missing.len()),
+            };
         let cause = match missing {
-            _ if named.is_some_and(|named| tally.jobs >= named) => None,
-            0 => tally.omission.map(Omission::cause),
+            _ if named.is_some_and(|named| result.jobs >= named) => None,
+            0 => result.omission.map(Omission::cause),
             _ => Some(PartialCause::Unanswered(missing)),
         };
         let mut meaning_of = |(call, _, reports): &(BulkCall, _, NameReports)| {
             let name = call.search.queue.as_deref().unwrap_or_default();
-            self.known_queues.meaning(name, reports.meaning(tally.jobs), local.store.now)
+            self.known_queues.meaning(name, reports.meaning(result.jobs), local.store.now)
         };
         let reply = match maybe_prefix.map(|pending| (meaning_of(&pending), *pending)) {
             Some((Meaning::Prefix, (mut call, deadline, reports))) if deadline > local.store.now => {
@@ -435,11 +435,11 @@ impl BulkOperations {
                 if start.call.search.mode == Mode::ReportsUnknownName {
                     start.call.search.mode = Mode::Plain;
                 }
-                self.reruns.push(Start { handled: Some(tally.jobs), ..*start });
+                self.reruns.push(Start { handled: Some(result.jobs), ..*start });
                 return local.store.agenda.work_by(local.store.now);
             }
-            _ if let (0, None, Some(why)) = (tally.jobs, cause, if_none) => Reply::Refused(why),
-            Some((Meaning::Queue, _)) | None => count_reply(tally.jobs, cause),
+            _ if let (0, None, Some(why)) = (result.jobs, cause, if_none) => Reply::Refused(why),
+            Some((Meaning::Queue, _)) | None => count_reply(result.jobs, cause),
         };
         if let Some(user) = user {
             self.turns.end(&mut local.store, user);

@@ -47,7 +47,7 @@ pub(crate) struct Purges {
     requester: Option<ClientId>,
     /// The filter of that QPURGE. It is the only one that this step has to apply.
     filter: Option<Box<Filter>>,
-    /// How many queued jobs have been looked at since the last round of background work or QPURGE.
+    /// How many queued jobs have been looked at since the last run of background work or QPURGE.
     examined: usize,
     /// The earliest time of the purges that the running pass applies. Earlier passes have applied the others.
     earliest: Option<UnixMillis>,

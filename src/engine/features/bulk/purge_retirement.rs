@@ -8,7 +8,7 @@
 //! - The removals are on disk.
 //! - No topic job from before the purge can still fan out into a purged queue.
 //!
-//! Any node finds that out in a *round*, in which a purge is named by the digest of its row:
+//! Any node finds that out in a round, in which a purge is named by the digest of its row:
 //!
 //! 1. The node sends ASKPURGED, with the purges that it has applied.
 //! 2. Each member answers PURGED, with those of them that it has applied too.

@@ -5,7 +5,7 @@
 //! `STATE any`, a node therefore scans until no replica of a matching job is left. If these *leftovers* stop ending, it
 //! cancels them itself.
 
-use super::by_state::{Omission, Tally};
+use super::by_state::{BulkResult, Omission};
 use super::error_group::GroupSearch;
 use super::moving::{self, MOST_IN_TRANSIT};
 use crate::engine::api::request::Order;
@@ -92,7 +92,7 @@ pub(super) struct Task {
     pub(super) created_until: Ctime,
     /// The redriven dead letters whose holders may not have confirmed the hand-off yet.
     pub(super) in_transit: Vec<JobId>,
-    pub(super) done: Tally,
+    pub(super) done: BulkResult,
     pub(super) began: UnixMillis,
     pub(super) next_at: UnixMillis,
     /// The node that gets the count, and its request ID.

@@ -45,8 +45,9 @@ pub(crate) type RetainedRows = BTreeMap<(Ctime, JobId), Vec<u8>>;
 struct Reading {
     reader: Reader,
     queue: Box<[u8]>,
-    /// Where the current round begins, and where the read ends.
+    /// The creation time at which the current round begins.
     from: Ctime,
+    /// The creation time at which the read ends.
     to: Ctime,
     filter: Option<Filter>,
     count: usize,
@@ -90,10 +91,10 @@ pub(crate) struct Page {
 
 impl Reading {
     /// Merges a node's answer. `whole` is false if the node has more jobs than it has sent.
-    fn take(&mut self, jobs: Vec<(JobId, Vec<u8>)>, whole: bool) {
+    fn merge_answer(&mut self, jobs: Vec<(JobId, Vec<u8>)>, whole: bool) {
         let mut last = Ctime(0);
         for (id, bytes) in jobs {
-            // A row of exactly eight bytes is a boundary row: only a creation time.
+            // A boundary row has only eight bytes: the creation time up to which the node has examined its jobs.
             if let Ok(boundary) = bytes.as_slice().try_into() {
                 last = Ctime(u64::from_le_bytes(boundary));
             } else if let Some(retained) = RetainedJob::read(&bytes) {
@@ -106,9 +107,9 @@ impl Reading {
         }
     }
 
-    /// Keeps the rows that are complete and within the count. Returns the creation time at which the remaining rows
-    /// begin, if there are any.
-    fn finish_round(&mut self) -> Option<Ctime> {
+    /// Drops the rows beyond `count`, and those that are later than a job which some node has yet to send. Returns the
+    /// creation time at which the next round or page begins, or `None` if there are no more jobs.
+    fn trim_rows(&mut self) -> Option<Ctime> {
         let mut end = self.complete_until;
         // Jobs that were created at the same instant stay together.
         if self.rows.len() > self.count
@@ -117,11 +118,12 @@ impl Reading {
         {
             end = end.min(*last);
         }
-        // `first` is the lowest job ID. If `end` is the highest time, no rows remain and the addition returns `None`.
-        let (first, next) = (JobId::from_bytes([0; 24]), Ctime(end.0.checked_add(1)?));
+        // `end` is still the highest time if all answers were complete and no row is dropped.
+        let next = Ctime(end.0.checked_add(1)?);
+        let lowest_id = JobId::from_bytes([0; 24]);
         // Discard the rows from `next` on.
-        self.rows.split_off(&(next, first));
-        self.bytes += self.rows.range((self.from, first)..).map(|(_, row)| row.len()).sum::<usize>();
+        self.rows.split_off(&(next, lowest_id));
+        self.bytes += self.rows.range((self.from, lowest_id)..).map(|(_, row)| row.len()).sum::<usize>();
         Some(next)
     }
 
@@ -143,8 +145,7 @@ impl RetainedReads {
         self.read_page(local, Reader::Client(client), request, out);
     }
 
-    /// Starts a read. Returns the page if the read is for a replay and finishes at once, as `answer_locally` and
-    /// `on_retained_jobs` also do.
+    /// Starts a read. This method and the others that return a [`Page`] do so when they finish the read of a replay.
     pub(super) fn read_page(
         &mut self,
         local: &mut Local,
@@ -205,7 +206,7 @@ impl RetainedReads {
         jobs: Vec<(JobId, Vec<u8>)>,
         out: &mut Effects,
     ) -> Option<Page> {
-        let gathered = self.rounds.reply(request_id, sender, |reading| reading.take(jobs, whole))?;
+        let gathered = self.rounds.reply(request_id, sender, |reading| reading.merge_answer(jobs, whole))?;
         self.end_round(local, gathered, out)
     }
 
@@ -230,7 +231,7 @@ impl RetainedReads {
             Gathered::Complete(reading) => (reading, NodeSet::EMPTY),
             Gathered::Partial(reading, missing) => (reading, missing),
         };
-        let next = reading.finish_round();
+        let next = reading.trim_rows();
         let client = match reading.reader {
             Reader::Replay(task) => return Some(Page { task, rows: reading.rows, next, missing }),
             Reader::Client(client) => client,
@@ -254,10 +255,11 @@ impl RetainedReads {
     }
 }
 
-/// The rows of an answer, and whether they are complete.
+/// The rows of one node's answer, and whether they are all that the node has in the range.
 type Answer = (Vec<(JobId, Vec<u8>)>, bool);
 
-/// Returns this node's retained jobs in `range`. After examining `max_examined` jobs, ends with a boundary row.
+/// Returns this node's retained jobs in `range`. If it stops because it has examined `max_examined` jobs or parsed too many
+/// bodies, it adds a boundary row, which tells the reader where to continue.
 fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: &BodyReads) -> Answer {
     let &RetainedRange { ref queue, from, to, count, ref filter } = range;
     let policy = store.queues.policy_named(queue);
@@ -280,8 +282,10 @@ fn read_local(store: &Store, range: &RetainedRange, max_examined: usize, reads: 
         if policy.has_purged(job.created, |filter| job.passes(Some(filter))) {
             continue;
         }
-        let inline = reads_body.then(|| reads.outcome(id, extras));
-        let job = inline.as_ref().and_then(|extras| RetainedJob::read(extras.get(RETAINED)?)).unwrap_or(job);
+        // A filter on the body needs the outcome with its spilled body read back.
+        let with_body = reads_body.then(|| reads.outcome(id, extras));
+        let job =
+            with_body.as_ref().and_then(|extras| RetainedJob::read(extras.get(RETAINED)?)).unwrap_or(job);
         if reads_body {
             body_bytes += SpilledBody::of(extras).map_or(job.body.len(), |at| at.len as usize);
         }
@@ -335,8 +339,8 @@ fn answer(
     out: &mut Effects,
 ) -> Option<Answer> {
     let answer = read_local(&local.store, &range, MAX_EXAMINED, reads);
-    let again = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id, range };
-    (!reads.fetch_missing(again, out) && !reads.has_failed()).then_some(answer)
+    let to_resume = || Purpose::Retained { asked_by: local.nodes.id(asked_by), request_id, range };
+    (!reads.fetch_missing(to_resume, out) && !reads.has_failed()).then_some(answer)
 }
 
 /// Builds a row of QREAD's reply: the ID, the creation time, the body, and then the names and values of the

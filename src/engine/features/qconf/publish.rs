@@ -2,16 +2,15 @@
 //!
 //! # Exemptions
 //!
-//! A name that is resumed while one of its prefixes is paused becomes *exempt* from that pause.
+//! Say that an operator pauses `mail.*` on all nodes, and then resumes `mail.urgent`. That queue delivers again, and is
+//! *exempt* from the pause. Resuming `mail.*` deletes the exemption, so the next pause of `mail.*` stops `mail.urgent` too.
+//!
 //! `store/policy/map/exemptions.rs` has the rules, and [`change`] applies them to the changes for all nodes:
 //!
-//! | The exemption was made | When a pause above it changes |
+//! | The exemption was made | When the pause of one of its prefixes changes |
 //! | --- | --- |
 //! | during a pause of a prefix (*temporary*) | it is renewed if some prefix is still paused, and otherwise deleted |
 //! | by QCONF SET while no prefix was paused (*lasting*) | it stays |
-//!
-//! For example, an operator pauses `mail.*` on all nodes, and then resumes `mail.urgent`, which delivers again.
-//! Resuming `mail.*` deletes that exemption, so the next pause of `mail.*` stops `mail.urgent` too.
 
 use crate::bus::Message;
 use crate::engine::api::input::UsersChange;
@@ -28,7 +27,7 @@ use crate::types::value::Value as _;
 use crate::types::{NodeSet, PolicyRow};
 
 /// The maximum number of rows in one message.
-pub(super) const ROWS: usize = 200;
+pub(super) const ROWS_PER_MESSAGE: usize = 200;
 
 /// Sets or deletes fields for a name.
 pub(crate) fn change_policy(local: &mut Local, name: &[u8], values: Vec<FieldValue>, out: &mut Effects) {
@@ -58,17 +57,19 @@ fn change(
     out: &mut Effects,
 ) {
     let policies = &mut local.store.queues.policies;
+    // Bring each pause into the form in which it is stored.
     for (_, value) in values.iter_mut().filter(|(field, _)| is_pause(field)) {
         let state = value.as_deref().and_then(|word| PauseState::parse(&[word]).ok());
         *value = state.map(|state| OwnPause::new(state).word().into());
     }
-    if resumption.is_some() || values.iter().any(|(field, _)| is_pause(field)) {
+    let pauses_or_resumes = resumption.is_some() || values.iter().any(|(field, _)| is_pause(field));
+    if pauses_or_resumes {
         // The change ends the local pauses of the name on all nodes.
         values.extend(policies.local_holds_of(name).into_iter().map(|field| (field, None)));
     }
     let changes_pause =
         resumption.is_some() || values.iter().any(|(field, _)| is_pause(field) || is_of_timed_pause(field));
-    // List them before the change, because only the old pause shows which exemptions were made during it.
+    // List the exemptions before the change, because only the old pause shows which were made during it.
     let exemptions = if changes_pause { policies.temporary_exemptions_below(name) } else { Vec::new() };
     let stamp = policies.next_stamp(local.store.now, local.store.membership.me);
     let mut rows = rows_of(name, values, stamp);
@@ -84,17 +85,18 @@ pub(super) fn is_pause(field: &[u8]) -> bool {
     field == PolicyField::Pause.name().as_bytes()
 }
 
+/// Stores rows of one name, and sends them to all members.
 fn set_rows(local: &mut Local, name: &[u8], rows: &[PolicyRow], out: &mut Effects) {
     local.policies.set_policy(&mut local.store, name, rows);
     let notified = send_rows(local, rows, out);
-    // Members that do not support policies get a pause as a PAUSE message, which cannot name a pattern.
+    // RC1 nodes have no policies. They get a pause as a PAUSE message, which cannot name a pattern.
     if rows.iter().any(|row| is_pause(&row.field)) && !name.ends_with(b"*") {
         rc1::send_pause(local, local.nodes.members().without(notified), name, out);
     }
     note_deletions(&mut local.store);
 }
 
-/// Stores rows of queue policies that have their stamps already. They must be sorted by name.
+/// Stores and broadcasts rows of queue policies that have their stamps already. The rows must be sorted by name.
 pub(crate) fn change_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) {
     for of_name in rows.chunk_by(|one, other| one.queue == other.queue) {
         of_name.iter().for_each(|row| _ = local.store.queues.policies.insert(row));
@@ -122,7 +124,7 @@ pub(crate) fn change_users(local: &mut Local, change: UsersChange, source: Sourc
 /// Sends `rows` to the members that support them, and returns those members.
 fn send_rows(local: &mut Local, rows: &[PolicyRow], out: &mut Effects) -> NodeSet {
     let supporting = local.nodes.current_members();
-    for rows in rows.chunks(ROWS) {
+    for rows in rows.chunks(ROWS_PER_MESSAGE) {
         local.nodes.send_all(supporting, &Message::Policies { rows: rows.to_vec() }, out);
     }
     supporting

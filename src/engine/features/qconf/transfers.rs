@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::publish::ROWS;
+use super::publish::ROWS_PER_MESSAGE;
 use crate::bus::Message;
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::local::Local;
@@ -84,7 +84,7 @@ impl Transfers {
                 .is_some_and(|users| users.visit_batch(&mut transfer.users, &mut take));
         let mut rows = rows.into_iter();
         while rows.len() > 0 {
-            let message = Message::Policies { rows: rows.by_ref().take(ROWS).collect() };
+            let message = Message::Policies { rows: rows.by_ref().take(ROWS_PER_MESSAGE).collect() };
             local.nodes.send(node, Outgoing::Other(Box::new(message)), out);
         }
         let next = match transfer.again {

@@ -1,12 +1,12 @@
 //! Keeps a batch (the jobs of one ADDJOBS, see `batch.rs`) whole on the other holders when it is sent job by job, or is
 //! withdrawn.
 //!
-//! A replica that is sent alone is a *part*, and names its batch. The receiver collects the parts, and stores and
-//! confirms them only when it has all.
+//! A replica that is sent apart from the rest of its batch is a *part*. An extra of the part names the batch. The receiver
+//! collects the parts, and stores and confirms them only when it has all.
 //!
-//! A batch that fails is withdrawn in one message, and leaves no tombstones, which would keep its jobs from being
-//! stored again. A holder that has not begun to deliver or repair it drops all of it. A holder that has begun, or that
-//! misses the withdrawal, delivers all of it.
+//! If a batch fails, its node *withdraws* it in one message. A holder then drops the whole batch, unless it has begun to
+//! deliver or repair it. In that case, or if the holder misses the message, it delivers the whole batch. A withdrawal leaves
+//! no tombstones, because they would keep the same jobs from being stored again.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,7 +20,8 @@ use crate::engine::store::{JobFlags, Phase, Reservation, Store};
 use crate::types::extras::BATCH_PART;
 use crate::types::{Extras, JobId, JobImage, Millis, NodeIndex, NodeSet, UnixMillis};
 
-/// How long an incomplete batch is kept after its latest part, and a withdrawal for holders that were unreachable.
+/// How long an incomplete batch is kept after its latest part. A withdrawal is kept as long, to be repeated to holders that
+/// were unreachable.
 const RETENTION_TIME: Millis = Millis(60_000);
 const MAX_WITHDRAWALS: usize = 100;
 
@@ -81,8 +82,8 @@ impl BatchParts {
         local.store.agenda.work_by(until);
     }
 
-    /// Repeats the withdrawal of jobs that a node has just confirmed, if they were withdrawn. They have then reached
-    /// the node on an older link, after the withdrawal.
+    /// Repeats a withdrawal to a node that has just confirmed the withdrawn `jobs`. That happens if the jobs travelled on an
+    /// older link, and arrived after the withdrawal.
     pub(super) fn withdraw_again(
         &self,
         local: &mut Local,
@@ -90,9 +91,10 @@ impl BatchParts {
         jobs: &[JobId],
         out: &mut Effects,
     ) {
-        let is_same =
+        let covers_a_job =
             |message: &&Message<'_>| matches!(message, Message::Withdrawn { job, .. } if jobs.contains(job));
-        if let Some(message) = self.withdrawn.iter().map(|withdrawal| &withdrawal.message).find(is_same) {
+        if let Some(message) = self.withdrawn.iter().map(|withdrawal| &withdrawal.message).find(covers_a_job)
+        {
             local.nodes.send_if_supported(NodeSet::only(node), message, out);
         }
     }
@@ -117,7 +119,8 @@ pub(super) fn mark(local: &mut Local, jobs: &[JobIndex]) {
     if batch_of_part(local.store.jobs.extras(&local.store.jobs[jobs[0]])).is_none()
         && all_support_whole_batches(local)
     {
-        let value = [&local.store.jobs[jobs[0]].id.bytes()[..], &(jobs.len() as u32).to_le_bytes()].concat();
+        let (first_job, len) = (local.store.jobs[jobs[0]].id, jobs.len() as u32);
+        let value = [&first_job.bytes()[..], &len.to_le_bytes()].concat();
         jobs.iter().for_each(|index| local.store.jobs.set_extra(*index, BATCH_PART, &value));
     }
 }
@@ -131,7 +134,7 @@ pub(in crate::engine::replication) fn unmark(store: &mut Store, index: JobIndex)
     }
 }
 
-/// Whether no member is known to lack support for parts and withdrawals.
+/// Whether all members understand parts and withdrawals, as far as is known. RC1 nodes do not.
 pub(super) fn all_support_whole_batches(local: &Local) -> bool {
     local.nodes.rc1_members().is_empty()
 }
@@ -176,7 +179,8 @@ impl Replicator {
         let Some(BatchName { first_job, len }) = batch_of_part(&image.extras) else { return };
         let mut image = image.to_static();
         image.extras.remove(BATCH_PART);
-        let (bytes, until) = (size_of::<JobImage<'_>>() + image.body.len(), local.store.now + RETENTION_TIME);
+        let bytes = size_of::<JobImage<'_>>() + image.body.len();
+        let until = local.store.now + RETENTION_TIME;
         let parts = self.batch_parts.incomplete.entry(first_job).or_default();
         parts.until = until;
         local.store.agenda.work_by(until);
@@ -192,8 +196,8 @@ impl Replicator {
         images.sort_by_key(|image| image.ctime);
         let jobs = images.iter().map(|image| image.id).collect();
         for image in images {
-            let name = local.store.queues.find(&image.queue);
-            self.take_replica(local, sender, image, name, Confirm::No, out);
+            let queue_id = local.store.queues.find(&image.queue);
+            self.take_replica(local, sender, image, queue_id, Confirm::No, out);
         }
         local.store.journal.hold_replies(if confirm == Confirm::OnDisk { Hold::Disk } else { Hold::Policy });
         if confirm != Confirm::No {
@@ -219,8 +223,8 @@ impl Replicator {
                     && (job.phase == Phase::Prepared || (job.nacks(), job.additional_deliveries()) == (0, 0))
             })
         };
-        // This is `None` if any job is missing or was touched, and then none is dropped.
         let ids = || std::iter::once(&first).chain(others);
+        // If any job is missing or was touched, none is dropped.
         match ids().map(untouched).collect::<Option<Vec<JobIndex>>>() {
             Some(jobs) => jobs.into_iter().for_each(|index| store.drop_record(index)),
             None => ids().for_each(|id| confirm_replicas_again(local, id)),
@@ -228,8 +232,8 @@ impl Replicator {
     }
 }
 
-/// Stops counting the other replicas of a job that outlasts its withdrawal, because their holders may have dropped them.
-/// Repair then sends the job again.
+/// Marks the other replicas of a job as unconfirmed, so that repair sends the job again. This node keeps the job despite
+/// its withdrawal, but the other holders may have dropped it.
 fn confirm_replicas_again(local: &mut Local, id: &JobId) {
     if let Some(index) = local.store.jobs.find_live(id) {
         let others = local.store.jobs[index].holders().without(NodeSet::only(NodeIndex::MYSELF));

@@ -1,11 +1,11 @@
-//! Saves bandwidth by omitting a body that the receiver of a replica probably has. The replica names a job with that
-//! body instead.
+//! Saves bandwidth by omitting a body that the receiver of a replica probably has. In place of the body, the replica names
+//! a job that has the same one. There are two cases:
 //!
-//! For a holder that only has to confirm its replica again, that is the job itself. Otherwise it is another job from
-//! the same fan-out of a topic. A receiver that lacks the named job answers NEEDBODY, so a wrong guess costs only a
-//! round trip.
+//! - A holder only has to confirm its replica again. The replica then names its own job.
+//! - A topic has fanned out into several bound jobs, which have the same body. The first replica that goes to a node has
+//!   the body, and the later ones name that first job.
 //!
-//! The bound jobs of a fan-out have the same body. Their IDs are derived from the ID of the topic's job.
+//! A receiver that lacks the named job answers NEEDBODY, so a wrong guess costs only a round trip.
 
 use crate::bus::Message;
 use crate::engine::api::Effects;
@@ -33,15 +33,15 @@ pub(in crate::engine::replication) fn choose(
     if has_replica {
         return Some(job.id);
     }
-    // The ID of a job with a deduplication key does not determine its body.
+    // Bound jobs have derived IDs. So have jobs with a deduplication key, but one such ID can have different bodies.
     let may_share = job.id.may_be_derived() && extras.get(KEY).is_none();
     // Look for a job with the same body that was recently sent to this node.
-    may_share.then(|| local.rt.sent_bodies.carrier(job.body(), node, job.id))?
+    if may_share { local.rt.sent_bodies.carrier(job.body(), node, job.id) } else { None }
 }
 
-/// Whether the replica of an unknown job names a body that this node lacks. If so, sends NEEDBODY.
+/// Sends NEEDBODY if the replica of an unknown job names a body that this node lacks. Returns whether it has sent that.
 #[inline]
-pub(in crate::engine::replication) fn is_unresolved(
+pub(in crate::engine::replication) fn request_if_missing(
     local: &mut Local,
     sender: NodeIndex,
     image: &JobImage<'_>,
@@ -56,8 +56,8 @@ pub(in crate::engine::replication) fn is_unresolved(
     is_missing
 }
 
-/// Handles NEEDBODY from a node that has neither the job nor the job `lacking` that its replica named: resends the
-/// replica.
+/// Handles NEEDBODY by resending the replica of job `id`. The last replica named the job `lacking`, which `node` does not
+/// have.
 pub(crate) fn send_again(local: &mut Local, node: NodeIndex, id: JobId, lacking: JobId, out: &mut Effects) {
     let Some(index) = local.store.jobs.find(&id) else { return };
     let job = &local.store.jobs[index];

@@ -13,8 +13,8 @@ use crate::engine::replication::ownership;
 use crate::engine::runtime::Event;
 use crate::types::{NodeIndex, UnixMillis};
 
-/// Refuses the replicas of unknown jobs in a message that `sender` sent at `sent_at`, if an end since then may be
-/// forgotten. Returns what remains of the message.
+/// Refuses the replicas of unknown jobs in a message, if this node has dropped tombstones that are younger than the message.
+/// Returns what remains of the message.
 pub(crate) fn without_late_replicas<'a>(
     local: &mut Local,
     sender: NodeIndex,
@@ -23,14 +23,15 @@ pub(crate) fn without_late_replicas<'a>(
     out: &mut Effects,
 ) -> Option<Message<'a>> {
     let store = &local.store;
-    // The replica of an at-most-once job is also checked against the job's past terms.
+    // The replica of an at-most-once job is also stale if its term is over, and the record of that can be dropped too.
     let is_at_most_once = match &message {
         Message::ReplJob { job, .. } | Message::SyncJob { job } => !job.id.is_at_least_once(),
         Message::ReplJobs { first, .. } => !first.id.is_at_least_once(),
         _ => false,
     };
-    let may_be_outdated = is_at_most_once && sent_at <= store.tombstones.terms_forgotten_until(store.now);
-    if sent_at > store.tombstones.removed.forgotten_until(store.now) && !may_be_outdated {
+    let may_lack_past_term = is_at_most_once && sent_at <= store.tombstones.terms_forgotten_until(store.now);
+    let may_lack_tombstone = sent_at <= store.tombstones.removed.forgotten_until(store.now);
+    if !may_lack_tombstone && !may_lack_past_term {
         return Some(message);
     }
     match message {
@@ -44,7 +45,7 @@ pub(crate) fn without_late_replicas<'a>(
             replica_receiver::refuse_batch(local, sender, &first, &others);
             None
         }
-        // The sender of an at-most-once job keeps no replica.
+        // An at-most-once job is accepted even so. Its sender keeps no replica, so a refusal would lose the job.
         Message::YourJobs { jobs } => {
             let (jobs, late): (Vec<_>, Vec<_>) =
                 jobs.into_iter().partition(|job| !job.id.is_at_least_once() || is_known(store, job.id));

@@ -84,7 +84,7 @@ impl Replicator {
             }
             None if !id.is_at_least_once() && is_outdated(local, &image) => return,
             // The image refers to the body of another job, which is not available here.
-            None if body_reference::is_unresolved(local, sender, &image, out) => return,
+            None if body_reference::request_if_missing(local, sender, &image, out) => return,
             None => {
                 let others = local.rows_of(&image.nodes);
                 let index = self.keep_replica(local, sender, image, name, others);

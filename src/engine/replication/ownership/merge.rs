@@ -50,11 +50,11 @@ impl Replicator {
             let job = &local.store.jobs[index];
             // The replica of an at-most-once job is useless once another node owns the job, or no term can still arrive
             // for it.
-            let is_needless = job.is_at_most_once()
+            let is_useless_replica = job.is_at_most_once()
                 && !job.is_owned()
                 && !job.is_stub()
                 && (was_owned || self.drain.has_waited_for_terms(local.store.now));
-            if was_stub && merged == Merge::Follow || is_needless {
+            if (was_stub && merged == Merge::Follow) || is_useless_replica {
                 local.store.drop_record(index);
             } else if is_in_other_queue(local, index, received) {
                 self.yield_to_other_queue(local, sender, index, received, out);
@@ -62,8 +62,8 @@ impl Replicator {
         }
     }
 
-    /// Drops a replica that is in a different queue than at its owner, whose queue counts. First passes the owner's
-    /// report on to the holders that this node knows.
+    /// Drops a replica because its owner has the job in another queue. First passes the owner's report on to the holders
+    /// that this node knows.
     #[cold]
     fn yield_to_other_queue(
         &mut self,
@@ -85,9 +85,11 @@ impl Replicator {
 
     /// Merges another node's report of a job that is live here. Returns the decision that it applied.
     ///
-    /// Three cases override the decision. The owner of a prepared job adopts a commit that it has missed, which
-    /// any other stage in the record proves. `Doubt` is ignored for an at-most-once job, for which nobody bids.
-    /// `Follow` is ignored for a record that no owner has issued and that names none.
+    /// Three cases override the decision of [`rules::merge`]:
+    ///
+    /// - This node owns a prepared job, and the report has a later stage. It has missed the commit, and adopts it.
+    /// - `Doubt` is ignored for an at-most-once job, because nobody bids for such a job.
+    /// - `Follow` is ignored if the record names no owner, and no owner has issued it.
     pub(in crate::engine::replication) fn merge_report(
         &mut self,
         local: &mut Local,
@@ -99,7 +101,8 @@ impl Replicator {
         let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
         // A job that still waits for its replicas only notes a rival, and bids when it is activated.
         if job.phase == Phase::Replicating {
-            if ![me, Version::UNKNOWN_OWNER].contains(&record.version.owner) && !job.is_at_most_once() {
+            let has_rival = record.version.owner != me && record.version.owner != Version::UNKNOWN_OWNER;
+            if has_rival && !job.is_at_most_once() {
                 local.store.jobs.contest(index);
             }
             return Merge::Ignore;
@@ -153,8 +156,8 @@ impl Replicator {
         merged
     }
 
-    /// Merges a report that lacks the commit which this replica knows of. The replica keeps its stage, and notifies the
-    /// sender.
+    /// Merges a report in which a job is still prepared, although this replica knows that it is committed. The replica keeps
+    /// its stage, and notifies the sender.
     #[cold]
     fn merge_uncommitted(
         &mut self,
@@ -203,7 +206,8 @@ impl Replicator {
         if self.bids.withdraw(&job.id)
             && let Some(owner) = job.owner().filter(|owner| *owner != sender)
         {
-            // This node may have bid because this very owner lacks the job. If so, the owner will say that again.
+            // This node may have bid because the owner said that it lacks the job. If it still does, it answers this
+            // report by saying so again.
             report(local, NodeSet::only(owner), index);
         }
         self.watch(local, index);
@@ -227,8 +231,8 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     }
 }
 
-/// Adopts the record of a prepared job that a rival owner has committed, or this node before it lost records. No later
-/// term undoes a commit, so this node keeps the job, in a term above both records.
+/// Adopts the commit of a prepared job that this node owns. A rival owner has made the commit, or this node did before it
+/// lost records. No later term may undo a commit, so this node keeps the job, in a term above both records.
 fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
     let term = rules::term_after_bid(received.record.version.term.max(local.store.jobs[index].term()));
     follow(local, index, received);
@@ -260,10 +264,8 @@ pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
     if !received.extras.is_empty() || local.store.jobs[index].has_extras() {
         local.store.adopt_failures(index, &received.extras);
         local.store.set_progress(index, received.extras.get(PROGRESS).unwrap_or_default());
-        if let Some(token) = received
-            .extras
-            .get(TOKEN)
-            .filter(|_| received.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN))
+        if let Some(token) = received.extras.get(TOKEN)
+            && received.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN)
         {
             local.store.jobs.set_extra(index, TOKEN, token);
         }
@@ -293,7 +295,8 @@ fn merge_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received
         return myself;
     }
     let (known, is_owned) = (job.holders(), job.is_owned());
-    // An empty list means that the job has the requested number of holders, and that all have confirmed.
+    // An empty list means that the job has the requested number of holders, and that all have confirmed. If this node
+    // knows more holders than that, it cannot tell which are meant. Any other list begins with the confirmed holders.
     let confirmed = match received.holders.len() {
         0 if known.len() <= u32::from(job.replicate()) => known,
         0 => NodeSet::only(sender),

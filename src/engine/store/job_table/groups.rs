@@ -33,28 +33,27 @@ pub(crate) struct GroupId {
 pub(crate) struct GroupEntry {
     pub(crate) group: GroupId,
     pub(crate) sequence_number: u64,
-    /// A tie-breaker from the random bytes of the job's ID, because two nodes can assign the same sequence number at
-    /// once.
-    tie: u64,
+    /// Random bytes of the job's ID, because two nodes can assign the same sequence number at once.
+    tie_breaker: u64,
     pub(crate) job: JobIndex,
 }
 
 impl GroupEntry {
     /// Returns the entry at the same position for `job`.
-    pub(crate) fn of(self, job: JobIndex) -> GroupEntry {
+    pub(crate) fn for_job(self, job: JobIndex) -> GroupEntry {
         GroupEntry { job, ..self }
     }
 
     /// Returns the entry's sort key within its group.
     pub(crate) fn position(self) -> Position {
-        (self.sequence_number, self.tie, self.job)
+        (self.sequence_number, self.tie_breaker, self.job)
     }
 }
 
 impl GroupId {
     /// The entry at a position.
-    pub(crate) fn entry_at(self, (sequence_number, tie, job): Position) -> GroupEntry {
-        GroupEntry { group: self, sequence_number, tie, job }
+    pub(crate) fn entry_at(self, (sequence_number, tie_breaker, job): Position) -> GroupEntry {
+        GroupEntry { group: self, sequence_number, tie_breaker, job }
     }
 
     pub(crate) fn hash(self) -> u32 {
@@ -63,13 +62,13 @@ impl GroupId {
 
     /// Returns a search key for a job's position in the group, whether or not this node holds the job. Earlier jobs
     /// compare less than the key, and the job itself does not.
-    pub(crate) fn position(self, sequence_number: u64, id: &JobId) -> GroupEntry {
-        let tie = u64::from_be_bytes(*id.bytes()[4..].first_chunk().expect("an ID has 24 bytes"));
-        GroupEntry { group: self, sequence_number, tie, job: JobIndex(0) }
+    pub(crate) fn search_key(self, sequence_number: u64, id: &JobId) -> GroupEntry {
+        let tie_breaker = u64::from_be_bytes(*id.bytes()[4..].first_chunk().expect("an ID has 24 bytes"));
+        GroupEntry { group: self, sequence_number, tie_breaker, job: JobIndex(0) }
     }
 }
 
-/// About what a job that is alone in its group counts against the memory limit, here and in its queue.
+/// The approximate bytes that a group with one job takes, in this index and in its queue.
 pub(crate) const GROUPED_JOB_BYTES: usize = 500;
 
 /// A group that has entries.
@@ -90,9 +89,9 @@ impl Hashed for Group {
 pub(crate) struct GroupIndex {
     hasher: FixedState,
     groups: ShardedTable<Group>,
-    /// What the groups count against the memory limit.
+    /// The bytes of the groups, which count against the memory limit.
     bytes: usize,
-    /// The entries that this node has released to workers, now or earlier.
+    /// The entries whose jobs have *begun*: this node has at some time allowed its workers to take them.
     begun: BTreeSet<GroupEntry>,
     /// The highest sequence number that has been in `begun`.
     last_begun: u64,
@@ -122,8 +121,8 @@ impl GroupIndex {
         GroupId { queue, name: [hash as u32, (hash >> 32) as u32] }
     }
 
-    /// Returns the group entry of a job with these extras. A dead letter is not an entry, but keeps its sequence
-    /// number in case it is replayed.
+    /// Returns the group entry of a job with these extras. A dead letter has none, although it keeps its sequence number
+    /// in case it is replayed.
     pub(super) fn entry(&self, job: &Job, index: JobIndex, extras: &Extras<'_>) -> Option<GroupEntry> {
         let (mut name, mut sequence_number) = (None, None);
         for (tag, value) in extras.iter() {
@@ -135,7 +134,7 @@ impl GroupIndex {
             }
         }
         let sequence_number = u64::from_le_bytes(sequence_number?.try_into().ok()?);
-        Some(self.group(job.queue, name?).position(sequence_number, &job.id).of(index))
+        Some(self.group(job.queue, name?).search_key(sequence_number, &job.id).for_job(index))
     }
 
     /// Updates a job's entry after its extras have changed.
@@ -157,8 +156,8 @@ impl GroupIndex {
         match self.groups.find_mut(id.hash(), |group| group.id == id) {
             Some(group) => {
                 self.bytes += ENTRY_BYTES;
-                // `insert` returns whether the entry sorts last.
-                if !group.entries.insert(new.position()) {
+                let is_last = group.entries.insert(new.position());
+                if !is_last {
                     self.changed.push_back(id);
                 }
             }
@@ -241,7 +240,7 @@ impl GroupIndex {
     }
 
     /// Records that the job is released to the workers of this node.
-    pub(crate) fn begin(&mut self, entry: GroupEntry) {
+    pub(crate) fn mark_begun(&mut self, entry: GroupEntry) {
         self.last_begun = self.last_begun.max(entry.sequence_number);
         self.begun.insert(entry);
     }

@@ -1,10 +1,8 @@
 //! Memory accounting and deduplication of job bodies. A body that several jobs share counts once.
 //!
-//! Fan-out jobs, dead letters and moved jobs share the body of their source. The AOF and peer messages may carry a
+//! Derived jobs, such as bound jobs, dead letters and moved jobs, share the body of their source. The AOF and peer messages may carry a
 //! separate copy for each job, so this module deduplicates equal bodies when such jobs are restored or replicated.
 //! Otherwise a restart could need a hundred times the memory.
-//!
-//! Such jobs are called derived, because their IDs derive from the ID of the source.
 
 use std::hash::BuildHasher as _;
 use std::sync::Arc;
@@ -76,7 +74,8 @@ impl Store {
         self.memory.add_job(&job);
     }
 
-    /// Resolves a replica's reference to another job's body, if that body is here and not suspected to be unreadable.
+    /// Returns the body that a replica names in place of its own. Returns `None` if this node lacks that body, or has
+    /// spilled it to a segment that may be unreadable.
     pub(crate) fn referenced_body(&self, named: BodyReference) -> Option<BodyView<'_>> {
         let job = &self.jobs[self.jobs.find(&named.job)?];
         let is_suspect = job.body().spilled().is_some_and(|at| self.spill.suspects.contains(at.segment));
@@ -87,7 +86,7 @@ impl Store {
     /// Makes a replica received from a peer share its body with a recent replica that has an equal one.
     #[inline]
     pub(crate) fn share_replica_body(&mut self, index: JobIndex) {
-        if may_be_derived(&self.jobs[index]) {
+        if may_share_body(&self.jobs[index]) {
             if self.memory.seen_bodies.jobs.len() >= MAX_RECENT_REPLICAS {
                 self.memory.seen_bodies.clear();
             }
@@ -98,7 +97,7 @@ impl Store {
     /// Makes a restored job share its body with an earlier job that has an equal one.
     #[inline]
     pub(crate) fn share_restored_body(&mut self, index: JobIndex) {
-        if may_be_derived(&self.jobs[index]) {
+        if may_share_body(&self.jobs[index]) {
             self.share_equal_body(index);
         }
     }
@@ -129,10 +128,8 @@ impl Store {
     }
 }
 
-/// Whether the job may be derived from another job and has a body worth sharing. The ID of a derived job encodes the
-/// longest time to live.
+/// Whether the job may be derived from another job, and has a body that is long enough to share.
 #[inline]
-pub(super) fn may_be_derived(job: &Job) -> bool {
-    // The lowest bit is ignored, because it says whether the job may be delivered again.
-    job.id.ttl_minutes() | 1 == u16::MAX && job.body().len() >= MIN_SHARED_LEN
+pub(super) fn may_share_body(job: &Job) -> bool {
+    job.id.may_be_derived() && job.body().len() >= MIN_SHARED_LEN
 }

@@ -6,7 +6,7 @@
 //! A job in a topic fans out into one job for each queue in its extra `TARGETS`, and those jobs share one body unless
 //! it is short (`bodies.rs`).
 
-use super::bodies::{MIN_SHARED_LEN, may_be_derived};
+use super::bodies::{MIN_SHARED_LEN, may_share_body};
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
 use crate::engine::store::derived::is_resend_key;
@@ -40,7 +40,7 @@ impl Store {
             let retains_body = self.queues.policy(job.queue).keep_body;
             // The outcome retains a copy of the body. That takes no more memory if the job's end frees the
             // original, but a shared original stays. A job with a key has a derived ID, but shares no body.
-            let is_shared = may_be_derived(job) && extras.get(KEY).is_none();
+            let is_shared = may_share_body(job) && extras.get(KEY).is_none();
             let unfreed = if is_shared { body } else { 0 };
             bytes += growth_at_end(self.queues.name(job.queue), extras, retains_body.then_some(unfreed));
             if !retains_body && is_resend_key(extras) {

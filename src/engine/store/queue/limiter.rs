@@ -1,7 +1,7 @@
 //! The permits that one node holds for a limited queue, and its requests for more to the queue's coordinator (`allocator.rs`).
 //!
-//! Messages can be lost, so requests and grants carry running totals. The totals count from the start of a *round*,
-//! which begins whenever the coordinator changes or may have lost its state.
+//! Messages can be lost, so requests and grants carry running totals. The totals restart whenever the coordinator changes or
+//! may have lost its state. The field `round` numbers these restarts, and has nothing to do with a round of requests.
 
 use std::sync::Arc;
 

@@ -28,7 +28,7 @@ use crate::types::{FoundJob, JobId, NodeId, QueueFigures, UnixMillis};
 const MIN_CACHE_TIME: Duration = Duration::from_millis(900);
 /// Queue statistics are cached for this multiple of the scan's duration, because open dashboards ask continuously.
 pub(super) const QUEUE_CACHE_FACTOR: u32 = 20;
-/// The most scans that one search across a user's queues may take.
+/// The most queues or prefixes that one search scans, for a user who may read only some queues.
 const MAX_SCOPES: usize = 32;
 
 /// Which nodes a result covers.
@@ -77,7 +77,7 @@ impl Queues {
 pub(super) fn totals_of<'a>(queues: impl IntoIterator<Item = &'a QueueFigures>) -> QueueFigures {
     let mut totals = QueueFigures::default();
     queues.into_iter().for_each(|queue| totals.add(queue));
-    // Dead letters (`letters`) do not count as waiting jobs.
+    // `len` includes the dead letters, which do not count as waiting jobs.
     totals.len = totals.len.saturating_sub(totals.letters);
     totals
 }
@@ -157,7 +157,8 @@ impl Jobs {
             Page::Outcomes(matches, fingerprints) => (matches, fingerprints),
             page => (page.into_matches(), Vec::new()),
         };
-        // Filter here, because nodes do not check permissions.
+        // Nodes do not check permissions. If the page has a job that the caller may not see, its count would reveal such
+        // jobs, so only the visible ones are counted.
         self.matches += if !jobs.iter().all(&is_shown) {
             jobs.retain(is_shown);
             jobs.len() as u64
@@ -200,7 +201,7 @@ impl App {
         Ok((Queues { rows, dead_letter_queues, totals, sources, now }, sources))
     }
 
-    /// Returns whether some member runs an older release that supports only plain text search and no failure groups.
+    /// Returns whether some member runs RC1, which answers none of the dashboard's requests.
     pub(super) async fn has_older_member(&self) -> Result<bool, Unavailable> {
         self.event_loop.read(|engine, _| engine.monitoring().has_rc1_member()).await
     }
@@ -220,7 +221,7 @@ impl App {
                 "the user's patterns match too many separate queues; choose one\n",
             ));
         }
-        // Dead letters are stored in a different queue from the one that the search names.
+        // The results must be in the queue that the search names, except for dead letters, which are stored in another.
         let named = search.queue.clone().filter(|_| !search.dead);
         // A name that ends with `*` is a prefix, unless a queue has exactly that name.
         let prefix = match named.as_deref() {
@@ -305,8 +306,11 @@ impl App {
         let take_page = |_, asked: &PageRequest, page: Page, next: &mut Option<PageRequest>| {
             let PageRequest::Jobs { search, .. } = asked else { return *next = None };
             let Matches { count, jobs } = page.into_matches();
+            // A request for the rest of a page gets the count of the whole page again.
             matches += if search.after.is_none() { count } else { 0 };
-            wants_more = wants_more && jobs.iter().filter(|found| seen.insert(found.job.id)).all(&mut take);
+            if wants_more {
+                wants_more = jobs.iter().filter(|found| seen.insert(found.job.id)).all(&mut take);
+            }
             // A full page may have omitted matches, so ask for the rest of it before the next page.
             let has_rest = jobs.len() == MAX_JOBS_PER_PAGE && wants_more;
             if has_rest {
@@ -314,7 +318,7 @@ impl App {
             }
             if let Some(search) = next.as_mut().and_then(PageRequest::search_mut) {
                 search.after = jobs.last().map(FoundJob::place).filter(|_| has_rest);
-                // The remaining pages are only counted.
+                // Once `take` has enough, the remaining pages are only counted.
                 search.most = if wants_more { search.most } else { 0 };
             }
         };
@@ -360,9 +364,10 @@ fn scopes_of(user: &User, queues: &Queues) -> Vec<Vec<u8>> {
     // A queue rule has its pattern after `~`. Only patterns with no wildcard before their last byte can be searched
     // for, so the existing queues are added by name.
     let patterns = user.queue_rules().filter_map(|rule| Some(rule.split_once('~')?.1.as_bytes().to_vec()));
-    let plain = patterns.filter(|pattern| !pattern.iter().rev().skip(1).any(|byte| b"*?[\\".contains(byte)));
+    let is_wildcard = |byte: &u8| b"*?[\\".contains(byte);
+    let searchable = patterns.filter(|pattern| !pattern.iter().rev().skip(1).any(is_wildcard));
     let existing = queues.rows.iter().map(|row| row.name.to_vec());
-    let mut scopes: Vec<Vec<u8>> = plain.chain(existing).filter(|scope| user.may_read(scope)).collect();
+    let mut scopes: Vec<Vec<u8>> = searchable.chain(existing).filter(|scope| user.may_read(scope)).collect();
     // A pattern sorts directly before everything that it covers.
     scopes.sort_by(|a, b| {
         let key = |scope| <[u8]>::strip_suffix(scope, b"*").map_or((scope, 1), |prefix| (prefix, 0));

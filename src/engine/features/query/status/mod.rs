@@ -7,7 +7,7 @@
 //! request covers this *chain* of IDs. A node answers with a *view* of each ID that it knows (`views.rs`), and
 //! `findings.rs` interprets the views. A view is *conclusive* if it comes from the owner or reports an end.
 //!
-//! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another *round*.
+//! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another round.
 //!
 //! With BRIEF, and for CANCEL BATCH, an inquiry that finds a job with members goes on to their tally (`tallies.rs`).
 //! ENQUEUE makes an inquiry too, about a job that this node does not know (`commits.rs`).

@@ -3,7 +3,7 @@
 //! Only the node that is asked has a tally (`tally.rs`), and it stores nothing. A request, or *poll*, is answered after
 //! the next *pass* over the tally:
 //!
-//! 1. The node asks all others about the stale members, in *rounds* of ASKSHOWS. They answer as they do for one job, and
+//! 1. The node asks all others about the stale members, in rounds of ASKSHOWS. They answer as they do for one job, and
 //!    subscribe it to the unfinished jobs, whose ends they report as they do for AFTER.
 //! 2. A pass has at least one round, if only an empty one. That shows which nodes are silent, and since links keep their
 //!    order, all earlier ends have been reported when it is complete.
@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::findings::{Finding, may_know};
-use super::tally::{Next, Position, Tally};
+use super::tally::{MemberTally, Next, Position};
 use super::views::{View, local_views};
 use crate::bus::Message;
 use crate::engine::api::refusal::PartialCause;
@@ -84,7 +84,7 @@ struct Pass {
 /// A tally, and the work on it.
 #[derive(Debug)]
 struct Count {
-    tally: Tally,
+    tally: MemberTally,
     until: UnixMillis,
     pass: Option<Pass>,
     /// The polls that wait for the next pass, and the nodes that have just failed to answer them.
@@ -129,7 +129,7 @@ impl Tallies {
             self.remove(store, oldest);
         }
         let (tally, until, [silent, unheard, may_know]) =
-            (Tally::new(members), store.now + LIFETIME, [NodeSet::EMPTY; 3]);
+            (MemberTally::new(members), store.now + LIFETIME, [NodeSet::EMPTY; 3]);
         let count = Count {
             tally,
             until,
@@ -243,7 +243,7 @@ impl Tallies {
 
 impl Count {
     fn bytes(&self) -> usize {
-        2 * size_of::<Count>() + self.tally.len() * Tally::MEMBER_BYTES
+        2 * size_of::<Count>() + self.tally.len() * MemberTally::MEMBER_BYTES
     }
 
     fn round_mut(&mut self) -> Option<&mut Round> {
@@ -347,7 +347,7 @@ impl Count {
 /// Asks the other nodes about some members. The round does not wait for the nodes in `missing`.
 fn begin_round(
     local: &mut Local,
-    tally: &Tally,
+    tally: &MemberTally,
     request_id: u64,
     members: Vec<Position>,
     missing: NodeSet,
@@ -388,7 +388,7 @@ impl Poll {
         mut self,
         local: &mut Local,
         replicator: &mut Replicator,
-        tally: &mut Tally,
+        tally: &mut MemberTally,
         silent: u32,
         out: &mut Effects,
     ) -> Option<Poll> {
@@ -418,7 +418,7 @@ impl Poll {
     }
 
     /// Replies with what is known. `silent` nodes may know more.
-    fn answer(mut self, local: &mut Local, tally: &Tally, silent: u32, out: &mut Effects) {
+    fn answer(mut self, local: &mut Local, tally: &MemberTally, silent: u32, out: &mut Effects) {
         let reply = match (self.cancels(), silent) {
             (true, 0) => Reply::Int(self.count as i64),
             (true, _) => {

@@ -51,7 +51,7 @@ pub(super) enum Next {
 }
 
 #[derive(Debug)]
-pub(super) struct Tally {
+pub(super) struct MemberTally {
     members: Vec<Member>,
     /// By the queue and then by the number of the state.
     counts: BTreeMap<QueueName, [u32; 4]>,
@@ -61,16 +61,16 @@ pub(super) struct Tally {
     stale: BTreeSet<Position>,
 }
 
-impl Tally {
+impl MemberTally {
     /// What a member counts against the memory limit, with its watch or its expiry. A tree is about half full.
     pub(super) const MEMBER_BYTES: usize = size_of::<Member>() + 2 * size_of::<(JobId, Position)>();
 
-    pub(super) fn new(mut jobs: Vec<JobId>) -> Tally {
+    pub(super) fn new(mut jobs: Vec<JobId>) -> MemberTally {
         jobs.sort_unstable();
         jobs.dedup();
         let member = |job| Member { job, state: State::Unknown, queue: None, watched: None, misses: 0 };
         let total = jobs.len() as u32;
-        Tally {
+        MemberTally {
             members: jobs.into_iter().map(member).collect(),
             counts: BTreeMap::from([(None, [0, 0, 0, total])]),
             watches: BTreeSet::new(),
