@@ -48,7 +48,7 @@ use crate::engine::store::{Queue, Store};
 use crate::types::NodeIndex;
 
 /// How many slots of the queue table the limits scan visits in one run of background work.
-const SLOTS_PER_ROUND: usize = 256;
+const SLOTS_PER_RUN: usize = 256;
 
 /// A running scan of the queue table that repeats the messages about permits.
 #[derive(Clone, Copy, Debug)]
@@ -222,7 +222,7 @@ impl Delivery {
     /// starts when links or members change, because messages may have been lost.
     pub(super) fn continue_limits_scan(&mut self, local: &mut Local, out: &mut Effects) {
         let Some(scan) = self.limits_scan else { return };
-        let end = (scan.next_slot + SLOTS_PER_ROUND).min(local.store.queues.slots());
+        let end = (scan.next_slot + SLOTS_PER_RUN).min(local.store.queues.slots());
         for slot in scan.next_slot..end {
             let Some((queue_id, _)) = local.store.queues.slot(slot) else { continue };
             let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {

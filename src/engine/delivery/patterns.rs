@@ -19,7 +19,7 @@ const INDEX_LIFETIME: Millis = Millis(2 * WATCH_LIFETIME.0);
 /// How many slots of the queue table are indexed in one step.
 const INDEX_SLOTS_PER_STEP: usize = 32_768;
 /// The maximum number of prefix timers that one run of background work fires.
-const PREFIXES_PER_ROUND: usize = 16;
+const PREFIXES_PER_RUN: usize = 16;
 /// What a prefix counts against the memory limit, in addition to two copies of its text. The queue table counts the index.
 const PATTERN_BYTES: usize = 400;
 
@@ -113,7 +113,7 @@ impl Patterns {
     /// Fires the prefix timers that are due. Stops after one batch of indexing, which uses up the round's budget.
     pub(super) fn review_due_prefixes(&mut self, store: &mut Store) {
         let now = store.now;
-        for _ in 0..PREFIXES_PER_ROUND {
+        for _ in 0..PREFIXES_PER_RUN {
             if self.next_deadline().is_none_or(|at| at > now) {
                 return;
             }

@@ -8,7 +8,7 @@ use crate::engine::store::Store;
 use crate::types::UnixMillis;
 
 /// The maximum number of review timers that one run of background work fires.
-const REVIEWS_PER_ROUND: usize = 100;
+const REVIEWS_PER_RUN: usize = 100;
 
 impl Delivery {
     /// Has a queue served at `at`, unless an earlier review is scheduled.
@@ -28,7 +28,7 @@ impl Delivery {
     /// Fires the review timers that are due.
     pub(super) fn review_due_queues(&mut self, local: &mut Local, out: &mut Effects) {
         let now = local.store.now;
-        for _ in 0..REVIEWS_PER_ROUND {
+        for _ in 0..REVIEWS_PER_RUN {
             let Some(&(_, queue_id)) = self.queue_reviews.first().filter(|(at, _)| *at <= now) else {
                 return;
             };

@@ -9,7 +9,7 @@ use super::job_table::JobTable;
 use crate::engine::runtime::JobIndex;
 
 /// How many slots all scans together visit in one run of background work, which takes about half a millisecond.
-const SLOTS_PER_ROUND: usize = 8192;
+const SLOTS_PER_RUN: usize = 8192;
 /// The bounds on the size of a batch. A scan gets the minimum even when the round's budget is spent, so that no scan
 /// starves.
 const MAX_BATCH_SLOTS: usize = 4096;
@@ -20,7 +20,7 @@ const MIN_BATCH_SLOTS: usize = 1024;
 pub(crate) struct ScanSlots(usize);
 
 impl ScanSlots {
-    pub(crate) const FULL: ScanSlots = ScanSlots(SLOTS_PER_ROUND);
+    pub(crate) const FULL: ScanSlots = ScanSlots(SLOTS_PER_RUN);
 
     /// Charges the next batch to the budget, and returns its size in slots.
     pub(crate) fn take(&mut self) -> usize {

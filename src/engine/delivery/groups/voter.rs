@@ -50,7 +50,7 @@ pub(super) type LeaseChecks = BTreeSet<(UnixMillis, GroupId)>;
 
 const LEASE_CHECK_INTERVAL: Millis = Millis(1000);
 /// The maximum number of groups that one run of background work checks.
-const LEASE_CHECKS_PER_ROUND: usize = 1000;
+const LEASE_CHECKS_PER_RUN: usize = 1000;
 
 impl Delivery {
     /// Returns this node's ballot on the motion of `caller`, which may be this node.
@@ -123,7 +123,7 @@ impl Delivery {
 
     /// Runs the [`LeaseChecks`] that are due.
     pub(in crate::engine::delivery) fn recheck_refusals(&mut self, local: &mut Local, out: &mut Effects) {
-        for _ in 0..LEASE_CHECKS_PER_ROUND {
+        for _ in 0..LEASE_CHECKS_PER_RUN {
             let Some(&(at, group)) =
                 self.grouping.lease_checks.first().filter(|(at, _)| *at <= local.store.now)
             else {

@@ -25,7 +25,7 @@ const RENEW_AFTER: Millis = Millis(10_000);
 /// Replaces that for a prefix while some member reports only the queues that it is asked about.
 const RENEW_BY_POLLING_AFTER: Millis = Millis(1000);
 /// For how many sources of blocked clients one run of background work renews the watches.
-const SOURCES_PER_ROUND: usize = 4096;
+const SOURCES_PER_RUN: usize = 4096;
 /// How many reported queues one message may create on a node without capacity, whose workers must still get jobs.
 const QUEUES_BEYOND_CAPACITY: usize = 32;
 
@@ -216,7 +216,7 @@ impl Delivery {
             return;
         }
         let mut sources = 0;
-        while slot < self.waiters.slots() && sources < SOURCES_PER_ROUND {
+        while slot < self.waiters.slots() && sources < SOURCES_PER_RUN {
             (sources, slot) = (sources + self.watch_sources_of(local, slot, out).max(1), slot + 1);
         }
         let is_done = slot == self.waiters.slots();

@@ -25,7 +25,7 @@ use table::Table;
 const IDLE_TIME: Millis = Millis(60_000);
 /// The accounted size of a budget beside its name, which the table and the idle checks both store.
 const BUDGET_BYTES: usize = 2 * size_of::<(Vec<u8>, Budget)>();
-const CHECKS_PER_ROUND: usize = 256;
+const CHECKS_PER_RUN: usize = 256;
 
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
@@ -283,7 +283,7 @@ impl Budgets {
 
     /// Removes some of the budgets that are unused and full.
     pub(crate) fn remove_idle(&mut self, now: UnixMillis) {
-        for _ in 0..CHECKS_PER_ROUND {
+        for _ in 0..CHECKS_PER_RUN {
             if self.idle_checks.first().is_none_or(|(at, _)| *at > now) {
                 return;
             }
