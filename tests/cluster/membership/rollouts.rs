@@ -276,7 +276,7 @@ impl Rollout {
 
     fn check_removals(&mut self) {
         self.end_trouble();
-        // "A member that missed it keeps the removed node for as long as that node answers" (edge-cases.md).
+        // "A member that missed it keeps the removed node for as long as that node answers" (rare-cases.md).
         for (node, removed) in std::mem::take(&mut self.missed_removals) {
             if let Some(place) = self.nodes.iter().find(|place| self.net.nodes[**place].engine.me() == node) {
                 self.net.send(*place, &format!("CLUSTER FORGET {removed}"));

@@ -168,7 +168,8 @@ class Functions[F: Callable[[Job], Any]]:
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
-        - `max_attempts`: attempts before the job is dead-lettered (14); 0 is unlimited.
+        - `max_attempts`: attempts before the job is dead-lettered (14); with 0, it is retried until its TTL
+          ends, or without a TTL for a day.
         - `backoff`: the delay between attempts, or the first and the longest (from a second to an hour).
         - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
         - `ttl`: how long after it is due an unfinished job expires (never).
