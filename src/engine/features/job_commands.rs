@@ -61,13 +61,13 @@ pub(crate) struct Context<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct JobCommands {
     parked: BTreeMap<JobId, Vec<(Caller, Act)>>,
-    tallies: BTreeMap<ClientId, Tally>,
+    tallies: BTreeMap<ClientId, CommandProgress>,
     pub(super) forwarded_commits: ForwardedCommits,
 }
 
 /// The progress of a command on several jobs.
 #[derive(Debug, Default)]
-struct Tally {
+struct CommandProgress {
     /// How many jobs the command has changed so far.
     count: i64,
     /// How many jobs have no result yet.
@@ -76,7 +76,7 @@ struct Tally {
     end_before_commit: Option<EndReason>,
 }
 
-impl Tally {
+impl CommandProgress {
     fn reply(&self) -> Reply {
         match self.end_before_commit {
             Some(why) => Reply::Refused(Refusal::EndedBeforeCommit(why)),
@@ -107,7 +107,7 @@ impl JobCommands {
         failure: Failure<'_>,
         attempt: Attempt,
     ) {
-        let mut tally = Tally::default();
+        let mut tally = CommandProgress::default();
         for id in job_ids(ids) {
             let Some(index) =
                 cx.local.store.jobs.find(&id).filter(|index| !cx.local.store.jobs[*index].phase.is_parked())
@@ -172,7 +172,7 @@ impl JobCommands {
         self.commit_elsewhere(cx.local, job_ids(ids), cx.out);
         let end_before_commit =
             job_ids(ids).find_map(|id| commits::known_end_before_commit(&cx.local.store, &id));
-        let mut tally = Tally { end_before_commit, ..Tally::default() };
+        let mut tally = CommandProgress { end_before_commit, ..CommandProgress::default() };
         for id in job_ids(ids) {
             if commits::only_others_know(cx.local, &id) {
                 statuses.check_commit(cx.local, client, id, cx.out);
@@ -194,7 +194,7 @@ impl JobCommands {
     }
 
     /// Replies with the count if all jobs have their result. Otherwise blocks the client until they do.
-    fn begin_tally(&mut self, cx: &mut Context<'_>, client: ClientId, tally: Tally) {
+    fn begin_tally(&mut self, cx: &mut Context<'_>, client: ClientId, tally: CommandProgress) {
         if tally.open == 0 {
             return cx.out.reply(client, tally.reply());
         }

@@ -447,15 +447,9 @@ impl Engine {
                 return features.readings.read_retained(local, client, &request, out);
             }
             QueueRequest::Replay { queue, what, restriction } => {
-                return features.replays.replay(
-                    local,
-                    replicator,
-                    searches,
-                    &mut features.readings,
-                    client,
-                    ReplayCommand { queue, what: *what, restriction },
-                    out,
-                );
+                let command = ReplayCommand { queue, what: *what, restriction };
+                let readings = &mut features.readings;
+                return features.replays.replay(local, replicator, searches, readings, client, command, out);
             }
             QueueRequest::Topic(request, binder) => topics::topic(local, request, binder, out),
             QueueRequest::AskPiece(asked) => return dashboard::request_page(local, &asked, out),

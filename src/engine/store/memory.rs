@@ -42,13 +42,13 @@ pub struct MemoryUse {
     /// Waiting clients.
     pub waiters: u64,
     /// The buffers of the cluster links, and the memory that is lost to fragmentation. The driver reports both.
-    pub shell: u64,
+    pub io: u64,
 }
 
 impl MemoryUse {
     /// The sum of all uses.
     pub fn total(&self) -> u64 {
-        self.jobs + self.queues + self.waiters + self.shell
+        self.jobs + self.queues + self.waiters + self.io
     }
 }
 
@@ -181,7 +181,7 @@ impl Store {
             jobs: jobs as u64,
             queues: (self.queues.bytes() + self.queues.policies.heap_bytes()) as u64,
             waiters: self.memory.waiters as u64,
-            shell: self.memory.io_bytes,
+            io: self.memory.io_bytes,
         }
     }
 

@@ -203,7 +203,7 @@ impl Rewrite {
 fn live_bytes(engine: &Engine) -> u64 {
     let used = engine.memory_use();
     // The buffers of links (`shell`) and the blocked clients (`waiters`) are not stored.
-    used.total() - used.shell - used.waiters
+    used.total() - used.io - used.waiters
 }
 
 /// Returns the size up to which the AOF is not rewritten while `spilled` bytes of bodies are in segments.
