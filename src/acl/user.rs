@@ -152,7 +152,8 @@ impl User {
     /// after parsing.
     #[inline(always)]
     pub(crate) fn may_send(&self, spec: &CommandSpec, args: &Args<'_>) -> Result<(), Denied> {
-        self.may_run_form(Form::of_request(spec, args.iter()))?;
+        let form = Form::of_request(spec, args.iter());
+        self.may_run_form(form).or_else(|denied| self.may_commit(spec, args, denied))?;
         match spec.runs {
             Runs::InShell(command) => self.may_run_in_shell(command, args),
             // These forms never become a request of the engine, or only after the shell has acted on them.
@@ -163,6 +164,14 @@ impl User {
                 Some(ClusterInShell::Help) | None => Ok(()),
             },
         }
+    }
+
+    /// Allows `ENQUEUE id … PREPARED` to a user who may run ADDJOB, because a commit only completes adding a job.
+    #[cold]
+    fn may_commit(&self, spec: &CommandSpec, args: &Args<'_>, denied: Denied) -> Result<(), Denied> {
+        let is = |at: usize, word: &[u8]| args.at(at).eq_ignore_ascii_case(word);
+        let is_commit = spec.name == "enqueue" && is(args.len() - 1, b"PREPARED") && !is(1, b"IN");
+        if is_commit && self.may_run_named("addjob").is_ok() { Ok(()) } else { Err(denied) }
     }
 
     /// Checks what a command that runs outside the engine needs besides the permission for its name.

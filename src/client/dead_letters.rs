@@ -21,7 +21,7 @@ pub struct DeadLetter {
     pub body: Vec<u8>,
     /// Its attributes.
     pub attributes: Vec<(Vec<u8>, Vec<u8>)>,
-    /// `max-deliveries`, `kept-failing`, `rejected`, `expired`, `no-room` or `unmatched`.
+    /// `max-deliveries`, `kept-failing`, `rejected`, `expired`, `no-room`, `uncommitted` or `unmatched`.
     pub reason: String,
     /// How often it was delivered.
     pub deliveries: u64,

@@ -172,7 +172,7 @@ export interface DeadLetter {
   queue: string;
   body: Buffer;
   attributes: Record<string, string>;
-  /** `max-deliveries`, `kept-failing`, `rejected`, `expired`, `unmatched` or `no-room`. */
+  /** `max-deliveries`, `kept-failing`, `rejected`, `expired`, `unmatched`, `uncommitted` or `no-room`. */
   reason: string;
   deliveries: number;
   lastError: string | null;

@@ -40,7 +40,7 @@ class DeadLetter:
     queue: str
     body: bytes
     attributes: Mapping[str, str]
-    #: `max-deliveries`, `kept-failing`, `rejected`, `expired`, `unmatched` or `no-room`.
+    #: `max-deliveries`, `kept-failing`, `rejected`, `expired`, `unmatched`, `uncommitted` or `no-room`.
     reason: str
     deliveries: int
     last_error: str | None

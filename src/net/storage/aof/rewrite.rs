@@ -202,7 +202,7 @@ impl Rewrite {
 /// Returns a slight overestimate of the accounted bytes that a rewrite would store.
 fn live_bytes(engine: &Engine) -> u64 {
     let used = engine.memory_use();
-    // The buffers of links (`shell`) and the blocked clients (`waiters`) are not stored.
+    // The buffers of links and the blocked clients are not stored.
     used.total() - used.io - used.waiters
 }
 
