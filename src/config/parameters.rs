@@ -218,7 +218,7 @@ parameters! {
     "Append-only file" {
         /// Log jobs to an append-only file (AOF), so that they survive a restart.
         /// With no, a job survives only while another node holds a replica.
-        /// If the last run had the AOF off, a start sets its old files aside. To load them, state yes explicitly.
+        /// If the node has run on without its files, a start may be refused. To load them anyway, state yes explicitly.
         AppendOnly = "appendonly", appendonly: bool = true, AtRunTime;
 
         /// The prefix of the AOF's files in dir: NAME.N.base (snapshot) and NAME.N.log (later changes).

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
-use crate::disk::sync_directory;
+use crate::disk::{set_mode, sync_directory};
 
 /// Atomically replaces `path`: `write` fills a temporary file next to it, which is synced and renamed over `path`, and
 /// then the directory is synced. Returns the new file. It is locked before the rename, so that a lock on the old file
@@ -114,18 +114,6 @@ fn temp_path(path: &Path) -> PathBuf {
     let mut name = OsString::from(path.file_name().unwrap_or_default());
     name.push(".new");
     path.with_file_name(name)
-}
-
-/// Sets a file's permissions, unless the file system gives all files the same ones, as some network shares do.
-pub(crate) fn set_mode(file: &File, permissions: fs::Permissions) -> io::Result<()> {
-    match file.set_permissions(permissions) {
-        Err(error)
-            if matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported) =>
-        {
-            Ok(())
-        }
-        set => set,
-    }
 }
 
 fn sync_parent(path: &Path) -> io::Result<()> {

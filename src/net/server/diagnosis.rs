@@ -210,8 +210,8 @@ impl Node<'_> {
         if storage.is_aof_damaged() {
             findings.add(
                 ConditionCode::AofDamaged,
-                "has skipped damage in its AOF, so jobs may be missing and backups fail",
-                "Save its files and check the disk, then remove the damage with BGREWRITEAOF",
+                "has damage in its AOF or a segment, so jobs may be missing and backups fail",
+                "Put back a segment that its log names. Otherwise save its files, check the disk and run BGREWRITEAOF",
             );
         }
         let (reason, remedy) = match storage.spill_state(self.engine, self.config) {

@@ -173,7 +173,7 @@ impl NodesFile {
         }
         if update.has_users {
             // A new file takes the mode of the old one.
-            durable::set_mode(&self.locked, fs::Permissions::from_mode(0o600))?;
+            crate::disk::set_mode(&self.locked, fs::Permissions::from_mode(0o600))?;
         }
         self.locked.write_all_at(update.changes.as_bytes(), self.sizes.file)?;
         self.sizes.file += update.changes.len() as u64;

@@ -207,8 +207,8 @@ fn a_password_that_0_12_0_has_revoked_does_not_return_with_an_outdated_aclfile()
     let path = dir.path().join("users.acl");
     let users = std::fs::read_to_string(&path).expect("it was recorded");
     std::fs::write(path, users.replace("rotated on >secret", "rotated on >revoked")).expect("it is ours");
-    let server =
-        launch(dir.path(), |port| words(&format!("--port {port} --bind 127.0.0.1 --aclfile users.acl")));
+    let options = "--bind 127.0.0.1 --aclfile users.acl --appendonly yes";
+    let server = launch(dir.path(), |port| words(&format!("--port {port} {options}")));
     shows(&mut server.connect(), "AUTH rotated revoked", "WRONGPASS");
     shows(&mut server.connect(), "AUTH rotated newer", "OK");
     // That file has no line for the default user.
