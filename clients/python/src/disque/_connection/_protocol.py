@@ -24,8 +24,8 @@ ERROR_REPLIES = (redis.ResponseError, redis.BusyLoadingError, redis.Authenticati
 #: The codes of the server's errors. redis-py strips ERR, so any other first word belongs to the message.
 CODES = frozenset({
     "ACKED", "BADID", "CANCELLED", "DENIED", "EXECABORT", "FULL", "GONE", "IDONTKNOW", "IOERR", "LEAVING", "LIMITED",
-    "LOADING", "MAXLEN", "MISCONF", "NOAUTH", "NOJOB", "NOPERM", "NOPROTO", "NOREPL", "OOM", "PARTIAL", "PAUSED", "STALE",
-    "TOOLATE", "WRONGPASS",
+    "LOADING", "MAXLEN", "MISCONF", "NOAUTH", "NOJOB", "NOPERM", "NOPROTO", "NOREPL", "OOM", "PARTIAL", "PAUSED",
+    "STALE", "TOOLATE", "WRONGPASS",
 })  # fmt: skip
 _PLAIN_TYPES = frozenset({str, bytes})
 
