@@ -21,11 +21,12 @@ mod security;
 mod server;
 
 mod socket;
-mod start_check;
 mod storage;
 mod telemetry;
+mod writable;
 
 use std::io::Write as _;
+use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::{Command, ExitCode};
@@ -40,7 +41,7 @@ use rand::rngs::SysRng;
 
 use crate::bus::NodesConf;
 use crate::command::{CommandTable, RenameError};
-use crate::config::{Configuration, Invocation, Problem, SettingSet, Startup, Warning};
+use crate::config::{BindAddress, Configuration, Invocation, Problem, SettingSet, Startup, Warning};
 use crate::engine::{Engine, Seed};
 use crate::types::{Millis, NodeId, UnixMillis};
 use config_file::ConfigFile;
@@ -53,6 +54,7 @@ use socket::listener::{self, Listener};
 use socket::tls::Acceptor;
 use storage::{NodesFile, StartMarker, Storage, take_cluster_name};
 use telemetry::{LogFile, Telemetry, notify};
+use writable::{check_directory_of, check_writable};
 
 pub use socket::listener::{ListenError, Place};
 pub use storage::{
@@ -144,11 +146,64 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Runs `disque-server --check`.
+/// Runs `disque-server --check`, which returns the error with which a start would fail.
+///
+/// It works beside the node's running server, because it takes no lock and no port, and changes none of the node's data.
+/// It does not read the AOF, or detect a port that another program uses.
 fn check(loaded: Startup) -> Result<ExitCode, ServeError> {
-    start_check::check(loaded)?;
+    let commands = renamed_commands(&loaded)?;
+    let mut config = loaded.config;
+    enter_dir(&config)?;
+    check_log_file(&config)?;
+    secrets::take(&mut config).map_err(ServeError::Secret)?;
+    take_cluster_name(&mut config).map_err(ServeError::Secret)?;
+    check_listen_config(&config)?;
+    let nodes = peek_at_nodes(&config).map_err(ServeError::Nodes)?;
+    check_addresses(&config).map_err(ServeError::Listen)?;
+    peers::secret_of(&config).map_err(ServeError::Secret)?;
+    let now = reactor::Clock::new().now();
+    let mut engine = Engine::new(config.engine(), &nodes, Seed([0; 32]), now);
+    let mut security = Security::new(commands, tls_acceptor(&config)?);
+    security.read_certificates(&config).map_err(ServeError::Secret)?;
+    security.copy_changed_users(&mut engine);
+    security.prepare_start(&engine, &config, now).map_err(ServeError::Secret)?;
     _ = writeln!(io::stdout(), "The configuration is valid.");
     Ok(ExitCode::SUCCESS)
+}
+
+fn check_log_file(config: &Configuration) -> Result<(), ServeError> {
+    // The server does not open `/dev/stdout` and `/dev/stderr`, but uses its descriptors.
+    let Some(path) = config.logfile.as_ref().filter(|path| !path.starts_with("/dev")) else { return Ok(()) };
+    let path = config.path_of(path);
+    setup(format!("cannot open the log file {}", path.display()), check_writable(&path))
+}
+
+/// Returns the stored node table, or that of a new node.
+fn peek_at_nodes(config: &Configuration) -> Result<NodesConf, NodesFileError> {
+    let path = config.path_of(config.cluster_config_file.path());
+    check_writable(&path).map_err(|error| NodesFileError::Io(path.clone(), error))?;
+    let stored = storage::read_nodes_file(&path)?;
+    Ok(stored.unwrap_or_else(|| NodesConf::alone(new_identity(&[1; 40]), config.client_port())))
+}
+
+fn check_addresses(config: &Configuration) -> Result<(), ListenError> {
+    check_machine_has(config.bind.addresses(), config.client_port(), Place::Tcp)?;
+    check_machine_has(config.http_bind.addresses(), config.http_port, Place::Http)?;
+    let Some(path) = config.unixsocket.as_ref().map(|path| config.path_of(path)) else { return Ok(()) };
+    check_directory_of(&path).map_err(|error| ListenError { place: Place::Unix(path), error })
+}
+
+/// Fails if the machine lacks an address that is not optional. The running server has `port`, so this binds another.
+fn check_machine_has(
+    addresses: &[BindAddress],
+    port: u16,
+    place: fn(SocketAddr) -> Place,
+) -> Result<(), ListenError> {
+    for address in addresses.iter().filter(|address| port != 0 && !address.optional) {
+        let place = place(SocketAddr::new(address.ip, port));
+        UdpSocket::bind((address.ip, 0)).map_err(|error| ListenError { place, error })?;
+    }
+    Ok(())
 }
 
 /// Runs a server with this configuration until it is shut down.

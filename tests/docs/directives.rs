@@ -27,7 +27,9 @@ fn listed(text: &str) -> Vec<String> {
 
 /// Whether the server would start with these arguments.
 fn judge(words: &[String]) -> Result<(), String> {
-    let words = words.iter().map(|word| word.replace("$(POD_IP)", "10.0.0.5"));
+    // The program takes this flag out before it reads its directives.
+    let words =
+        words.iter().filter(|word| *word != "--check").map(|word| word.replace("$(POD_IP)", "10.0.0.5"));
     let outcome = config::parse(words.map(Into::into), Path::new("/"), &mut config::read_source);
     match outcome {
         Ok(_) => Ok(()),
