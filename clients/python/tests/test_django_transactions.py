@@ -6,7 +6,9 @@ import contextlib
 import itertools
 import logging
 import os
+import signal
 import tempfile
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from typing import Any
@@ -33,6 +35,8 @@ FILES = {
 }
 settings.configure(INSTALLED_APPS=["disque.django"], DATABASES=FILES)
 django.setup()
+
+RESOLVE = "disque.django._resolving._resolve_until_outage"
 
 type Block = Callable[[], AbstractContextManager[object]]
 #: The ways to end a transaction, and whether they save what the block has written.
@@ -313,7 +317,7 @@ class Table(TransactionTest):
     def test_the_process_dies_at_the_end(self) -> None:
         def check(block: Block, saved: int) -> None:
             def program() -> None:
-                with mock.patch("disque.django._resolving.resolve", lambda jobs, _: jobs and os._exit(9)), block():
+                with mock.patch(RESOLVE, lambda jobs, _: os._exit(9) if jobs else None), block():
                     self.order()
 
             self.run_until_death(program)
@@ -325,7 +329,7 @@ class Table(TransactionTest):
 class Cases(TransactionTest):
     def test_a_task_whose_commit_was_lost_becomes_a_dead_letter_and_can_be_redriven(self) -> None:
         self.configure(ttl=1)
-        with mock.patch("disque.django._resolving.resolve"), commit():
+        with mock.patch(RESOLVE, return_value=None), commit():
             id = self.order()
         eventually(lambda: self.disque.length("default.dead"), "there is a dead letter")
         self.assertEqual([letter.reason for letter in self.disque.dead_letters("default")], ["uncommitted"])
@@ -353,6 +357,42 @@ class Cases(TransactionTest):
             self.order()
         self.assertEqual(self.state(), (3, 1, 0))
         self.assertEqual([call.args[1:] for call in self.log.method_calls], [(purged, "purged")])
+
+    def test_a_task_is_queued_at_its_place_among_the_hooks(self) -> None:
+        lengths = []
+
+        def look() -> None:
+            with commit():  # A hook's own transaction does not take the later jobs along.
+                pass
+            lengths.append(self.disque.length("default"))
+
+        with self.assertRaises(Bug), commit():
+            for hook in (look, look, look, fail):
+                transaction.on_commit(hook)
+                self.order()
+        self.assertEqual((lengths, self.state()), ([0, 1, 2], (4, 4, 0)))
+
+    def test_a_commit_that_is_only_forwarded_is_repeated(self) -> None:
+        self.configure(url=(relay := self.enter(Relay(self.node.port))).address)
+        with commit():
+            id = self.order()
+            # The node answers 0 and leaves the job prepared, as one without a replica does while the owner is silent.
+            relay.replacements = {rb"\*3(\r\n)\$7\r\nENQUEUE\r\n(?s:.*)PREPARED": rb"*2\1$4\1QLEN\1$1\1x"}
+        self.assertEqual((self.state(), [call.args[1] for call in self.log.method_calls]), ((1, 0, 1), [id]))
+        relay.replacements = {}
+        eventually(lambda: self.state() == (1, 1, 0), "the job is committed")
+
+    def test_an_enqueue_leaves_a_frozen_node(self) -> None:
+        nodes = self.cluster()
+        self.configure(url="disque://" + ",".join(node.address for node in nodes), enqueue_timeout=10)
+        home = ship.enqueue(0).id[2:10].encode()
+        [frozen] = [node for node in nodes if self.client(node).command("HELLO")[1].startswith(home)]
+        frozen.process.send_signal(signal.SIGSTOP)
+        began = time.monotonic()
+        with commit():
+            self.order()
+        self.assertLess(time.monotonic() - began, 8)
+        self.assertEqual(self.log.method_calls, [])
 
     def test_a_savepoint_divides_the_tasks_of_a_transaction(self) -> None:
         with commit():

@@ -157,6 +157,12 @@ def test_a_commit_that_fails_is_reported_and_its_job_becomes_a_dead_letter(larav
     assert fields(fields(node.ask("SHOW", letter))["dead-letter"])["reason"] == b"uncommitted"
 
 
+def test_a_job_is_queued_at_its_place_among_the_callbacks(laravel: Laravel, node: Node) -> None:
+    look = "DB::afterCommit(fn () => $GLOBALS['sizes'][] = Queue::connection()->pendingSize());"
+    run(laravel, failing(transaction(3 * (look + ORDER) + f"DB::afterCommit(function () {{ {BUG} }});" + ORDER)))
+    assert (laravel.php("return $GLOBALS['sizes']"), state(laravel, node)) == ([0, 1, 2], (4, 4, 0))
+
+
 def test_a_job_that_has_ended_does_not_affect_the_others(laravel: Laravel, node: Node) -> None:
     run(laravel, transaction(ORDER + command(node, "QPURGE default") + ORDER))
     assert state(laravel, node) == (2, 1, 0)

@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Disque\Laravel;
 
+use Closure;
 use Disque\Batch;
 use Disque\Refused;
 use Disque\Unavailable;
@@ -20,6 +21,9 @@ use Illuminate\Contracts\Debug\ExceptionHandler;
  */
 final class PendingJobs
 {
+    /** Commits the jobs. It is set while the callbacks of their last transaction run. */
+    private ?Closure $commitInTurn = null;
+
     /**
      * @param list<mixed> $jobs
      * @param int $awaited the number of open transactions, or 0 once the jobs' fate is decided
@@ -40,19 +44,32 @@ final class PendingJobs
         foreach ($databases as $database) {
             TransactionObserver::of($database)->add($pending);
         }
+        $container->make('db.transactions')->addCallback(fn () => $pending->commitInTurn?->__invoke());
     }
 
-    /** @param list<self> $all the dispatches of a transaction that has committed */
-    public static function committed(array $all): void
+    /**
+     * Commits each dispatch at its place among the callbacks, because a job may rely on the earlier ones. After a callback
+     * that throws, or an outage, the rest are committed together at the end.
+     *
+     * @param list<self> $all the dispatches of a transaction that has committed
+     */
+    public static function committed(array $all, Closure $runCallbacks): mixed
     {
-        $ready = array_filter($all, fn (self $each): bool => $each->awaited > 0 && --$each->awaited === 0);
-        foreach (self::merged($ready) as $batch) {
-            try {
-                $batch->commit();
-            } catch (Refused | Unavailable $error) {
-                $message = "The transaction has committed, but its jobs may not be queued: {$error->getMessage()}";
-                $all[0]->report(new Unavailable($message, previous: $error));
-            }
+        $left = array_filter($all, fn (self $each): bool => $each->awaited > 0 && --$each->awaited === 0);
+        $isHealthy = true;
+        foreach ($left as $index => $each) {
+            $each->commitInTurn = function () use (&$left, &$isHealthy, $index): void {
+                if ($isHealthy && isset($left[$index])) {
+                    $isHealthy = self::commit([$left[$index]]);
+                    unset($left[$index]);
+                }
+            };
+        }
+        try {
+            return $runCallbacks();
+        } finally {
+            [$skipped, $left] = [array_values($left), []];
+            self::commit($skipped);
         }
     }
 
@@ -76,6 +93,26 @@ final class PendingJobs
             $each->report(new Unavailable($message . $each->batch->adviceIfUnresolved()));
             array_map(fn (mixed $job) => UniqueJobs::unlock($each->container, $job), $each->jobs);
         }
+    }
+
+    /**
+     * Returns whether it has succeeded.
+     *
+     * @param list<self> $all
+     */
+    private static function commit(array $all): bool
+    {
+        $hasSucceeded = true;
+        foreach (self::merged($all) as $batch) {
+            try {
+                $batch->commit();
+            } catch (Refused | Unavailable $error) {
+                $message = "The transaction has committed, but its jobs may not be queued: {$error->getMessage()}";
+                $all[0]->report(new Unavailable($message, previous: $error));
+                $hasSucceeded = false;
+            }
+        }
+        return $hasSucceeded;
     }
 
     /**

@@ -75,10 +75,11 @@ final class TransactionObserver
     /** Older versions of Laravel pass no levels, and call this only for the outermost transaction. */
     public function commit(mixed $name, int ...$levels): mixed
     {
+        $runCallbacks = fn (): mixed => $this->manager->commit($name, ...$levels);
         if (($levels[1] ?? 0) === 0 || $this->manager->afterCommitCallbacksShouldBeExecuted($levels[1])) {
-            PendingJobs::committed($this->takeAbove(0));
+            return PendingJobs::committed($this->takeAbove(0), $runCallbacks);
         }
-        return $this->manager->commit($name, ...$levels);
+        return $runCallbacks();
     }
 
     public function rollback(mixed $name, int $level): void

@@ -151,6 +151,8 @@ class Core:
             send = partial(_resending.add_stored, self.command, queue, body, timeout)
         elif label is not None and (window := Plan.of(options).window):
             send = partial(_resending.add, self, queue, body, timeout, window, label)
+        elif label is not None and _resending.is_unchecked(options):
+            send = partial(_resending.add_prepared, self, queue, body, timeout)
         else:
             # Without a window, a task's job may have ended and freed its key before a resend arrives.
             is_key_held = options.get("key") is not None and (label is None or bool(options.get("window") or options.get("replace")))

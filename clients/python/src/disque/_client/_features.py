@@ -1,6 +1,7 @@
 """Bulk add, prepared jobs, schedules, queue policy, topics and dead letters, for both clients."""
 
 import logging
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from itertools import batched, chain
@@ -10,7 +11,7 @@ from .._connection import _deadline
 from .._connection._protocol import Call, ConnectionFailed, Request, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
+from ..errors import OUTAGES, CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _captured, _lookup, _partitioned, _tracing
 from ._options import AddOptions, Duration, add_timeout, checked_cost, duration, milliseconds, option_words
@@ -21,6 +22,8 @@ log = logging.getLogger("disque")
 SCAN_TIMEOUT = 60.0
 #: How many dead letters or queues one pipeline reads.
 READS_AT_ONCE = 100
+#: Seconds for which a commit is repeated while its job stays prepared, and the first pause, which then doubles.
+COMMIT_WAIT, COMMIT_PAUSE = 1.0, 0.002
 
 
 def add_many(
@@ -84,15 +87,26 @@ def prepare(
 
 
 def commit(core: Core, id: str) -> Call[None]:
+    """A forwarded commit is only in one node's memory while the job's owner is silent, so it must be seen to arrive."""
     try:
-        if reason := (yield from _send_commit(core, id)):
-            raise JobFailed(id, reason)
+        state = yield from _send_commit(core, id)
+        until, pause = time.monotonic() + COMMIT_WAIT, COMMIT_PAUSE
+        while state == "prepared":
+            if (left := until - time.monotonic()) <= 0:
+                raise ReplyLost(f"the node that owns job {id} has not confirmed the commit")
+            yield "sleep", min(pause, left)
+            pause *= 2
+            # A job that has vanished since, without GONE, has run.
+            if (state := (yield from _send_commit(core, id))) == "unknown":
+                return
+        if state:
+            raise JobFailed(id, state)
     except DisqueError as error:
         raise CommitUnconfirmed(id) from error
 
 
 def _send_commit(core: Core, id: str) -> Call[str | None]:
-    """Returns why the job will not run, if that is known."""
+    """Returns `prepared` if the job still is, or why it will not run, if that is known."""
     try:
         if (yield from core.command(["ENQUEUE", id, "PREPARED"], repeatable=True)):
             return None
@@ -103,8 +117,12 @@ def _send_commit(core: Core, id: str) -> Call[str | None]:
     # 0 means that the commit is forwarded or repeated, or that the nodes have lost the job.
     try:
         fields = yield from _lookup.show(core, id)
-    except DisqueError:  # The user may not run SHOW, or a node is silent.
+    except OUTAGES:
+        raise
+    except DisqueError:  # The user may not run SHOW.
         return None
+    if _lookup.is_unfinished(fields) and fields.get("prepared") is not None:
+        return "prepared"
     reason = to_text(fields.get("ended", b"")) if fields else "unknown"
     return reason if reason in ("unknown", "expired", "cancelled") else None
 

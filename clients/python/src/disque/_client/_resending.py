@@ -39,6 +39,11 @@ def label_of(key: str) -> str:
     return key.removeprefix(PREFIX).partition(":")[2] if key.startswith(PREFIX) else key
 
 
+def is_unchecked(options: Mapping[str, Any]) -> bool:
+    """Whether a job is prepared, and no status check can commit it."""
+    return options.get("prepared") is not None and (options.get("attributes") or {}).get("disque-checks") == "none"
+
+
 def window_for(options: Mapping[str, Any]) -> float | None:
     """The window of a generated key. `None` unless one finds the job of a lost command, and changes nothing else.
 
@@ -82,6 +87,24 @@ def add(
     if lost or refusal is None:
         raise ReplyLost(f"no reply to ADDJOB: {lost}; the job may have been added or not") from refusal
     raise refusal
+
+
+def add_prepared(core: Sender, queue: str, body: str | bytes, timeout: float, options: Sequence[Word]) -> Call[str]:
+    """Add a prepared job without status checks. That of a lost reply is never committed, so this needs no key."""
+    for sending in range(1, SENDINGS + 1):
+        words: list[Word] = ["ADDJOB", queue, body, milliseconds(timeout), *options]
+        sent_at = time.monotonic()
+        request = yield from core.send(words, patience=timeout, repeatable=True)
+        try:
+            return to_text(request.result())
+        except ConnectionFailed as error:
+            if sending == SENDINGS:
+                raise ReplyLost(f"no reply to ADDJOB: {error}; the job will not run") from None
+        except DisqueError as error:
+            if not (yield from _has_other_node(core.pool, error, sent_at)) or sending == SENDINGS:
+                raise
+        timeout = time_left(timeout)
+    raise AssertionError("the last sending returns")
 
 
 def add_stored(

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple
 
 from .. import _async_client as aio
@@ -11,9 +11,8 @@ from .._client import _features
 from .._client._options import Duration, add_timeout
 from .._client._plan import Plan
 from .._connection import _deadline
-from .._connection._protocol import SENDINGS, Call
+from .._connection._protocol import Call
 from .._core import Core
-from ..errors import ReplyLost
 from ..jobs import Job
 from . import _capture
 from ._capture import Runnable, UntilCommit
@@ -130,10 +129,6 @@ class Producer:
         options = {**options, "prepared": UntilCommit(3600), "attributes": PREPARED_ATTRIBUTES}
         if capture := _capture.active:
             return Prepared(capture._add(task, queue, body, options), capture._commit, capture._cancel)
-        for _ in range(SENDINGS - 1):
-            # The job of a lost reply is never committed, so it cannot run beside the next one.
-            with suppress(ReplyLost):
-                return self._prepared(self.add(task, queue, body, options), options)
         return self._prepared(self.add(task, queue, body, options), options)
 
     def _prepared(self, id: str, options: Mapping[str, Any]) -> Prepared:

@@ -6,6 +6,7 @@ reports no rollback. So this module wraps the methods of the connections on whic
 
 import enum
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 from typing import Any
 
 from django.db import Error
@@ -13,6 +14,8 @@ from django.db import Error
 #: Django's `BaseDatabaseWrapper`.
 type Connection = Any
 type Listener[T] = Callable[[Connection, Ending, list[T]], None]
+#: Makes the context in which Django runs the `on_commit` callbacks of an `atomic` block that has committed.
+type AroundHooks[T] = Callable[[Connection, list[T]], AbstractContextManager[None]]
 
 #: libpq's status of a transaction in which a statement has failed. Its COMMIT succeeds, but rolls back.
 POSTGRESQL_IN_ERROR = 3
@@ -25,20 +28,26 @@ class Ending(enum.Enum):
     UNKNOWN = enum.auto()
 
 
-def observer_of[T](connection: Connection, listener: Listener[T]) -> Observer[T]:
+def observer_of[T](connection: Connection, listener: Listener[T], around_hooks: AroundHooks[T]) -> Observer[T]:
     if "_disque_observer" not in vars(connection):
-        connection._disque_observer = Observer(connection, listener)
+        connection._disque_observer = Observer(connection, listener, around_hooks)
     observer: Observer[T] = connection._disque_observer
     return observer
 
 
 class Observer[T]:
-    """Holds items for the current transaction, and passes them to a listener when their part of it has ended."""
+    """Holds items for the current transaction, and passes them to a listener when their part of it has ended.
 
-    def __init__(self, connection: Connection, listener: Listener[T]) -> None:
+    If `atomic` has committed them, they go to `around_hooks` instead.
+    """
+
+    def __init__(self, connection: Connection, listener: Listener[T], around_hooks: AroundHooks[T]) -> None:
         self._connection = connection
         self._listener = listener
+        self._around_hooks = around_hooks
         self._items: list[T] = []
+        #: The items between the commit of `atomic` and its `set_autocommit`, which runs the callbacks.
+        self._committed: list[T] = []
         #: How many items precede each savepoint. One that is missing here precedes them all.
         self._savepoints: dict[str, int] = {}
         for name in ("commit", "rollback", "savepoint", "savepoint_rollback", "close", "set_autocommit"):
@@ -51,7 +60,8 @@ class Observer[T]:
 
     def _wrap(self, wrapper: Callable[..., Any], method: Callable[..., Any]) -> Callable[..., Any]:
         def call(*args: Any, **kwargs: Any) -> Any:
-            return wrapper(method, *args, **kwargs) if self._items else method(*args, **kwargs)
+            is_needed = self._items or self._committed
+            return wrapper(method, *args, **kwargs) if is_needed else method(*args, **kwargs)
 
         return call
 
@@ -73,7 +83,12 @@ class Observer[T]:
                 is_refused = isinstance(error, Error) and connection.is_usable()
                 self._end(Ending.ROLLED_BACK if is_refused else Ending.UNKNOWN)
             raise
-        return self._end(Ending.ROLLED_BACK if status == POSTGRESQL_IN_ERROR else Ending.COMMITTED)
+        if status == POSTGRESQL_IN_ERROR:
+            return self._end(Ending.ROLLED_BACK)
+        if not connection.commit_on_exit:  # After a commit by hand, the callbacks may never run.
+            return self._end(Ending.COMMITTED)
+        self._committed, self._items, self._savepoints = self._items, [], {}
+        return None
 
     def _rollback(self, rollback: Callable[[], None]) -> None:
         try:
@@ -101,6 +116,8 @@ class Observer[T]:
 
     def _set_autocommit(self, set_autocommit: Callable[..., None], autocommit: bool, *args: Any, **kwargs: Any) -> None:
         """Some databases commit an open transaction when autocommit is turned on, and Django does not notice that."""
-        set_autocommit(autocommit, *args, **kwargs)
+        committed, self._committed = self._committed, []
+        with self._around_hooks(self._connection, committed):
+            set_autocommit(autocommit, *args, **kwargs)
         if autocommit:
             self._end(Ending.UNKNOWN)

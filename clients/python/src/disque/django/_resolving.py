@@ -24,14 +24,33 @@ UNRESOLVED = "Unless it is resolved with ENQUEUE or CANCEL, it becomes a dead le
 
 
 def resolve(jobs: Sequence[Prepared], ending: Ending) -> None:
-    """After an outage, a thread goes on for as long as the process runs. No new job can be prepared meanwhile."""
     if ending is Ending.UNKNOWN:
         for job in jobs:
             log.error("task %s is not sent, since its transaction may not have committed. %s", job.id, UNRESOLVED)
-    elif outage := _resolve_until_outage(left := deque(jobs), ending):
-        for job in left:
-            _report(job, ending, outage, "This process keeps trying. ")
-        threading.Thread(target=_keep_trying, args=[left, ending], name="disque-transaction", daemon=True).start()
+    else:
+        Resolution(ending).finish(jobs)
+
+
+class Resolution:
+    """Resolves the jobs of one transaction in order, and waits for an outage only once."""
+
+    def __init__(self, ending: Ending) -> None:
+        self._ending = ending
+        self._left: deque[Prepared] = deque()
+        self._outage: BaseException | None = None
+
+    def add(self, jobs: Sequence[Prepared]) -> None:
+        self._left.extend(jobs)
+        self._outage = self._outage or _resolve_until_outage(self._left, self._ending)
+
+    def finish(self, jobs: Sequence[Prepared]) -> None:
+        """Add the last jobs. After an outage, a thread goes on for as long as the process runs."""
+        self.add(jobs)
+        if self._outage:
+            for job in self._left:
+                _report(job, self._ending, self._outage, "This process keeps trying. ")
+            arguments = self._left, self._ending
+            threading.Thread(target=_keep_trying, args=arguments, name="disque-transaction", daemon=True).start()
 
 
 def _keep_trying(jobs: deque[Prepared], ending: Ending) -> None:

@@ -2,7 +2,8 @@
 
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from django.db import connections
 
@@ -31,8 +32,7 @@ def follow_transactions(job: Prepared, announce: Callable[[], None]) -> None:
     """Commit the job and call `announce` once all open transactions have committed. Cancel it if one rolls back."""
     pending = _pending[threading.get_ident(), job.id] = PendingJob(job, announce)
     for connection in list(pending.awaited):
-        observer_of(connection, _end).add(pending)
-        # `captureOnCommitCallbacks` calls this in place of a commit.
+        observer_of(connection, _end, _around_hooks).add(pending)
         connection.on_commit(pending.hook(connection))
 
 
@@ -48,6 +48,8 @@ class PendingJob:
     def __init__(self, job: Prepared, announce: Callable[[], None]) -> None:
         self.job = job
         self.awaited = set(open_transactions())
+        #: Set while the callbacks of a commit run. `captureOnCommitCallbacks` runs them without one.
+        self.resolution: _resolving.Resolution | None = None
         self._announce = announce
         self._needs_announcing = False
         self._reads = 0
@@ -61,11 +63,14 @@ class PendingJob:
         return not self.awaited
 
     def hook(self, connection: Connection) -> Callable[[], None]:
-        """A callback for `on_commit`. It does what may use the database, which cannot happen in the commit itself."""
+        """A callback for `on_commit`. The task may rely on the earlier callbacks, so this is what commits its job."""
 
         def on_commit() -> None:
             if self.end(connection, Ending.COMMITTED):
-                _resolving.resolve([self.job], Ending.COMMITTED)
+                if self.resolution:
+                    self.resolution.add([self.job])
+                else:
+                    _resolving.resolve([self.job], Ending.COMMITTED)
             if self._needs_announcing:
                 self._needs_announcing = False
                 self._announce()
@@ -81,6 +86,23 @@ class PendingJob:
                 f"task {self.job.id} starts only when this transaction commits. Wait for it after the atomic block, "
                 "or set enqueue_on_commit to False in the backend's OPTIONS"
             )
+
+
+@contextmanager
+def _around_hooks(connection: Connection, jobs: list[PendingJob]) -> Iterator[None]:
+    """Django skips the callbacks behind one that raises, so this commits the jobs that are left."""
+    resolution = _resolving.Resolution(Ending.COMMITTED)
+    for pending in jobs:
+        pending.resolution = resolution
+    try:
+        yield
+    finally:
+        for pending in jobs:
+            pending.resolution = None
+        skipped = [pending for pending in jobs if pending.end(connection, Ending.COMMITTED)]
+        resolution.finish([pending.job for pending in skipped])
+        for pending in skipped:
+            pending.hook(connection)()
 
 
 def _end(connection: Connection, ending: Ending, jobs: list[PendingJob]) -> None:
