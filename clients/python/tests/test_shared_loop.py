@@ -4,6 +4,7 @@ import asyncio
 import contextvars
 import sys
 import threading
+from contextlib import suppress
 from typing import TypedDict
 
 import disque
@@ -56,6 +57,48 @@ class SharedClient:
 @task
 async def locate() -> list[int]:
     return [id(asyncio.get_running_loop()), await sync_to_async(threading.get_ident)()]
+
+
+async def fail_beside_sibling(how: str, notes: list[str]) -> None:
+    async def sibling() -> None:
+        try:
+            await asyncio.Event().wait()
+        except asyncio.CancelledError:
+            await asyncio.sleep(0.01)
+            notes.append(how)
+            raise
+
+    async def fail() -> None:
+        raise ValueError("declined")
+
+    match how:
+        case "gather":
+            await asyncio.gather(sibling(), fail())
+        case "earlier task":
+            earlier = asyncio.create_task(sibling())
+            await asyncio.sleep(0)
+            await asyncio.gather(earlier, fail())
+        case "nested":
+            async with asyncio.TaskGroup() as group:
+                group.create_task(fail_beside_sibling("gather", notes))
+        case "as_completed":
+            for each in asyncio.as_completed([sibling(), fail()]):
+                await each
+        case "wait":
+            tasks = [asyncio.create_task(sibling()), asyncio.create_task(fail())]
+            done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_EXCEPTION)
+            done.pop().result()
+
+
+cancelled_in_django: list[str] = []
+
+
+@task
+async def order() -> None:
+    try:
+        await fail_beside_sibling("gather", cancelled_in_django)
+    except ValueError:
+        raise disque.GiveUp from None
 
 
 class Sharing(WorkerTest):
@@ -163,6 +206,64 @@ class Sharing(WorkerTest):
             self.assertRaisesRegex(JobFailed, how, end.enqueue(how).result, PATIENCE)
             end.enqueue("").result(PATIENCE)
 
+    def test_a_failed_job_ends_after_the_tasks_that_it_was_waiting_for_are_cancelled(self) -> None:
+        notes: list[str] = []
+
+        @self.worker.task(max_attempts=1)
+        async def fail(how: str) -> None:
+            await fail_beside_sibling(how, notes)
+
+        self.start()
+        for how in ("gather", "earlier task", "nested", "as_completed", "wait"):
+            with self.subTest(how):
+                notes.clear()
+                self.assertRaisesRegex(JobFailed, "declined|TaskGroup", fail.enqueue(how).result, PATIENCE)
+                self.assertEqual(len(notes), 1)
+
+    def test_so_does_one_that_returns_after_its_time_limit(self) -> None:
+        notes: list[str] = []
+
+        @self.worker.task(time_limit=0.1, max_attempts=1)
+        async def slow() -> None:
+            with suppress(ValueError):
+                await fail_beside_sibling("gather", notes)
+            await disque.current_job().cancellation.wait_async(PATIENCE)
+
+        self.start()
+        self.assertRaisesRegex(JobFailed, "time-limit", slow.enqueue().result, PATIENCE)
+        self.assertEqual(notes, ["gather"])
+
+    def test_the_background_tasks_of_a_client_survive_the_failed_job_that_has_started_them(self) -> None:
+        background: list[asyncio.Future[object]] = []
+
+        def start() -> asyncio.Future[object]:
+            async def serve() -> None:
+                await asyncio.gather(asyncio.Event().wait(), asyncio.Event().wait())
+
+            background.append(asyncio.create_task(serve()))
+            return background[-1]
+
+        async def use_clients() -> None:
+            await self.shared.post()
+            await asyncio.wait([start()], timeout=0)
+            await asyncio.wait([start(), asyncio.create_task(asyncio.sleep(0))], return_when=asyncio.FIRST_COMPLETED)
+            with suppress(TimeoutError):
+                await asyncio.wait_for(asyncio.shield(start()), 0.01)
+            raise ValueError("declined")
+
+        @self.worker.task(max_attempts=1)
+        async def fail() -> None:
+            await asyncio.gather(use_clients(), asyncio.Event().wait())
+
+        @self.worker.task(max_attempts=1)
+        async def post() -> list[bool]:
+            await self.shared.post()
+            return [each.done() for each in background]
+
+        self.start()
+        self.assertRaisesRegex(JobFailed, "declined", fail.enqueue().result, PATIENCE)
+        self.assertEqual(post.enqueue().result(PATIENCE), [False] * 3)
+
     def test_each_job_has_its_own_context_and_thread_for_blocking_calls(self) -> None:
         variable = contextvars.ContextVar("variable", default="")
         barrier = threading.Barrier(self.worker.threads)
@@ -234,7 +335,7 @@ class Sharing(WorkerTest):
 
 
 class Django(WorkerTest):
-    def test_async_tasks_share_the_loop_and_use_the_orm_in_their_own_thread(self) -> None:
+    def test_async_tasks_share_the_loop_use_the_orm_in_their_thread_and_cancel_siblings(self) -> None:
         # A process that runs Django's async tasks no longer lends its loop, which would affect the other tests.
         self.fork(self.check_tasks)()
 
@@ -254,6 +355,9 @@ class Django(WorkerTest):
             for result in [locate.enqueue() for _ in range(6)]:
                 eventually(lambda result=result: result.refresh() or result.is_finished, "the task has finished")
                 self.assertEqual(result.return_value, [*map(id, loops), threads[result.id]])
+            failed = order.enqueue()
+            eventually(lambda: failed.refresh() or failed.is_finished, "the task has failed")
+            self.assertEqual(cancelled_in_django, ["gather"])
         finally:
             stop()
 

@@ -2,7 +2,7 @@
 
 An asynchronous client works only in the loop in which it has connected, so the jobs that share one must share a loop.
 The loop starts with the first coroutine, and lasts until the process exits. So do the tasks that a job leaves behind,
-since they may belong to such a client.
+since they may belong to such a client. Only those that a failed job has waited for are cancelled.
 """
 
 import asyncio
@@ -20,7 +20,8 @@ from typing import Any, NamedTuple
 
 from .._connection import _fork
 from .._connection._lending import LendableLoop
-from .._work import CLEANUP, LONGEST_FREEZE, POLL
+from .._work import CLEANUP, LONGEST_FREEZE, POLL, _current_job
+from ._branches import Branches
 
 #: The most threads for `asyncio.to_thread`. With asyncio's default of a few, jobs would wait for each other's calls.
 EXECUTOR_THREADS = 1024
@@ -41,6 +42,7 @@ class Visit:
         self.loop = loop
         self.on_step = on_step.get()
         self.executor_calls: set[concurrent.futures.Future[Any]] = set()
+        self.branches = Branches(self._has_started)
         #: Seconds for which its finished steps have blocked the loop.
         self.finished_time = 0.0
         self._blocked_before = loop.blocked_time()
@@ -58,8 +60,12 @@ class Visit:
         self._taken_delay += delay
         return delay
 
-    def cancel(self) -> None:
-        self.loop.call_soon_threadsafe(lambda: [task.cancel() for task in self._tasks()])
+    def cancel(self, patience: float = 0) -> None:
+        """Cancel its branches, and wait up to `patience` seconds for their end."""
+        if not self.branches.have_ended():
+            # In an empty context, the cancelling task belongs to no visit.
+            ended = contextvars.Context().run(asyncio.run_coroutine_threadsafe, self.branches.cancel(), self.loop)
+            concurrent.futures.wait([ended], patience)
 
     def frames(self) -> list[traceback.FrameSummary]:
         """Where its code blocks the loop, or else where its tasks wait."""
@@ -70,7 +76,10 @@ class Visit:
         return traceback.StackSummary.extract((frame, frame.f_lineno) for frame in frames)
 
     def _tasks(self) -> list[asyncio.Task[Any]]:
-        return [task for task in asyncio.all_tasks(self.loop) if task.get_context().get(_current_visit) is self]
+        return [task for task in asyncio.all_tasks(self.loop) if self._has_started(task)]
+
+    def _has_started(self, task: asyncio.Task[Any]) -> bool:
+        return task.get_context().get(_current_visit) is self
 
 
 class Step(NamedTuple):
@@ -106,6 +115,12 @@ class SharedLoop(LendableLoop):
             return super().call_soon(self._run_step, visit, callback, args, context=context)
         return super().call_soon(callback, *args, context=context)
 
+    def create_task(self, coro: Any, **options: Any) -> asyncio.Task[Any]:
+        task = super().create_task(coro, **options)
+        if visit := task.get_context().get(_current_visit):
+            visit.branches.note_start(task)
+        return task
+
     def run_in_executor(self, executor: Any, func: Callable[..., Any], *args: Any) -> asyncio.Future[Any]:  # type: ignore[override]
         if executor is not None or not (visit := _current_visit.get(None)):
             return super().run_in_executor(executor, func, *args)
@@ -129,6 +144,8 @@ class SharedLoop(LendableLoop):
         self._begin_step(visit)
         try:
             callback(*args)
+            if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+                visit.branches.note_step(task)
         finally:
             self._end_step()
 
@@ -173,15 +190,10 @@ class Visits:
 
         with self.visiting() as visit:
             visit.loop.call_soon_threadsafe(start)
-            try:
-                while not ended.wait(None if patience == math.inf else CLEANUP):
-                    if (step := visit.loop.step) and step.visit is not visit and step.blocked_time() > patience:
-                        raise LoopBlocked
-            except BaseException:  # A signal can interrupt the main thread too.
-                visit.cancel()
-                ended.wait(CLEANUP)
-                raise
-        return tasks.pop().result()
+            while not ended.wait(None if patience == math.inf else CLEANUP):
+                if (step := visit.loop.step) and step.visit is not visit and step.blocked_time() > patience:
+                    raise LoopBlocked
+            return tasks.pop().result()
 
     @contextmanager
     def visiting(self) -> Iterator[Visit]:
@@ -191,10 +203,15 @@ class Visits:
         previous = _current_visit.set(visit)
         try:
             yield visit
-        except Exception:
-            concurrent.futures.wait(visit.executor_calls.copy())
+        except BaseException as error:
+            visit.cancel(CLEANUP)
+            # A signal can interrupt the main thread while the coroutine runs, and must not be held up.
+            if isinstance(error, Exception) or visit.branches.has_main_task_ended():
+                concurrent.futures.wait(visit.executor_calls.copy())
             raise
         else:
+            if (job := _current_job.get(None)) and job.cancellation.is_set():
+                visit.cancel(CLEANUP)
             concurrent.futures.wait(visit.executor_calls.copy())
         finally:
             _current_visit.reset(previous)
