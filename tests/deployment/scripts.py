@@ -252,6 +252,8 @@ class Package(Installed):
         with CONFIG.open("a") as config:
             config.write("bind 127.0.0.1 -192.0.2.1\nlogfile /dev/stdout\nhttp-port 8711\nunixsocket socket\n")
         with unit(), systemd() as restarts:
+            # The running server would soon store the users of its aclfile by itself.
+            run("disque", "CLUSTER", "SAVECONFIG")
             before = {path: path.stat().st_ino for path in DATA.iterdir()}
             self.assertEqual(script("postinst", "configure", "0.13.0-1"), "")
             self.assertTrue(restarts.exists())
