@@ -38,9 +38,11 @@ function convert(options) {
 
 const order = (name, steps) => ({ name, steps, ...(app.has_new_field && { added: 'new' }) });
 // Like an object schema of Zod or Valibot, this one drops the fields that it does not know.
-const validate = (data) => ({
+const parse = (data) => ({
   value: { name: data.name, steps: data.steps, ...(app.has_new_field && { added: data.added }) },
 });
+const validate = (data) =>
+  typeof data.steps === 'string' ? parse(data) : { issues: [{ message: 'expected a string', path: ['steps'] }] };
 const schema = { '~standard': { version: 1, vendor: 'scenarios', validate } };
 
 async function run({ name, steps, added }, job) {
