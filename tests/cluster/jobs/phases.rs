@@ -66,6 +66,8 @@ struct Case {
     producer: Option<ClientId>,
     /// The end of the job's delay, lease or backoff.
     not_before: UnixMillis,
+    /// Whether the job's commit was refused, because the job had ended.
+    is_gone: bool,
 }
 
 fn lose(net: &mut Net, is_lost: fn(&Message<'_>) -> bool) {
@@ -137,7 +139,7 @@ impl Case {
             _ => "active",
         };
         assert_eq!(net.show(place, &job, "state").as_deref(), Some(state));
-        Case { net, phase, place, job, member, producer, not_before }
+        Case { net, phase, place, job, member, producer, not_before, is_gone: false }
     }
 
     /// Removes what keeps the job in its phase.
@@ -153,7 +155,11 @@ impl Case {
         }
         match self.phase {
             Suspended => _ = net.call_ok(place, "PAUSE q none bcast"),
-            Prepared => _ = net.call_ok(place, &format!("ENQUEUE {}", self.job)),
+            Prepared => {
+                let reply = net.call(place, &format!("ENQUEUE {}", self.job));
+                self.is_gone = reply.starts_with("-GONE");
+                assert!(self.is_gone || !reply.starts_with('-'), "{reply}");
+            }
             _ => {}
         }
     }
@@ -179,6 +185,7 @@ impl Case {
             net.run(Millis(500));
         }
         assert!(deliveries.contains(&count), "{count} deliveries instead of {deliveries:?}");
+        assert!(!self.is_gone || count == 0, "a job was delivered whose commit was refused");
         // An at-most-once job that nobody will deliver stays until its TTL ends.
         if matches!(self.phase, LeasedAtMostOnce | Reserved) {
             net.skip_seconds(HOUR);
