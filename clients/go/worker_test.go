@@ -130,7 +130,8 @@ func TestRunLogsAnUnacknowledgedJobBeforeItReturns(t *testing.T) {
 	s := newStage(t)
 	started, release := make(chan string, 1), make(chan struct{})
 	enqueue(s, echo, "a")
-	worker := NewWorker(s.client, Grace(time.Millisecond))
+	// The function must return within the grace period, or its job counts as interrupted.
+	worker := NewWorker(s.client, Grace(2*time.Second))
 	echo.Handle(worker, func(_ context.Context, text string) (string, error) {
 		started <- text
 		<-release
