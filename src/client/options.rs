@@ -193,6 +193,7 @@ impl AddOptions {
     }
 
     /// Whether the job is to replace another.
+    #[cfg(feature = "tasks")]
     pub(super) fn replaces(&self) -> bool {
         self.has_key && self.entries().any(|entry| entry[0] == b"REPLACE")
     }
