@@ -27,7 +27,9 @@ test('a commit that is only forwarded is repeated, and then reported', async (t)
   const send = cluster.send.bind(cluster);
   // A node without a replica answers 0, and the job stays prepared while its owner is silent.
   let ignored = 2;
-  t.mock.method(cluster, 'send', async (words, options) => (words[0] === 'ENQUEUE' && ignored-- > 0 ? 0 : send(words, options)));
+  t.mock.method(cluster, 'send', async (words, options) =>
+    words[0] === 'ENQUEUE' && ignored-- > 0 ? 0 : send(words, options),
+  );
   await disque.prepared('q', 'x', () => {});
   assert.equal(await disque.length('q'), 1);
   ignored = Infinity;

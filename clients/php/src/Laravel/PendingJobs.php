@@ -48,8 +48,8 @@ final class PendingJobs
     }
 
     /**
-     * Commits each dispatch at its place among the callbacks, because a job may rely on the earlier ones. After a callback
-     * that throws, or an outage, the rest are committed together at the end.
+     * Commits each dispatch at its place among the callbacks, because a job may rely on the earlier ones. After a
+     * callback that throws, or an outage, the rest are committed together at the end.
      *
      * @param list<self> $all the dispatches of a transaction that has committed
      */
