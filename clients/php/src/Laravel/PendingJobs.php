@@ -44,7 +44,13 @@ final class PendingJobs
         foreach ($databases as $database) {
             TransactionObserver::of($database)->add($pending);
         }
-        $container->make('db.transactions')->addCallback(fn () => $pending->commitInTurn?->__invoke());
+        $container->make('db.transactions')->addCallback($pending->takeTurn(...));
+    }
+
+    /** The dispatch's callback among those of its transaction. */
+    public function takeTurn(): void
+    {
+        $this->commitInTurn?->__invoke();
     }
 
     /**
