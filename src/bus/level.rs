@@ -9,5 +9,5 @@ impl Level {
     /// The level of 0.13.0. A peer with a lower one is refused.
     pub const OLDEST: Level = Level(3);
     /// The level of this version.
-    pub const OURS: Level = Level(3);
+    pub const OURS: Level = Level(4);
 }

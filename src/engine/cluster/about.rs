@@ -20,6 +20,8 @@ pub(super) struct About {
     /// How many milliseconds its wall clock was ahead of the engine's time, in the last two messages. One message may
     /// have been delayed.
     clock_ahead: [Option<i64>; 2],
+    /// Whether its level is that of 0.13.0.
+    runs_last_release: bool,
     next_at: UnixMillis,
     sent: u8,
 }
@@ -63,17 +65,25 @@ impl Cluster {
         sender: NodeIndex,
         zone: Vec<u8>,
         wall_time: UnixMillis,
+        level: Level,
         now: UnixMillis,
     ) {
         self.confirm_release();
         let ahead = (wall_time.0 as i64).saturating_sub(now.0 as i64);
         let has_moved = self.table.update(sender, |row| {
+            row.about.runs_last_release = level < Level::OURS;
             row.about.clock_ahead = [Some(ahead), row.about.clock_ahead[0]];
             *std::mem::replace(&mut row.about.zone, zone.as_slice().into()) != *zone
         });
         if has_moved {
             self.review_zones();
         }
+    }
+
+    /// Whether a member has last announced the level of 0.13.0, and so skips the messages that this version has added. It is false
+    /// until the first ABOUT, which follows the first PONG.
+    pub(crate) fn runs_last_release(&self, node: NodeIndex) -> bool {
+        node != NodeIndex::MYSELF && self.table[node].about.runs_last_release
     }
 
     /// Returns the members whose wall clocks are far from this node's, and how many milliseconds each is ahead.

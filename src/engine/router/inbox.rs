@@ -334,7 +334,9 @@ impl Engine {
     fn membership_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
         self.in_cluster(out, |nodes, step| match message {
             Message::Silent { nodes: silent } => nodes.silent_message(sender, &silent, step),
-            Message::About { zone, wall_time, .. } => nodes.about_message(sender, zone, wall_time, step.now),
+            Message::About { zone, wall_time, level } => {
+                nodes.about_message(sender, zone, wall_time, level, step.now)
+            }
             Message::AskHeard { node } => nodes.ask_heard_message(sender, node, step),
             Message::Heard { node } => nodes.heard_message(sender, node),
             Message::AskForgotten { node } => nodes.ask_forgotten_message(sender, node, step.now, step.out),
