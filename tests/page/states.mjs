@@ -65,9 +65,11 @@ test('a job whose only node is down is not said to have ended', async ({ page, e
 });
 
 test('a job whose owner is frozen is shown as its replicas know it, with a warning', async ({ page }) => {
-  const [node, owner] = await startCluster('--cluster-node-timeout', 600_000);
+  const [node, owner, third] = await startCluster('--cluster-node-timeout', 600_000);
   const { ids, stop } = await startShop(owner, 'delayed');
   await stop();
+  // With the third node's consent, the job would have a new owner within seconds.
+  third.freeze();
   owner.freeze();
   await openJob(page, node, ids.job);
   await shows(page, '#unconfirmed, #job-facts dd:first-of-type', /may be out of date. \| delayed, in /);
