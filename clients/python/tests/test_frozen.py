@@ -5,7 +5,7 @@ import os
 import unittest
 
 from disque._supervision._frozen import Freeze
-from disque._supervision._supervised import Child
+from disque._supervision._supervised import Child, Role
 from disque._worker._job_table import JobTable, Record
 
 
@@ -18,7 +18,7 @@ class Verdicts(unittest.TestCase):
         for cell, name, deadline in [(self.computation, "computation", 120), (self.mail, "mail", 2)]:
             table.write(cell, Record(name, name, 1, 0, 0, 0, 0, 0, deadline, 0, False))
         table.set_on_loop(self.computation)
-        self.freeze = Freeze(Child(os.getpid(), None, table, False, False, grace=math.inf), 0)
+        self.freeze = Freeze(Child(os.getpid(), None, table, Role.REGULAR, grace=math.inf), 0)
 
     def killed_for(self, *times):
         kills = [self.freeze.judge(now) for now in times]

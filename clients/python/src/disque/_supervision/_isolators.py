@@ -9,7 +9,7 @@ from collections.abc import Callable
 from typing import NamedTuple
 
 from .._worker._child import Isolation, Message
-from ._supervised import Child
+from ._supervised import Child, Fetching
 
 #: There may be as many isolators as other processes, and at least so many: one long job must not hold up all suspects.
 FEWEST_ISOLATORS = 2
@@ -56,7 +56,7 @@ class Isolators:
             if self._is_busy(isolator) or isolator not in self._busy_at:
                 self._busy_at[isolator] = time.monotonic()
             elif time.monotonic() > self._busy_at[isolator] + ISOLATOR_IDLE:
-                isolator.is_retiring = True
+                isolator.fetching = Fetching.ENDED
                 isolator.stop(signal.SIGTERM)
 
     def withdraw(self, isolator: Child, answer: Isolation) -> None:

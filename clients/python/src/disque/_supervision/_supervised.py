@@ -1,4 +1,7 @@
-"""A worker process, as its supervisor sees it."""
+"""A worker process, as its supervisor sees it.
+
+A *suspect* is a job that may have crashed a process. An *orphan* is a job whose process has died.
+"""
 
 import math
 import os
@@ -6,6 +9,7 @@ import signal
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
+from enum import Enum, auto
 from typing import Literal
 
 from .._tasks import _partitions
@@ -17,19 +21,58 @@ from .._worker._orphans import Orphan
 State = Literal["starting", "serving", "retiring", "isolator"]
 
 
+class Role(Enum):
+    """Why the process was started. That never changes."""
+
+    REGULAR = auto()
+    #: It was started while the configured number of processes were running, to replace one of them.
+    EXTRA = auto()
+    #: It fetches nothing, and runs suspects one at a time.
+    ISOLATOR = auto()
+
+
+class Startup(Enum):
+    """How far the process has got with its start."""
+
+    LOADING = auto()
+    #: It has imported the application, which can now handle signals.
+    LOADED = auto()
+    #: Its start hooks have run.
+    READY = auto()
+
+
+class Replacement(Enum):
+    """Whether another process takes its place."""
+
+    NOT_NEEDED = auto()
+    #: It has reached a limit or is blocked, and waits for its turn, because only some processes may retire at once.
+    NEEDED = auto()
+    #: It no longer counts as present, so the supervisor starts another process.
+    UNDER_WAY = auto()
+
+
+class Fetching(Enum):
+    """Whether the process takes new jobs."""
+
+    ON = auto()
+    #: It has stopped by itself, and waits for the supervisor to tell it to retire or to keep working.
+    PAUSED = auto()
+    #: It retires: it finishes its jobs, and exits.
+    ENDED = auto()
+
+
 @dataclass(eq=False)
 class Child:
     pid: int
     channel: Channel
     table: JobTable
-    #: It fetches nothing, and runs suspects one at a time: the jobs that may have crashed a process.
-    is_isolator: bool
-    #: It was started while the configured number of processes were running.
-    is_extra: bool
+    role: Role
 
-    has_loaded: bool = False
-    #: Its start hooks have run.
-    is_ready: bool = False
+    # These three advance independently. For example, a change of the code retires a process that is still loading.
+    startup: Startup = Startup.LOADING
+    replacement: Replacement = Replacement.NOT_NEEDED
+    fetching: Fetching = Fetching.ON
+
     #: The queues of its partitioned tasks.
     partitioned: list[str] = field(default_factory=list)
     #: Whether a node has answered its last fetch. `None` before the first.
@@ -37,18 +80,10 @@ class Child:
     #: Signals for the application, held until the process reports that it has loaded.
     pending_signals: set[int] = field(default_factory=set)
 
-    #: It should retire.
-    needs_replacement: bool = False
-    #: It has stopped fetching while it waits to be replaced.
-    is_paused: bool = False
-    #: Another process is started in its place.
-    is_being_replaced: bool = False
-    #: It fetches no more jobs, and will exit.
-    is_retiring: bool = False
-
     #: The last stop signal that it was sent, and when.
     signalled: int | None = None
     signalled_at: float = math.inf
+    #: The seconds that its running jobs get after a stop signal.
     grace: float = math.inf
 
     #: The stacks of the jobs that run on after their time limit.
@@ -61,6 +96,18 @@ class Child:
     incoming: dict[Key, Record] = field(default_factory=dict)
     #: The suspects that an isolator has taken from it.
     handed_over: set[Key] = field(default_factory=set)
+
+    @property
+    def is_isolator(self) -> bool:
+        return self.role is Role.ISOLATOR
+
+    @property
+    def is_ready(self) -> bool:
+        return self.startup is Startup.READY
+
+    @property
+    def is_retiring(self) -> bool:
+        return self.fetching is Fetching.ENDED
 
     @property
     def is_serving(self) -> bool:
@@ -82,8 +129,17 @@ class Child:
         own = {record.key: record for record in self.table.records() if record.key not in self.handed_over}
         return self.incoming | own
 
+    def ask_for_replacement(self, *, is_paused: bool) -> None:
+        """Record the process's request to be replaced. `is_paused` says that it has already stopped fetching."""
+        if self.replacement is Replacement.NOT_NEEDED:
+            self.replacement = Replacement.NEEDED
+        if self.is_isolator:  # It retires by itself.
+            self.fetching = Fetching.ENDED
+        elif is_paused and self.fetching is Fetching.ON:
+            self.fetching = Fetching.PAUSED
+
     def retire(self) -> None:
-        self.is_retiring = True
+        self.fetching = Fetching.ENDED
         self.channel.send("retire")
 
     def stop(self, number: int) -> None:

@@ -24,7 +24,7 @@ from ._frozen import CLOSING, FROZEN_AFTER, Freeze
 from ._isolators import Isolators, Request
 from ._lease_keeper import LeaseKeeper
 from ._starters import Starter
-from ._supervised import Child
+from ._supervised import Child, Fetching, Replacement, Role, Startup
 from ._watchdog import Watchdog
 
 #: Seconds before a process that has died without a job is replaced. They double while processes fail to start.
@@ -103,10 +103,10 @@ class Supervisor:
         """A handler for signals that are meant for the application."""
         self._forwarded.add(number)
         for child in self._children:
-            if child.has_loaded:
-                child.send_signal(number)
-            else:
+            if child.startup is Startup.LOADING:
                 child.pending_signals.add(number)
+            else:
+                child.send_signal(number)
 
     def _handle_signals(self, cleanup: ExitStack) -> None:
         for number in STOP_SIGNALS:
@@ -165,7 +165,7 @@ class Supervisor:
             self.has_code_changed, self._has_loaded, self._are_schedules_set, self._next_start = False, False, False, 0
             log.info("the code has changed, so the worker processes are replaced")
             for child in self._children:
-                child.is_retiring = True
+                child.fetching = Fetching.ENDED
                 child.stop(signal.SIGTERM)
 
     def _is_in_place(self) -> bool:
@@ -173,20 +173,24 @@ class Supervisor:
 
     def _retire_replaced(self) -> None:
         """Decide for each process that should retire whether it does so now, soon, or when there is room."""
-        for child in [each for each in self._children if each.is_serving and each.needs_replacement]:
-            leaving = sum(each.is_being_replaced for each in self._children)
-            child.is_being_replaced |= leaving < max(self._processes, FEWEST_RETIRING)
-            ready = sum(each.is_serving and each.is_ready for each in self._children)
-            if self._is_in_place() or (child.is_being_replaced and (child.is_paused or ready > self._processes)):
+        for child in self._children:
+            if not child.is_serving or child.replacement is Replacement.NOT_NEEDED:
+                continue
+            leaving = sum(each.replacement is Replacement.UNDER_WAY for each in self._children)
+            if leaving < max(self._processes, FEWEST_RETIRING):
+                child.replacement = Replacement.UNDER_WAY
+            is_paused = child.fetching is Fetching.PAUSED
+            has_spare = sum(each.is_serving and each.is_ready for each in self._children) > self._processes
+            if self._is_in_place() or (child.replacement is Replacement.UNDER_WAY and (is_paused or has_spare)):
                 child.retire()
-            elif child.is_paused:
-                child.is_paused = False
+            elif is_paused:
+                child.fetching = Fetching.ON
                 child.channel.send("keep-working")
                 message = "worker process %d keeps working, since %d processes are still finishing their jobs"
                 log.warning(message, child.pid, leaving)
 
     def _start_missing(self) -> None:
-        present = sum(child.is_serving and not child.is_being_replaced for child in self._children)
+        present = sum(child.is_serving and child.replacement is not Replacement.UNDER_WAY for child in self._children)
         for _ in range(self._processes - present):
             if self._may_start():
                 self._start_child(is_isolator=False)
@@ -206,8 +210,9 @@ class Supervisor:
         # A later replacement must not undo what a newer version of the application has set meanwhile.
         elif not self._are_schedules_set:
             ours.send("set-schedules")
-        is_extra = is_isolator or len(self._children) >= self._processes
-        self._children.append(child := Child(self._start(theirs, table), ours, table, is_isolator, is_extra))
+        is_extra = len(self._children) >= self._processes
+        role = Role.ISOLATOR if is_isolator else Role.EXTRA if is_extra else Role.REGULAR
+        self._children.append(child := Child(self._start(theirs, table), ours, table, role))
         theirs.close()
         os.close(table.descriptor)
         return child
@@ -241,12 +246,13 @@ class Supervisor:
     def _on_message(self, child: Child, message: Message) -> None:
         match message["kind"]:
             case "loaded":
-                child.has_loaded = self._has_loaded = True
+                child.startup, self._has_loaded = Startup.LOADED, True
                 self._handles_hangup = self._handles_hangup or message["handles_hangup"]
                 while child.pending_signals:
                     child.send_signal(child.pending_signals.pop())
             case "ready":
-                child.is_ready, child.grace, self._handles_hangup = True, message["grace"], message["handles_hangup"]
+                child.startup, child.grace = Startup.READY, message["grace"]
+                self._handles_hangup = message["handles_hangup"]
                 child.partitioned = message.get("partitioned", [])
                 self._restart_delay = RESTART_DELAYS[0]
                 self._topology.seeds = [Address(**seed) for seed in message["seeds"]]
@@ -263,9 +269,7 @@ class Supervisor:
             case "hung":
                 child.hung[tuple(message["key"])] = message["hung_at"]
             case "needs-replacement":
-                child.needs_replacement = True
-                child.is_paused |= message["is_paused"]
-                child.is_retiring |= child.is_isolator
+                child.ask_for_replacement(is_paused=message["is_paused"])
             case "isolate" if self._is_in_place():
                 self._isolators.answer(Request(child, message), "in-place")
             case "isolate":
@@ -277,7 +281,7 @@ class Supervisor:
             case "schedules-set":
                 self._are_schedules_set = True
             # An extra process may have failed only because the others are running.
-            case "fatal" if child.is_ready or not child.is_extra:
+            case "fatal" if child.is_ready or child.role is Role.REGULAR:
                 self._fail(FATAL[message["type"]](message["text"]))
 
     def _kill_if_stuck(self, child: Child) -> None:
@@ -295,9 +299,9 @@ class Supervisor:
             log.error("worker process %d is killed, since it is frozen after %s", child.pid, kill.missed)
             child.blockers = kill.blockers
             child.stop(signal.SIGKILL)
-        elif now > heartbeat + LONGEST_FREEZE and child.is_serving and not child.needs_replacement:
+        elif now > heartbeat + LONGEST_FREEZE and child.is_serving and child.replacement is Replacement.NOT_NEEDED:
             log.warning("worker process %d is replaced, since a job has blocked it for %g s", child.pid, LONGEST_FREEZE)
-            child.needs_replacement = True
+            child.replacement = Replacement.NEEDED
 
     def _on_exit(self, child: Child, code: int) -> None:
         child.clean_up()
@@ -324,7 +328,7 @@ class Supervisor:
 
     def _on_failed_start(self, child: Child, code: int, how: str) -> None:
         self._health.exits["start_failed"] += 1
-        if child.is_extra and -code not in self._forwarded:
+        if child.role is not Role.REGULAR and -code not in self._forwarded:
             self._in_place_until = time.monotonic() + IN_PLACE_FOR
             log.warning("an extra worker process could not start, so processes are replaced in place; it %s", how)
         # Either the application cannot be imported, and has printed why, or it does not handle a signal.

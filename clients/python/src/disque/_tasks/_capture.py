@@ -333,7 +333,7 @@ class Capture:
             if entry.queue == first.queue and len(by_group) < chunking.size:
                 group = entry.options.get("key" if entry.options.get("rerun") else "group")
                 by_group.setdefault(id(entry) if group is None else group, entry)
-        return list(by_group.values())[: chunking.fitting(each._job for each in by_group.values())]
+        return list(by_group.values())[: chunking.count_within_cost(each._job for each in by_group.values())]
 
     def _end(self, run: _Run) -> list[tuple[EnqueuedTask, BaseException]]:
         """Record how each job has ended, and return the failed ones."""

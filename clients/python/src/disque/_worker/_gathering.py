@@ -196,7 +196,7 @@ def _by_key(members: Iterable[Member]) -> dict[Key, list[Member]]:
 
 
 def _fitting(members: list[Member], size: int) -> int:
-    return members[0].chunking.fitting(member.job for member in members[:size])
+    return members[0].chunking.count_within_cost(member.job for member in members[:size])
 
 
 def _is_full(members: list[Member], size: int) -> bool:
