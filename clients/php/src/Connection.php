@@ -6,30 +6,30 @@ namespace Disque;
 
 use Closure;
 use SensitiveParameter;
-use SplQueue;
 
 /**
  * Chooses a node, and repeats a command at another one after a failure. Every command must be safe to repeat.
  *
- * A node is *healthy* if it names a Sentinel master and is not being drained. The connection uses the first healthy
+ * A node is *healthy* unless it is being drained or is cut off from its cluster. A *probe* finds that out: HELLO shows
+ * a drain, and a node that is cut off answers SENTINEL MASTER with IDONTKNOW. The connection uses the first healthy
  * node of the URL. If there is none, it uses any that answers, because that may be the last one that runs.
  *
  * @internal
  */
 final class Connection
 {
-    /** Seconds after which a process gives a command up, before and after it has first fetched a job. */
+    /** Seconds after which a process gives a command up, if it has never fetched a job. */
     private const PRODUCER_DEADLINE = 5;
+    /** A worker tries for longer, so that it can still end its job after a failover. */
     public const WORKER_DEADLINE = 30;
     /** Seconds by which a reply may be late. A job that is in a late reply loses an attempt, so this is generous. */
     public const REPLY_TIMEOUT = 3;
-    /** `probe_timeout` applies to the first pass over the nodes, and this multiple of it to later ones. */
+    /** The first pass over the nodes gives each `probe_timeout` to answer. Later passes give this multiple of it. */
     private const LATER_PROBE_FACTOR = 6;
+    /** Seconds between the attempts at a command, from the third attempt on. */
     private const RETRY_PAUSE = 0.2;
+    /** Seconds between a worker's checks that its node is still healthy. */
     private const PROBE_INTERVAL = 1;
-    /** A node needs a few seconds to notice that it is cut off, and the others miss its acknowledgements meanwhile. */
-    private const RECENT_SECONDS = 10;
-    private const MOST_RECENT_JOBS = 10_000;
     /** The priorities that HELLO shows for a node that answers its peers, and for one that is being drained. */
     private const NORMAL_PRIORITY = 1;
     private const LEAVING_PRIORITY = 100;
@@ -42,15 +42,14 @@ final class Connection
     private int|false $processId = false;
     private bool $isWorker = false;
     private Deadline $nextProbe;
-    /** @var SplQueue<array{string, Deadline}> recently acknowledged jobs, and when each may be forgotten */
-    private readonly SplQueue $recentJobs;
+    private readonly RecentAcknowledgements $acknowledgements;
 
     /** @param Closure(): bool $isStopping whether a signal has told this process's worker to stop */
     public function __construct(private readonly Settings $settings, private readonly Closure $isStopping)
     {
         $this->nodes = new Nodes($settings->nodes);
         $this->nextProbe = new Deadline(0);
-        $this->recentJobs = new SplQueue();
+        $this->acknowledgements = new RecentAcknowledgements();
     }
 
     /** @param list<string|int> $command */
@@ -72,17 +71,8 @@ final class Connection
     public function fetch(array $command, float $wait): mixed
     {
         $this->isWorker = true;
-        $socket = $this->nextProbe->hasPassed() ? $this->takeSocket() : null;
-        if ($socket) {
-            try {
-                $this->socket = $this->probe($socket, [], new Deadline(self::REPLY_TIMEOUT)) ? $socket : null;
-            } catch (Refused | Unavailable) {
-                $this->socket = null;
-            }
-            if (!$this->socket) {
-                $this->nodes->leave($socket);
-            }
-            $this->nextProbe = new Deadline(self::PROBE_INTERVAL);
+        if ($this->nextProbe->hasPassed()) {
+            $this->leaveUnhealthyNode();
         }
         $attempt = function (Socket $socket) use ($command, $wait): mixed {
             self::name($socket);
@@ -104,11 +94,7 @@ final class Connection
     /** Remembers the job, so that the next healthy node gets its acknowledgement too. */
     public function noteAcknowledged(string $id): void
     {
-        $recent = $this->recentJobs;
-        $recent->enqueue([$id, new Deadline(self::RECENT_SECONDS)]);
-        while ($recent->count() > self::MOST_RECENT_JOBS || $recent->bottom()[1]->hasPassed()) {
-            $recent->dequeue();
-        }
+        $this->acknowledgements->add($id);
     }
 
     /**
@@ -123,12 +109,15 @@ final class Connection
         $timeout ??= max($this->dispatchTimeout(), $this->isWorker ? self::WORKER_DEADLINE : 0);
         $deadline = new Deadline($timeout);
         $isOver = fn (): bool => $deadline->hasPassed() || ($isAbandoned && $isAbandoned());
-        [$socket, $probeTimeout, $failures] = [$this->takeSocket(), $this->settings->probeTimeout, []];
+        $socket = $this->takeSocket();
+        $probeTimeout = $this->settings->probeTimeout;
+        $failures = [];
         for ($round = 0; $round === 0 || !$isOver(); $round++) {
-            if ($round > 1 && $deadline->secondsLeft() < 2 * self::RETRY_PAUSE) {
-                break;
-            }
+            // The second attempt follows at once, since the first may only have met a stale socket.
             if ($round > 1) {
+                if ($deadline->secondsLeft() < 2 * self::RETRY_PAUSE) {
+                    break;
+                }
                 usleep((int) (self::RETRY_PAUSE * 1e6));
             }
             if (!$socket) {
@@ -138,7 +127,7 @@ final class Connection
             if (!$socket) {
                 continue;
             }
-            $late = $this->lateness();
+            $silenceTimer = $this->startSilenceTimer();
             try {
                 $reply = $attempt($socket, $deadline);
                 $this->socket = $socket;
@@ -149,7 +138,7 @@ final class Connection
                     throw $error;
                 }
                 $failures[] = "{$socket->node->name}: {$error->getMessage()}";
-                $this->noteFailure($error, $late, $socket->node->name, $socket->peer);
+                $this->noteIfSilent($error, $silenceTimer, $socket->node->name, $socket->peer);
                 $this->nodes->leave($socket);
                 $socket = null;
             }
@@ -166,14 +155,14 @@ final class Connection
     {
         $timeout = $this->settings->probeTimeout;
         foreach ($this->nodes->responsive() as [$address, $endpoint]) {
-            $late = $this->lateness();
+            $silenceTimer = $this->startSilenceTimer();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, new Deadline($timeout));
                 if ($this->probe($socket, $address->credentials(), new Deadline($timeout))) {
                     $visit($socket);
                 }
             } catch (Refused | Unavailable $error) {
-                $this->noteFailure($error, $late, $endpoint);
+                $this->noteIfSilent($error, $silenceTimer, $endpoint);
             }
         }
     }
@@ -186,22 +175,44 @@ final class Connection
         );
     }
 
-    /** Returns the time after which a failure of the next step is a timeout. A refused connection costs no wait. */
-    private function lateness(): Deadline
+    /** Probes the node in use, and drops its socket unless it is healthy. The next command then looks for a node. */
+    private function leaveUnhealthyNode(): void
+    {
+        $socket = $this->takeSocket();
+        if (!$socket) {
+            return;
+        }
+        try {
+            $isHealthy = $this->probe($socket, [], new Deadline(self::REPLY_TIMEOUT));
+        } catch (Refused | Unavailable) {
+            $isHealthy = false;
+        }
+        $this->socket = $isHealthy ? $socket : null;
+        if (!$isHealthy) {
+            $this->nodes->leave($socket);
+        }
+        $this->nextProbe = new Deadline(self::PROBE_INTERVAL);
+    }
+
+    /** Starts the timer by which `noteIfSilent` tells a timeout from a quick failure, such as a refused connection. */
+    private function startSilenceTimer(): Deadline
     {
         return new Deadline($this->settings->probeTimeout / 2);
     }
 
-    private function noteFailure(Refused|Unavailable $error, Deadline $late, string ...$endpoints): void
+    /** Marks a node as *silent* if this process has waited for it in vain, so that `atEachNode` does not wait again. */
+    private function noteIfSilent(Refused|Unavailable $error, Deadline $silenceTimer, string ...$endpoints): void
     {
-        if ($error instanceof Unavailable && $late->hasPassed()) {
+        if ($error instanceof Unavailable && $silenceTimer->hasPassed()) {
             $this->nodes->noteSilence(...$endpoints);
         }
     }
 
     /**
-     * Removes the socket from this object for the time of a command. So a signal handler that interrupts the command,
-     * as Laravel's does at a timeout, opens another socket instead of reading a wrong reply. So does a forked child.
+     * Removes the socket from this object while a command uses it. A signal handler may interrupt the command and send
+     * its own, as Laravel's does at a timeout. It then opens another socket, instead of reading the wrong reply.
+     *
+     * Returns null in a forked child, which must not share its parent's socket.
      */
     private function takeSocket(): ?Socket
     {
@@ -223,17 +234,17 @@ final class Connection
             if ($isOver()) {
                 return null;
             }
-            $late = $this->lateness();
+            $silenceTimer = $this->startSilenceTimer();
             try {
                 $socket = new Socket($address, $endpoint, $this->settings->tls, $deadline->within($timeout));
                 if ($this->probe($socket, $address->credentials(), $deadline->within($timeout))) {
-                    $this->acknowledgeRecentJobs($socket, $deadline->within(self::REPLY_TIMEOUT));
+                    $this->acknowledgements->repeatAt($socket, $deadline->within(self::REPLY_TIMEOUT));
                     return $this->select($socket);
                 }
                 $fallback ??= $socket;
             } catch (Refused | Unavailable $error) {
                 $failures[] = "$endpoint: {$error->getMessage()}";
-                $this->noteFailure($error, $late, $endpoint);
+                $this->noteIfSilent($error, $silenceTimer, $endpoint);
                 if ($error instanceof Refused && !$error->isTemporary()) {
                     $refusals[spl_object_id($address)] = $error;
                 }
@@ -265,27 +276,17 @@ final class Connection
         } catch (Refused $refusal) {
             return $refusal->startsWith('IDONTKNOW') ? false : throw $refusal;
         }
-        return (self::priorities($hello)[$hello[1]] ?? 0) !== self::LEAVING_PRIORITY;
+        $ownId = $hello[1];
+        return (self::priorities($hello)[$ownId] ?? 0) !== self::LEAVING_PRIORITY;
     }
 
     /**
-     * @param list<mixed> $hello
-     * @return array<string, int> by node ID
+     * @param list<mixed> $hello a version, the node's own ID, and then [ID, host, port, priority] for each node
+     * @return array<string, int> the priority of each node, by its ID
      */
     private static function priorities(array $hello): array
     {
         return array_map(intval(...), array_column(array_slice($hello, 2), 3, 0));
-    }
-
-    private function acknowledgeRecentJobs(Socket $socket, Deadline $deadline): void
-    {
-        try {
-            if (!$this->recentJobs->isEmpty()) {
-                $socket->call(['ACKJOB', ...array_column(iterator_to_array($this->recentJobs), 0)], $deadline);
-            }
-        } catch (Refused) {
-            // This only saves duplicates, so a refusal must not keep the worker from the node.
-        }
     }
 
     private function select(Socket $socket): Socket
