@@ -125,8 +125,7 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
             show.key.iter().for_each(|key| see(Need::Queue(&key.queue, Right::Read)))
         }
         // These are internal requests, for the dashboard and for permission checks.
-        QueueRequest::AskPiece(_)
-        | QueueRequest::AskPages(_)
+        QueueRequest::AskPages(_)
         | QueueRequest::FindQueues(_)
         | QueueRequest::CheckPurge(_)
         | QueueRequest::CheckedPurge(_)

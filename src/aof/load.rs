@@ -366,9 +366,9 @@ impl<L: FileLayer> Loader<L> {
 
     /// Reads the current file again from its start, if its lost header can be recovered. Returns whether it can.
     fn restart_with_recovered_header(&mut self, name: &str) -> Result<bool, LoadError> {
-        let expected = self.expected(self.index);
+        let (kind, number) = self.expected(self.index);
         let Current { file, position, .. } = self.current.take().expect("a file is being read");
-        let header = recover_header(&mut self.layer, &file, expected)
+        let header = recover_header(&mut self.layer, &file, kind, number)
             .map_err(|error| io_error(name, "read", &error))?;
         if header.is_some() {
             self.summary.bytes_read -= position;

@@ -23,7 +23,8 @@ const WORK_PER_FRAME: usize = 256 * FRAME_HEADER_LEN;
 pub(crate) fn recover_header<L: FileLayer>(
     layer: &mut L,
     file: &L::File,
-    (kind, number): (FileKind, u64),
+    kind: FileKind,
+    number: u64,
 ) -> io::Result<Option<FileHeader>> {
     let size = uninterrupted(|| layer.size(file))?;
     let samples = match size > 2 * SAMPLE_BYTES {

@@ -284,7 +284,7 @@ impl Reader {
         let len = FRAME_HEADER_LEN + header.len as usize;
         let payload = &self.window.take(len)[FRAME_HEADER_LEN..];
         let decoded = match &mut self.recent_bodies {
-            Some(bodies) => bodies.decode((at, header.kind), payload, &mut self.nodes),
+            Some(bodies) => bodies.decode(at, header.kind, payload, &mut self.nodes),
             None => Record::decode(header.kind, payload, &mut self.nodes),
         };
         match decoded {

@@ -58,7 +58,8 @@ impl RecentBodies {
     /// Like [`Record::decode`], for the frame at this offset of a file that may share bodies.
     pub(super) fn decode<'a>(
         &'a mut self,
-        (offset, kind): (u64, u8),
+        offset: u64,
+        kind: u8,
         payload: &'a [u8],
         nodes: &'a mut Vec<NodeId>,
     ) -> Result<Option<Record<'a>>, RecordError> {

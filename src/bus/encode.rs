@@ -3,6 +3,28 @@
 //!
 //! This format loses some information: fractions of seconds are rounded up, durations that would overflow in
 //! RC1 are clamped, and the totals of QUEUED and the digest of SETACK are omitted.
+//!
+//! A message's number is both the frame type and the kind within a batch. A job ID has 40 characters, and a number four
+//! bytes.
+//!
+//! | Type | Message | Meaning | Fields |
+//! | --- | --- | --- | --- |
+//! | 0, 1 | PING, PONG | heartbeat and its answer | gossip entries of 104 bytes, as many as the header says |
+//! | 2 | MEET | a PING that requests membership | the same |
+//! | 3 | FAIL | a majority suspects this node | ID of the node, 40 digits |
+//! | 4, 13 | REPLJOB, YOURJOBS | store a replica; take these jobs | number of jobs, 1 to 100; total length; the jobs |
+//! | 5 | GOTJOB | the replica is stored | job ID; 0 |
+//! | 6 | ENQUEUE | queue this job after a delay | job ID; delay in seconds |
+//! | 7, 9 | QUEUED, WILLQUEUE | the sender has queued the job, or is about to | job ID; 0. In QUEUED, message flag 2 counts a NACK, and 4 an additional delivery |
+//! | 8 | SETACK | the job is acknowledged | job ID; number of holders, 0 if the sender does not know the job |
+//! | 10 | GOTACK | confirms SETACK | job ID; 1 if the sender knew the job |
+//! | 11, 14 | DELJOB, WORKING | delete the job; the job is leased | job ID; 0 |
+//! | 12 | NEEDJOBS | requests jobs | number of jobs, 1 to 100; length of the queue's name; the name |
+//! | 15 | PAUSE | pause or resume a queue | 1 for input, 2 for output; length of the name; the name |
+//!
+//! Message flag 1 in REPLJOB suppresses GOTJOB. `types/job_image.rs` defines a job's little-endian encoding. Its flags
+//! are 1 (the sender has announced the job), 2 (it warns before queuing), 16 (its number of replicas rises with the
+//! cluster), 32 (it is tentative) and 128 (a fan-out made it).
 
 use super::header::{Envelope, Header, ip_field, set_len};
 use super::message::{

@@ -2,6 +2,14 @@
 //!
 //! The node that accepted the link sends them. Each note is a batch of its own with one length-prefixed
 //! entry, which the decoder of messages skips.
+//!
+//! | Kind | Message | Meaning |
+//! | --- | --- | --- |
+//! | 120 | HOSTNAME | precedes a PONG: the sender's `cluster-announce-hostname` |
+//! | 121 | DUPLICATEID | another process has the receiver's node ID |
+//! | 122 | TLSPORT | precedes a PONG: the sender's port for TLS clients, 16 bits little-endian |
+//! | 123 | UNCONFIRMED | the process that had the receiver's node ID may be alive |
+//! | 124 | UNINVITED | the sender is in protected mode and was not told to meet the receiver, or requires a login and cannot authenticate nodes |
 
 use super::batch::put_with_length;
 use super::header::{HEADER_LEN, message_type};

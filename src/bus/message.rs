@@ -161,7 +161,7 @@ impl Counts {
 /// The highest valid frame type.
 pub(super) const LAST_TYPE: u16 = kind::BATCH;
 
-/// Flags of messages; docs/internals/protocol/bus.md, "Messages".
+/// Flags of messages; `encode.rs` explains them.
 pub(super) mod flag {
     pub(in crate::bus) const NOREPLY: u8 = 1;
     pub(in crate::bus) const INCR_NACKS: u8 = 2;

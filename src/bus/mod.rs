@@ -36,7 +36,7 @@ mod link_note;
 mod message;
 mod nodes_conf;
 mod ownership;
-mod pages;
+mod packed_pages;
 mod permits;
 mod policy_changes;
 mod protection;

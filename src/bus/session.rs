@@ -17,6 +17,12 @@
 //!
 //! A node without a secret, or without support for encryption, answers the first frame like any other. That
 //! tells the initiator that the link will not be encrypted.
+//!
+//! The acceptor sends its nonce in a header of type 17, and the initiator then resends its first frame. Each
+//! direction's key is HKDF-SHA-256 of the secret. The salt is both nonces, the initiator's first. The info is `disque
+//! bus 1, from the node that opened the link` or `disque bus 1, to the node that opened the link`. AES-256-GCM
+//! authenticates the header, with a zeroed tag, and encrypts the rest. Its IV is the sequence number in twelve bytes.
+//! Encrypted frames have no checksum.
 
 use std::fmt;
 use std::sync::Arc;

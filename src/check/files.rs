@@ -344,11 +344,11 @@ pub(super) fn stored_header(path: &Path) -> io::Result<Result<(FileHeader, u16),
 /// Returns a replacement for the header of a base or log that has lost its own, if its frames yield one.
 pub(super) fn recovered_header(path: &Path) -> io::Result<Option<FileHeader>> {
     let (dir, name) = split(path);
-    let Some(expected) = Names::kind_and_number(&name) else { return Ok(None) };
+    let Some((kind, number)) = Names::kind_and_number(&name) else { return Ok(None) };
     let Err(HeaderError::Damaged | HeaderError::NotOurs) = stored_header(path)? else { return Ok(None) };
     let mut layer = OsFiles::new(&dir)?.read_only();
     let file = layer.open(&name)?;
-    recover_header(&mut layer, &file, expected)
+    recover_header(&mut layer, &file, kind, number)
 }
 
 pub(super) fn truncate(path: &Path, at: u64) -> io::Result<()> {

@@ -57,9 +57,9 @@ pub(super) fn repair(path: &Path, report: &Report, terminal: &mut Terminal<'_>) 
         .then(|| Lock::take_with_access(&lock, access_in(&dir, path)))
         .transpose()
         .map_err(io::Error::other)?;
-    for ((file, _), header) in damaged_files.iter().zip(headers) {
+    for ((file, _), (header, major)) in damaged_files.iter().zip(headers) {
         let path = dir.join(file);
-        replace(&path, |layer, new| copy_records(&path, header, layer, new))?;
+        replace(&path, |layer, new| copy_records(&path, header, major, layer, new))?;
     }
     // Rewriting a file has already removed its tail.
     for tail in tails.iter().filter(|tail| damaged_files.iter().all(|(file, _)| *file != tail.file)) {
@@ -117,7 +117,8 @@ fn bytes_to_remove(report: &Report) -> u64 {
 /// would be lost.
 fn copy_records(
     path: &Path,
-    (header, major): (FileHeader, u16),
+    header: FileHeader,
+    major: u16,
     layer: &mut OsFiles,
     file: &Arc<File>,
 ) -> io::Result<()> {

@@ -142,7 +142,6 @@ fn show(request: &Request<'_>) -> String {
             let state = JobStates::from_bits(search.states).words().next().unwrap_or("dead");
             format!("{order:?} {queue} {state} {:?}", String::from_utf8_lossy(&search.criteria.find))
         }
-        Request::Queue(QueueRequest::AskPiece(asked)) => format!("{asked:?}"),
         Request::Queue(QueueRequest::AskPages(asked)) => format!("{asked:?}"),
         Request::Queue(QueueRequest::FindQueues(ids)) => format!("{ids:?}"),
         Request::Queue(QueueRequest::Move {

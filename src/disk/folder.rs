@@ -32,7 +32,8 @@ pub(crate) struct Folder {
 impl Folder {
     /// Takes over a directory whose AOF the caller has locked.
     pub(crate) fn open(
-        (files, names): (OsFiles, Names),
+        files: OsFiles,
+        names: Names,
         lock: Lock,
         inventory: &Arc<Inventory>,
     ) -> io::Result<Arc<Folder>> {

@@ -122,7 +122,8 @@ pub(crate) struct SegmentDisk {
 
 impl SegmentDisk {
     pub(crate) fn start(
-        (files, names): (OsFiles, Names),
+        files: OsFiles,
+        names: Names,
         inventory: Arc<Inventory>,
         spare_descriptors: fn() -> usize,
         wake: Wake,

@@ -58,9 +58,10 @@ pub use api::reply::{
     Reply, ScheduleDetails,
 };
 pub use api::request::ShowPurpose;
-pub(crate) use api::request::pages::{AskPages, FoundQueues, PAGE_TIMEOUT};
+pub use api::request::pages::AskPages;
+pub(crate) use api::request::pages::{FoundQueues, PAGE_TIMEOUT};
 pub use api::request::{
-    ActiveJob, AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Chunk, ClusterRequest, Failure, Fenced,
+    ActiveJob, AddJob, AddJobs, AddUnique, Attempt, Binder, Chunk, ClusterRequest, Failure, Fenced,
     FencedAct, GetFromSources, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest,
     LimitRequest, MoveJobs, NackReply, OnceAdded, Order, PauseState, QConf, QScan, Query, QueueRequest,
     ReadKept, ReplayJobs, Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait,

@@ -219,7 +219,7 @@ impl Monitoring<'_> {
         failed.union(nodes.with(Pace::Slow)).union(unstable).union(too_old).iter().map(describe).collect()
     }
 
-    /// Returns each purpose of docs/internals/health.md, and whether it includes this member.
+    /// Returns each purpose of `cluster/purposes.md`, and whether it includes this member.
     #[cfg_attr(not(feature = "internals"), allow(dead_code, reason = "only tests ask"))]
     pub fn purposes_of(self, member: &NodeId) -> [(&'static str, bool); 19] {
         let node = self.0.nodes.find_member(member);

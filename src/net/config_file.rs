@@ -14,7 +14,8 @@ pub(in crate::net) struct ConfigFile {
     changed: SettingSet,
     /// The directory from which the file's relative paths start.
     start_dir: PathBuf,
-    /// What the file said at the start, with the changes of CONFIG REWRITE. The command line may have overridden that.
+    /// The file's settings as this process last read or wrote them, against which edits are found. The running
+    /// configuration cannot serve for that, because the command line overrides the file.
     known: Option<Box<Startup>>,
 }
 
@@ -39,7 +40,8 @@ impl ConfigFile {
         }
     }
 
-    /// Warns of the settings that were edited in the file, and have another value in the `running` configuration.
+    /// Warns of the settings that were edited in the file. An edit is no cause for a warning if the `running` configuration
+    /// already has the new value, as after CONFIG SET.
     pub(in crate::net) fn warn_of_edits(&self, running: &Configuration) {
         let Some(known) = self.known.as_ref().filter(|_| self.path.is_some()) else { return };
         let file = match self.read() {
@@ -54,7 +56,8 @@ impl ConfigFile {
         let edited = |change: Change| {
             let is_edited = |setting: &&Setting| {
                 setting.change() == change
-                    && [&known.config, running].iter().all(|other| file.config.differs(other, **setting))
+                    && file.config.differs(&known.config, **setting)
+                    && file.config.differs(running, **setting)
             };
             Vec::from_iter(Setting::ALL.iter().filter(is_edited).map(|setting| setting.name()))
         };
@@ -62,7 +65,9 @@ impl ConfigFile {
         let renamings = |file: &Startup| {
             Vec::from_iter(file.renamed_commands.iter().map(|it| [it.from.clone(), it.to.clone()]))
         };
-        at_start.extend((renamings(&file) != renamings(known)).then_some("rename-command"));
+        if renamings(&file) != renamings(known) {
+            at_start.push("rename-command");
+        }
         if !at_run_time.is_empty() {
             tracing::warn!(settings = %at_run_time.join(","), "a reload does not apply these edits; use CONFIG SET");
         }

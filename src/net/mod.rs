@@ -231,8 +231,8 @@ fn run(loaded: Startup) -> Result<ExitCode, ServeError> {
     grant_descriptors(&mut config);
     machine_defaults::apply(&mut config, loaded.named);
     process::warn_of_memory_limit(config.maxmemory.0);
-    let mut server = Server::new(assemble((config, loaded.named), commands, log, config_file)?)
-        .map_err(ServeError::Loop)?;
+    let mut server =
+        Server::new(assemble(config, loaded.named, commands, log, config_file)?).map_err(ServeError::Loop)?;
     server.start().map_err(ServeError::Secret)?;
     run_loop(server, &start_dir)
 }
@@ -288,7 +288,8 @@ fn grant_descriptors(config: &mut Configuration) {
 /// Opens the node table (`nodes.conf`), the listeners and the AOF, and builds the engine and the server's other
 /// parts.
 fn assemble(
-    (config, named): (Configuration, SettingSet),
+    config: Configuration,
+    named: SettingSet,
     commands: CommandTable,
     log: LogFile,
     config_file: ConfigFile,

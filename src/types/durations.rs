@@ -66,7 +66,7 @@ impl JobDurations {
 
 /// The counters of one queue on one node from which the dashboard computes failure rates and mean durations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Activity {
+pub struct Activity {
     /// Deliveries that ended with a NACK or an expired lease.
     pub(crate) failed: u64,
     /// How many waiting times were measured, and their sum.

@@ -63,7 +63,7 @@ pub(crate) fn selecting_patterns(extras: &Extras<'_>) -> impl Iterator<Item = Ve
 
 /// What the jobs of a [`FailureGroup`] have in common.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct FailureKey {
+pub struct FailureKey {
     /// The queue in which they failed.
     pub(crate) queue: Vec<u8>,
     /// Whether they are dead letters. Otherwise they wait for a retry.
@@ -75,7 +75,7 @@ pub(crate) struct FailureKey {
 
 /// Jobs that failed alike.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct FailureGroup {
+pub struct FailureGroup {
     pub(crate) count: u64,
     pub(crate) first: UnixMillis,
     pub(crate) last: UnixMillis,

@@ -39,7 +39,7 @@ pub struct JobImage<'a> {
     /// The number of the job's state at the sender, at most 15. It is ignored in messages. In a file, 2 means
     /// that the job was queued.
     pub state: u8,
-    /// The flags of docs/internals/protocol/bus.md, including unknown ones.
+    /// The flags that `bus/encode.rs` lists, including unknown ones.
     pub flags: u8,
     /// The requested number of replicas.
     pub replicate: u16,

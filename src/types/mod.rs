@@ -43,7 +43,7 @@ mod memory_parts;
 mod node;
 pub(crate) mod ownership;
 #[cfg(feature = "server")]
-pub(crate) mod pages;
+pub mod pages;
 #[cfg(feature = "tls")]
 pub(crate) mod pem;
 pub(crate) mod policy;

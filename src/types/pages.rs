@@ -1,4 +1,5 @@
-//! The pages in which a node reports its queues and jobs to the dashboard of any node. `bus/pages.rs` encodes them.
+//! The pages in which a node reports its queues and jobs to the dashboard of any node. `bus/batch/pages.rs` encodes
+//! them.
 //!
 //! Each answer names the request for the next page, so the answering node keeps no state.
 
@@ -8,10 +9,11 @@ use super::{Activity, FoundJob, JobId, QueueFigures};
 
 /// A request for one page. `slot` is the position in the node's table of jobs or queues at which the page begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PageRequest {
+#[allow(missing_docs, reason = "the fields are the same in most variants, and are described above")]
+pub enum PageRequest {
     /// The unfinished jobs that match. If the search includes completed jobs, `Outcomes` follows the last page.
     Jobs { search: Search, slot: u64 },
-    /// The completion records that match. `position` is rounded down to a multiple of four on the wire.
+    /// The completion records that match.
     Outcomes { search: Search, position: u64 },
     /// The state and queue of each of these jobs, without its body. The answer is [`Page::Jobs`].
     States(Vec<JobId>),
@@ -42,7 +44,7 @@ impl PageRequest {
 
 /// What a node's network layer can report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Report {
+pub enum Report {
     /// The node's version, resource use and conditions.
     Node,
     /// One page of workers, from this connection slot on.
@@ -51,13 +53,15 @@ pub(crate) enum Report {
 
 /// The content of one page.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Page {
+pub enum Page {
+    /// The jobs that match.
     Jobs(Matches),
     /// Every holder of a job has its record, so the page also has a fingerprint of each match, by which the requester
     /// counts it once.
     Outcomes(Matches, Vec<u64>),
     /// A queue may appear several times, each time for different jobs, so its entries must be summed.
     Queues(Vec<QueueFigures>),
+    /// The failed jobs, grouped by what they have in common.
     Failures(Vec<(FailureKey, FailureGroup)>),
     /// Each queue's name with its counters.
     Activity(Vec<(Box<[u8]>, Activity)>),
@@ -79,19 +83,20 @@ impl Page {
 
 /// What a search has found on one page.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Matches {
+pub struct Matches {
     /// How many match, including those outside the requested range.
-    pub(crate) count: u64,
+    pub count: u64,
     /// The matches in the requested range, sorted.
-    pub(crate) jobs: Vec<FoundJob<'static>>,
+    pub jobs: Vec<FoundJob<'static>>,
 }
 
 /// A node's answer to a [`PageRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
-    pub(crate) page: Page,
+pub struct Answer {
+    /// The page that was requested.
+    pub page: Page,
     /// The request for the next page, or `None` after the last.
-    pub(crate) next: Option<PageRequest>,
+    pub next: Option<PageRequest>,
 }
 
 impl Answer {

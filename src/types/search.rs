@@ -1,5 +1,5 @@
-//! Cluster-wide job searches. The server uses [`Search`]. `JobSearch` and `Piece` are the released forms of a search
-//! and of a page, which `bus/pages.rs` converts for the wire and for the facade.
+//! Cluster-wide job searches. The server uses [`Search`]. `JobSearch` and `Piece` are the forms in which 0.13.0 sends a
+//! search and a page (`bus/packed_pages.rs`).
 
 use std::borrow::Cow;
 
@@ -33,18 +33,18 @@ pub struct Search {
     pub(crate) mode: Mode,
 }
 
-/// What a search asks of a node in addition.
+/// What a search asks of a node in addition. The numbers are sent in ASKPAGE.
 #[cfg(feature = "server")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Mode {
     #[default]
-    Plain,
+    Plain = 0,
     /// Sorts waiting jobs by their priority first.
-    ByPriority,
+    ByPriority = 1,
     /// In a bulk operation: reports if the node has no queue of exactly this name.
-    ReportsUnknownName,
+    ReportsUnknownName = 2,
     /// In a bulk operation: takes the name for a prefix.
-    Prefix,
+    Prefix = 3,
 }
 
 #[cfg(feature = "server")]
@@ -56,13 +56,10 @@ impl Search {
 
     /// Whether `place` lies between `after` and `before` in the search's sort order.
     pub(crate) fn is_in_range(&self, place: Place) -> bool {
-        is_between(place, [self.after, self.before], self.latest_first)
+        let (low, high) =
+            if self.latest_first { (self.before, self.after) } else { (self.after, self.before) };
+        low.is_none_or(|low| place > low) && high.is_none_or(|high| place < high)
     }
-}
-
-fn is_between(place: Place, [after, before]: [Option<Place>; 2], latest_first: bool) -> bool {
-    let [low, high] = if latest_first { [before, after] } else { [after, before] };
-    low.is_none_or(|low| place > low) && high.is_none_or(|high| place < high)
 }
 
 /// The criteria of a job search, and the range of matches to return.
@@ -97,12 +94,6 @@ impl JobSearch<'_> {
             text: self.text.to_vec().into(),
             ..*self
         }
-    }
-
-    /// Whether `place` lies between `after` and `before` in the search's sort order.
-    #[cfg(feature = "internals")]
-    pub fn tells(&self, place: Place) -> bool {
-        is_between(place, [self.after, self.before], self.latest_first)
     }
 }
 

@@ -10,7 +10,7 @@ use super::frames::NOW;
 use super::vectors;
 use super::wire::{frame_for, only, rc1_frame};
 
-/// The length of a message's frame by the table of messages in docs/internals/protocol/bus.md.
+/// The length of a message's frame by the table of messages in src/bus/encode.rs.
 fn documented_len(message: &Message<'_>) -> usize {
     let job = |job: &JobImage<'_>| 4 + 80 + job.queue.len() + job.body.len() + 40 * job.nodes.len();
     match message {

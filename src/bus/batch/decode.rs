@@ -136,6 +136,8 @@ impl<'a> Input<'a> {
             }
             kind::ASKSHOWS => Message::AskShows { request_id: self.number(u64::MAX)?, jobs: self.job_ids() },
             kind::SHOWN => self.shown()?,
+            kind::ASKPAGE => return self.ask_page(),
+            kind::PAGE => return self.page_answer(),
             kind::ASKPIECE => {
                 let (request_id, cursor) = (self.number(u64::MAX)?, self.number(u64::MAX)?);
                 let search = if self.rest.is_empty() { None } else { Some(Box::new(self.search()?)) };
@@ -267,7 +269,7 @@ impl<'a> Input<'a> {
     }
 
     /// Decodes the statistics of one queue: its name, the number of values, and the values.
-    fn queue_statistics(&mut self) -> Decoded<QueueFigures> {
+    pub(super) fn queue_statistics(&mut self) -> Decoded<QueueFigures> {
         let (name, mut numbers) = (self.name("queue name")?.into(), [0; QueueFigures::NUMBERS]);
         // A newer node may send more statistics than this version knows.
         for at in 0..self.number(u64::from(u8::MAX))? as usize {
@@ -512,7 +514,7 @@ impl<'a> Input<'a> {
 const POLICY_MIN_LEN: usize = 32;
 /// The most queues, or found jobs, in one reply. A limit is needed because a decoded entry can take more
 /// memory than its encoding.
-const MAX_REPLY_ENTRIES: usize = 10_000;
+pub(super) const MAX_REPLY_ENTRIES: usize = 10_000;
 /// One sibling job is preallocated per this many bytes of a REPLJOBS message.
 const BYTES_PER_SIBLING: usize = 34;
 /// The most sibling jobs to preallocate.

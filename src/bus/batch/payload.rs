@@ -59,7 +59,9 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         Message::AskPiece { request_id, cursor, search } => {
             to.numbers(&[*request_id, *cursor]).each(search.as_deref(), Payload::search)
         }
-        Message::Piece { request_id, piece } => to.numbers(&[*request_id]).page(piece),
+        Message::Piece { request_id, piece } => to.numbers(&[*request_id]).piece(piece),
+        Message::AskPage { request_id, request } => to.numbers(&[*request_id]).page_request(request),
+        Message::Page { request_id, answer } => to.numbers(&[*request_id]).page_answer(answer),
         Message::Order { number, ends, search } => to.numbers(&[*number]).flag(*ends).search(search),
         Message::OrderDone { number, jobs } => to.numbers(&[*number, *jobs]),
         Message::AskUnwritten { request_id, queue, age } => to.numbers(&[*request_id, age.0]).name(queue),
@@ -151,7 +153,7 @@ fn put_budgets<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
 }
 
 /// Appends the fields of one payload. Each method appends a field, and returns the writer.
-struct Payload<'o> {
+pub(super) struct Payload<'o> {
     now: UnixMillis,
     out: &'o mut Vec<u8>,
 }
@@ -163,16 +165,20 @@ impl Payload<'_> {
     }
 
     /// Appends the items of a list without their number, or an optional field.
-    fn each<T>(self, items: impl IntoIterator<Item = T>, put: impl FnMut(Self, T) -> Self) -> Self {
+    pub(super) fn each<T>(
+        self,
+        items: impl IntoIterator<Item = T>,
+        put: impl FnMut(Self, T) -> Self,
+    ) -> Self {
         items.into_iter().fold(self, put)
     }
 
-    fn bytes(self, bytes: &[u8]) -> Self {
+    pub(super) fn bytes(self, bytes: &[u8]) -> Self {
         self.out.extend_from_slice(bytes);
         self
     }
 
-    fn flag(self, flag: bool) -> Self {
+    pub(super) fn flag(self, flag: bool) -> Self {
         self.bytes(&[u8::from(flag)])
     }
 
@@ -181,19 +187,19 @@ impl Payload<'_> {
         self.bytes(&word.to_le_bytes())
     }
 
-    fn numbers(self, numbers: &[u64]) -> Self {
+    pub(super) fn numbers(self, numbers: &[u64]) -> Self {
         self.each(numbers, |to, number| to.with(*number, put_number))
     }
 
-    fn name(self, name: &[u8]) -> Self {
+    pub(super) fn name(self, name: &[u8]) -> Self {
         self.with(name, put_name)
     }
 
-    fn id(self, job: &JobId) -> Self {
+    pub(super) fn id(self, job: &JobId) -> Self {
         self.bytes(job.bytes())
     }
 
-    fn job(self, job: &JobImage<'_>) -> Self {
+    pub(super) fn job(self, job: &JobImage<'_>) -> Self {
         encode_job(job, self.now, self.out);
         self
     }
@@ -224,7 +230,7 @@ impl Payload<'_> {
     }
 
     /// Appends the statistics of a queue: its name, the number of values, and the values.
-    fn statistics(self, queue: &QueueFigures) -> Self {
+    pub(super) fn statistics(self, queue: &QueueFigures) -> Self {
         self.name(&queue.name).numbers(&[QueueFigures::NUMBERS as u64]).numbers(&queue.numbers())
     }
 
@@ -232,7 +238,7 @@ impl Payload<'_> {
         self.with(search, put_search)
     }
 
-    fn page(self, page: &Piece<'_>) -> Self {
+    fn piece(self, page: &Piece<'_>) -> Self {
         self.numbers(&[page.next, page.matches, page.queues.len() as u64])
             .each(&page.queues, Payload::statistics)
             .numbers(&[page.jobs.len() as u64])

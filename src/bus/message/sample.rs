@@ -10,6 +10,7 @@ use crate::bus::permits::{LimitAnswer, PermitRequest};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching};
 use crate::types::job_view::Detail;
+use crate::types::pages::{Answer, Page, PageRequest};
 use crate::types::{
     BodyArg, Ctime, EndReason, Extras, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis,
     NodeId, Piece, Span32, UnixMillis,
@@ -49,6 +50,8 @@ samples! {
     Matching = Matching::InUse;
     NodeId = NodeId::from_bytes([4; 20]);
     Notice = Notice::GotJob;
+    PageRequest = PageRequest::Queues { slot: 1 };
+    Answer = Answer::last(Page::Report(None));
     Totals = Totals { nacks: 0, additional_deliveries: 0 };
     JobImage<'static> = JobImage {
         id: JobId::sample(),

@@ -21,6 +21,7 @@ use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
 use crate::types::job_view::{Detail, JobView};
+use crate::types::pages::{Answer, PageRequest};
 use crate::types::{
     Ctime, Extras, HeldBy, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis, NodeId, Piece,
     PolicyRow, QueueFigures, UnixMillis,
@@ -277,6 +278,20 @@ with_carried_rows! {
     /// The sender has announced all its leases, and delivers nothing more.
     Stopping = STOPPING(60), Current, Immediate;
     /// Requests one page of jobs or queues for a cluster-wide listing.
+    AskPage {
+        /// The request ID.
+        request_id: u64,
+        /// Which page.
+        request: Box<PageRequest>,
+    } = ASKPAGE(135), Current, Immediate;
+    /// Answers ASKPAGE.
+    Page {
+        /// The request ID.
+        request_id: u64,
+        /// The page, and the request for the next one.
+        answer: Box<Answer>,
+    } = PAGE(136), Current, Immediate;
+    /// ASKPAGE in the form of 0.13.0 (`packed_pages.rs`).
     AskPiece {
         /// The request ID.
         request_id: u64,
@@ -285,7 +300,7 @@ with_carried_rows! {
         /// The jobs to search for, or `None` to list all queues.
         search: Option<Box<JobSearch<'a>>>,
     } = ASKPIECE(64), Current, Immediate;
-    /// Answers ASKPIECE.
+    /// PAGE in the form of 0.13.0.
     Piece {
         /// The request ID.
         request_id: u64,

@@ -11,6 +11,7 @@ use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
 use crate::types::job_view::{Detail, JobView};
+use crate::types::pages::{Answer, PageRequest};
 use crate::types::{
     Ctime, EndReason, Extras, HeldBy, HybridClock, JobId, JobImage, JobSearch, KeyMark, LimitAct, Millis,
     NodeId, Piece, PolicyRow, QueueFigures,
@@ -44,7 +45,7 @@ macro_rules! to_static {
 
 to_static! {
     owned: LimitAct, LimitAnswer, PermitRequest, HeldBy, bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), (JobId, JobId), Bid, Ctime, Detail, End, EndRange, EndReason, Gossip, GroupMessage, HybridClock, JobId,
-        (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Report, Request, QueueFigures, Totals, crate::types::UnixMillis;
+        Answer, PageRequest, (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Report, Request, QueueFigures, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, JobView, Piece, Sibling;
 }
 

@@ -55,7 +55,11 @@ fn tables(view: &View, clear: bool, width: Option<usize>) -> String {
     let moves = |total: &Total| total.into.unwrap_or(0.0) + total.out.unwrap_or(0.0);
     rows.sort_by(|(_, a), (_, b)| moves(b).total_cmp(&moves(a)).then(b.jobs.cmp(&a.jobs)));
     rows.truncate(QUEUES_SHOWN);
-    text.extend(lines(&QUEUES, &rows.into_iter().map(queue_row).collect::<Vec<_>>(), width));
+    text.extend(lines(
+        &QUEUES,
+        &rows.into_iter().map(|(name, total)| queue_row(name, total)).collect::<Vec<_>>(),
+        width,
+    ));
     if count > QUEUES_SHOWN {
         text.push(format!("... and {}", counted(count - QUEUES_SHOWN, "more queue", "more queues")));
     }
@@ -98,7 +102,7 @@ pub(super) fn state(place: &Place) -> String {
     if words.is_empty() { "ok".to_string() } else { words.join(",") }
 }
 
-fn queue_row((name, total): (&Vec<u8>, &Total)) -> Vec<String> {
+fn queue_row(name: &[u8], total: &Total) -> Vec<String> {
     vec![
         shown_name(name),
         if total.paused == 0 { "-".to_string() } else { format!("{}/{}", total.paused, total.nodes) },

@@ -51,7 +51,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::Queue(queue) => details::queue(queue, None).encode(protocol, bytes),
         Reply::QueueOfPausedTopic(queue, topic) => details::queue(queue, Some(topic)).encode(protocol, bytes),
         // These replies are for the server itself, and are never sent to a client.
-        Reply::Piece { .. } | Reply::Pages { .. } | Reply::FoundQueues(_) | Reply::PurgeChecked { .. } => {
+        Reply::Pages { .. } | Reply::FoundQueues(_) | Reply::PurgeChecked { .. } => {
             write::null(bytes, protocol)
         }
         Reply::Global(figures) => details::global(figures).encode(protocol, bytes),

@@ -11,8 +11,7 @@ use crate::bus::NodesConf;
 use crate::types::extras::ENDED;
 use crate::types::job_view::{JobStatus, WorkerFacts};
 use crate::types::{
-    Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, Millis, NodeId, Piece, QueueFigures,
-    UnixMillis,
+    Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, Millis, NodeId, QueueFigures, UnixMillis,
 };
 
 /// The answer to one request.
@@ -100,15 +99,6 @@ pub enum Reply {
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     Global(Box<GlobalFigures>),
-    /// One node's page of results for `Request::AskPiece`. It is addressed by request ID, not to a client.
-    Piece {
-        /// The request ID.
-        #[cfg_attr(not(feature = "internals"), expect(dead_code))]
-        request_id: u64,
-        /// The page.
-        #[cfg_attr(not(feature = "internals"), expect(dead_code))]
-        piece: Box<Piece<'static>>,
-    },
     /// The pages of the nodes that have answered `Request::AskPages`. It is addressed by ticket, not to a
     /// client.
     Pages(Box<super::request::pages::Answers>),

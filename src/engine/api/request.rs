@@ -17,9 +17,7 @@ use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
 use super::policy::PolicyField;
-use crate::types::{
-    ArgList, BodyArg, Extras, Filter, JobId, JobSearch, LimitAct, Millis, NodeId, Span32, UnixMillis,
-};
+use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, LimitAct, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
 pub use nested::ShowPurpose;
@@ -389,19 +387,6 @@ pub enum Order {
     Queue,
     /// Cancel the jobs.
     End,
-}
-
-/// The dashboard's request for one page of results from one node.
-#[derive(Clone, Debug)]
-pub struct AskPiece {
-    /// The node; it may be this one.
-    pub node: NodeId,
-    /// The request ID, which the reply repeats.
-    pub question: u64,
-    /// The cursor from the previous page, or 0 to start.
-    pub cursor: u64,
-    /// The job search, or `None` to list all queues.
-    pub search: Option<JobSearch<'static>>,
 }
 
 /// A request for cluster-wide queue statistics.

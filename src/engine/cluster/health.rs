@@ -6,7 +6,7 @@
 //! No single verdict would serve, because each use of a member risks something else. Passing a member over for a new
 //! replica costs nothing, so the first sign of trouble suffices. Taking its jobs over may run them twice, so that needs
 //! proof. `purposes.rs` therefore derives one set of members for each use, and the rest of the engine sees only those.
-//! docs/internals/health.md has the table of conditions and purposes.
+//! `purposes.md` has the table of conditions and purposes.
 //!
 //! `links.rs`, `lag.rs`, `stalls.rs`, `failure.rs` and `presence.rs` collect the evidence.
 

@@ -1,6 +1,6 @@
 //! Derives from the conditions of `health.rs` the set of members for each use, with the reason for it.
 //!
-//! Each is a row of the table in docs/internals/health.md, which a test compares with a running cluster. A set has only
+//! Each is a row of the table in `purposes.md`, which a test compares with a running cluster. A set has only
 //! other members, unless its comment names this node.
 
 use super::Cluster;

@@ -1,6 +1,6 @@
 //! Answers the questions of single features for which none of the sets in `purposes.rs` is exact.
 //!
-//! Prefer a purpose in new code, since these are not in the table of docs/internals/health.md.
+//! Prefer a purpose in new code, since these are not in the table of `purposes.md`.
 
 use super::Cluster;
 use super::health::{Capacity, Connection, Intent, Pace, Process, Verdict};

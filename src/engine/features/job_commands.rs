@@ -3,8 +3,8 @@
 //! A holder that is not the owner first acquires the job, which takes a round trip, and then runs the command. A node
 //! without a replica forwards the command (`commits.rs`, `fencing.rs`).
 //!
-//! A command that waits here is *parked* until `job_acquired` runs it. `Phase::is_parked` means something else: that a
-//! job waits for its commit or its fan-out, and so cannot be with a worker.
+//! A command waits in `JobCommands::parked` until `job_acquired` runs it. NACK and ENQUEUE take several jobs and reply with
+//! a count, so `JobCommands::tallies` adds up their results until each job has one.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub(super) enum Caller {
         id: NodeId,
         request: u64,
     },
-    /// A search for a key that is about to replace the job.
+    /// The lookup of a unique key, which suspends this job in order to replace it (`replacing.rs`).
     Key(KeyMark),
     Nobody,
 }
@@ -109,6 +109,7 @@ impl JobCommands {
     ) {
         let mut tally = CommandProgress::default();
         for id in job_ids(ids) {
+            // Skip a job that waits for its commit or its fan-out (`Phase::is_parked`): no worker can have it.
             let Some(index) =
                 cx.local.store.jobs.find(&id).filter(|index| !cx.local.store.jobs[*index].phase.is_parked())
             else {
@@ -146,6 +147,7 @@ impl JobCommands {
         let is_parked = |id: &JobId| {
             cx.local.store.jobs.find(id).is_some_and(|index| cx.local.store.jobs[index].phase.is_parked())
         };
+        // Block only if another node owns the job. For a job that waits for its commit or its fan-out, reply at once.
         match id.filter(|id| !is_parked(id)).filter(|id| !cx.has_job(id)) {
             Some(id) => {
                 let command = WorkerCommand::new(

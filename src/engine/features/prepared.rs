@@ -214,7 +214,9 @@ pub(crate) fn withdraw_status_checks(
     replicator: &mut Replicator,
     job: &JobId,
     queue: &[u8],
-    (created, first, was_owner): (UnixMillis, Millis, bool),
+    created: UnixMillis,
+    first: Millis,
+    was_owner: bool,
     out: &mut Effects,
 ) {
     let queue = [queue, CHECK_SUFFIX].concat();

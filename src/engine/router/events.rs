@@ -82,12 +82,7 @@ impl Engine {
             Event::HeldJobDue(job) => parked_job_due(local, replicator, &job, out),
             Event::PreparedJobResolved { job, queue, created, first, was_owner } => {
                 prepared::withdraw_status_checks(
-                    local,
-                    replicator,
-                    &job,
-                    &queue,
-                    (created, first, was_owner),
-                    out,
+                    local, replicator, &job, &queue, created, first, was_owner, out,
                 )
             }
             Event::OutcomeRecorded(job) => replicator.offer_outcome(&mut local.store, job),
@@ -242,7 +237,7 @@ impl Engine {
             Purpose::Page { asked_by, request_id, request } => {
                 let Some(node) = find(&asked_by) else { return };
                 if let Some(page) = dashboard::answer_page(local, node, request_id, &request, &reads, out) {
-                    features.pages.page_arrived(local, node, request_id, &page, out);
+                    features.pages.page_arrived(local, node, request_id, page, out);
                 }
             }
             Purpose::Retained { asked_by, request_id, range } => match find(&asked_by) {

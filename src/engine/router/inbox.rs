@@ -160,6 +160,8 @@ impl Engine {
             | Message::AskShow { .. }
             | Message::AskShows { .. }
             | Message::Shown { .. }
+            | Message::AskPage { .. }
+            | Message::Page { .. }
             | Message::AskPiece { .. }
             | Message::Piece { .. } => self.query_message(sender, message, out),
             frames::any!() | short_entries::any!() | extensions::any!() => {
@@ -412,6 +414,12 @@ impl Engine {
             Message::Figures { request_id, whole, queues } => {
                 features.global_queries.figures_message(local, sender, request_id, whole, queues, out);
             }
+            Message::AskPage { request_id, request } => {
+                dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
+            }
+            Message::Page { request_id, answer } => {
+                features.pages.page_arrived(local, sender, request_id, *answer, out);
+            }
             Message::AskPiece { request_id, cursor, search } => {
                 let request = PageRequest::from_wire(cursor, search.as_deref());
                 dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
@@ -426,7 +434,7 @@ impl Engine {
                 features.statuses.shown_message(local, sender, request_id, views, out)
             }
             Message::Piece { request_id, piece } => {
-                features.pages.page_arrived(local, sender, request_id, &piece, out);
+                features.pages.piece_arrived(local, sender, request_id, &piece, out);
             }
             _ => unreachable!("the caller has handled the others"),
         }

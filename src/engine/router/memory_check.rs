@@ -74,7 +74,6 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
             QueueRequest::Global(_)
             | QueueRequest::ShowGlobal(_)
             | QueueRequest::ReadKept(_)
-            | QueueRequest::AskPiece(_)
             | QueueRequest::AskPages(_)
             | QueueRequest::FindQueues(_)
             | QueueRequest::CheckPurge(_),

@@ -23,7 +23,7 @@ use crate::engine::features::bulk::turns::BulkCall;
 use crate::engine::features::history::replay::ReplayCommand;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
-use crate::engine::features::query::{dashboard, inspect, scan};
+use crate::engine::features::query::{inspect, scan};
 use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
 use crate::engine::local::Local;
 use crate::engine::local::users::Source;
@@ -452,7 +452,6 @@ impl Engine {
                 return features.replays.replay(local, replicator, searches, readings, client, command, out);
             }
             QueueRequest::Topic(request, binder) => topics::topic(local, request, binder, out),
-            QueueRequest::AskPiece(asked) => return dashboard::request_page(local, &asked, out),
             QueueRequest::AskPages(asked) => return features.pages.ask_pages(local, &asked, out),
             QueueRequest::FindQueues(ids) => {
                 return features.pages.find_queues(local, client, ids, out);

@@ -16,9 +16,32 @@ use super::deliveries::Deliveries;
 use crate::admin::Traffic;
 use crate::config::Configuration;
 use crate::net::reactor::tokens;
+use crate::net::socket::listener::Listener;
 use crate::net::socket::stream::Stream;
 
 const ACCEPTS_PER_EVENT: usize = 1000;
+
+/// The sockets on which clients connect.
+#[derive(Debug, Default)]
+pub(super) struct Listeners {
+    sockets: Vec<Listener>,
+    /// The path that is shown as the address of Unix socket clients.
+    unix_path: String,
+    /// The indexes of the sockets that may have pending connections for which no further readiness event will come.
+    accept_again: Vec<usize>,
+}
+
+impl Listeners {
+    pub(super) fn new(sockets: Vec<Listener>, config: &Configuration) -> Listeners {
+        let unix_path = config.unixsocket.as_ref().map(|path| path.display().to_string()).unwrap_or_default();
+        Listeners { sockets, unix_path, accept_again: Vec::new() }
+    }
+
+    pub(super) fn close(&mut self) {
+        self.sockets.clear();
+        self.accept_again.clear();
+    }
+}
 
 /// Whether a client's address, as it was accepted, is a TCP address other than loopback. The socket cannot be asked, since it
 /// forgets its peer when that resets the connection.
@@ -37,7 +60,7 @@ impl Connections {
         traffic: &mut Traffic,
     ) {
         for _ in 0..ACCEPTS_PER_EVENT {
-            match self.listeners[offset].accept(&self.unix_path) {
+            match self.listeners.sockets[offset].accept(&self.listeners.unix_path) {
                 Ok((stream, peer)) => _ = self.admit(stream, peer, registry, config, traffic),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -45,12 +68,12 @@ impl Connections {
                     // The process is out of file descriptors, or the client has aborted. No further readiness event
                     // will come for the connections in the kernel's queue, so retry in the next iteration.
                     tracing::warn!(%error, "cannot accept a connection");
-                    self.accept_again.push(offset);
+                    self.listeners.accept_again.push(offset);
                     return;
                 }
             }
         }
-        self.accept_again.push(offset);
+        self.listeners.accept_again.push(offset);
     }
 
     /// Registers a connection and returns its slot. Returns `None` if `maxclients` or protected mode refuses it.
@@ -70,7 +93,7 @@ impl Connections {
         }
         // The HTTP thread has already admitted the sessions that it relays through a Unix socket.
         let is_remote = !matches!(stream, Stream::Unix(_)) && is_other_machine(&peer);
-        if is_remote && (self.is_local_only || self.is_protected(config)) {
+        if is_remote && (self.access.is_local_only || self.is_protected(config)) {
             traffic.count_rejected();
             self.deny(stream, &peer);
             return None;
@@ -101,7 +124,7 @@ impl Connections {
         config: &Configuration,
         traffic: &mut Traffic,
     ) {
-        for offset in std::mem::take(&mut self.accept_again) {
+        for offset in std::mem::take(&mut self.listeners.accept_again) {
             self.accept(offset, registry, config, traffic);
         }
     }

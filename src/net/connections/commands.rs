@@ -48,7 +48,7 @@ impl Connections {
             (b"pause", 3) => self.client_pause(slot, args.at(2)),
             (b"unpause", 2) => {
                 // Let the pause expire now. The end of this iteration then resumes the waiting clients.
-                self.paused_until = self.paused_until.map(|_| self.now);
+                self.pauses.paused_until = self.pauses.paused_until.map(|_| self.now);
                 self.reply_ok(slot);
             }
             (b"reply", 3) => self.client_reply(slot, args.at(2)),
@@ -140,7 +140,8 @@ impl Connections {
             Ok(span) => {
                 let until = self.now + span;
                 if until > self.now {
-                    self.paused_until = Some(self.paused_until.map_or(until, |pause| pause.max(until)));
+                    self.pauses.paused_until =
+                        Some(self.pauses.paused_until.map_or(until, |pause| pause.max(until)));
                     tracing::info!(
                         peer = %self.client_mut(slot).details.peer,
                         "All clients are paused for {} s; CLIENT UNPAUSE ends it", span.0.div_ceil(1000)

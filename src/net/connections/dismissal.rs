@@ -59,8 +59,7 @@ impl Connections {
     /// Disconnects the clients of a stopping node that await no reply but a job or its end, so that they go to another node at
     /// once, and stops listening. Keeps `requester`. Returns the requests that nobody waits for any more.
     pub(in crate::net) fn dismiss_unserved(&mut self, requester: Option<u32>) -> Vec<ClientId> {
-        self.listeners.clear();
-        self.accept_again.clear();
+        self.listeners.close();
         let is_unserved = |client: &Client| {
             client.closing < Closing::AfterReply
                 && client.details.executing.is_empty()

@@ -47,13 +47,22 @@ pub(in crate::net) fn client_budget(config: &Configuration) -> u64 {
     config.maxmemory_clients.bytes(whole).unwrap_or(u64::MAX)
 }
 
+/// The memory of all connections, in bytes.
+#[derive(Debug, Default)]
+pub(super) struct ClientMemory {
+    /// The sum of `Client::counted`.
+    pub(super) used: u64,
+    /// `maxmemory-clients`.
+    pub(super) limit: u64,
+}
+
 impl Connections {
     /// Sends a remote client the reason why it is refused, and closes its connection.
     pub(super) fn deny(&mut self, mut stream: Stream, peer: &str) {
         // The socket's buffer is empty, so the write should be complete. If it fails, closing is signal enough.
-        let _ = stream.write(if self.is_local_only { NO_USERS } else { DENIED });
+        let _ = stream.write(if self.access.is_local_only { NO_USERS } else { DENIED });
         if let Some(unsaid) = self.log.due(LogTopic::Denied, self.now) {
-            if self.is_local_only {
+            if self.access.is_local_only {
                 return tracing::warn!(
                     peer,
                     unsaid,
@@ -71,13 +80,13 @@ impl Connections {
 
     /// Applies a new value of `maxmemory-clients`.
     pub(in crate::net) fn set_budget(&mut self, budget: u64) {
-        self.budget = budget;
+        self.memory.limit = budget;
     }
 
     /// Returns the slots in the order in which to evict them: anonymous clients first, then the largest. Empty if
     /// the connections are within `maxmemory-clients`.
     pub(in crate::net) fn eviction_order(&mut self) -> Vec<u32> {
-        if self.held <= self.budget {
+        if self.memory.used <= self.memory.limit {
             return Vec::new();
         }
         // Release spare capacity first, so that no connection is closed because of it.
@@ -95,7 +104,7 @@ impl Connections {
     /// Returns [`Action::Close`] for the next slot of [`Connections::eviction_order`] if the limit is still
     /// exceeded.
     pub(in crate::net) fn evict(&mut self, slot: u32) -> Action {
-        if self.held <= self.budget {
+        if self.memory.used <= self.memory.limit {
             return Action::Wait;
         }
         self.log_eviction(slot);
@@ -117,7 +126,7 @@ impl Connections {
 
     pub(super) fn log_eviction(&mut self, slot: u32) {
         if let Some(unsaid) = self.log.due(LogTopic::ClientMemory, self.now) {
-            let budget = self.budget;
+            let budget = self.memory.limit;
             let client = self.client_mut(slot);
             tracing::warn!(
                 peer = %client.details.peer, bytes = client.held_bytes(), limit = budget, unsaid,
@@ -136,7 +145,7 @@ impl Connections {
         keep: usize,
     ) -> bool {
         // The margin is for the connection's other buffers.
-        let limit = usize::try_from(self.budget - self.budget / 64).unwrap_or(usize::MAX);
+        let limit = usize::try_from(self.memory.limit - self.memory.limit / 64).unwrap_or(usize::MAX);
         let is_refused = keep > 0 && !self.is_anonymous(slot) && reader.abandon_above(limit, keep);
         if is_refused {
             let text = format!(

@@ -107,8 +107,8 @@ impl Connections {
 
     /// Closes the listeners and all connections, and returns those that linger.
     pub(in crate::net) fn close_all(mut self) -> Lingering {
-        self.listeners.clear();
-        for client in self.slots.into_iter().flatten() {
+        self.listeners.close();
+        for client in self.clients.into_clients() {
             self.lingering.add(client, self.now, &mut self.scratch);
         }
         self.lingering

@@ -3,6 +3,7 @@
 //! A spilled body must be read before its reply can be written. At the end of each iteration, the event loop calls
 //! `take_dirty`, and then `flush` for each slot.
 
+use std::collections::BTreeSet;
 use std::io;
 
 use super::client::{Closing, OutputState};
@@ -20,6 +21,14 @@ const RENEWAL_PERIOD: Millis = Millis(100);
 /// write to the disk should not wait.
 const MAX_HANDED_CLIENTS: usize = 4;
 const MAX_HANDED_BYTES: usize = 4096;
+
+/// The clients whose output waits for a spilled body.
+#[derive(Debug, Default)]
+pub(super) struct AwaitingBodies {
+    slots: BTreeSet<u32>,
+    /// When the leases of the jobs in that output are next renewed.
+    renew_at: UnixMillis,
+}
 
 impl Connections {
     /// Takes the slots of the clients to flush or close. Each must be passed to [`Connections::flush`].
@@ -202,19 +211,19 @@ impl Connections {
 
     /// Lists a client whose output waits for a spilled body, and starts the timer for renewing leases.
     fn await_body(&mut self, slot: u32) {
-        if self.awaiting_bodies.is_empty() && self.renew_at <= self.now {
-            self.renew_at = self.now + RENEWAL_PERIOD;
+        if self.awaiting_bodies.slots.is_empty() && self.awaiting_bodies.renew_at <= self.now {
+            self.awaiting_bodies.renew_at = self.now + RENEWAL_PERIOD;
         }
-        self.awaiting_bodies.insert(slot);
+        self.awaiting_bodies.slots.insert(slot);
     }
 
     /// Schedules a flush for the clients that wait for a spilled body. Call this when disk reads have finished.
     pub(in crate::net) fn bodies_arrived(&mut self) {
-        std::mem::take(&mut self.awaiting_bodies).into_iter().for_each(|slot| self.mark_dirty(slot));
+        std::mem::take(&mut self.awaiting_bodies.slots).into_iter().for_each(|slot| self.mark_dirty(slot));
     }
 
     pub(super) fn next_renewal(&self) -> Option<UnixMillis> {
-        (!self.awaiting_bodies.is_empty()).then_some(self.renew_at)
+        (!self.awaiting_bodies.slots.is_empty()).then_some(self.awaiting_bodies.renew_at)
     }
 
     /// Returns the jobs whose replies wait for a spilled body, if their leases are due for renewal.
@@ -222,9 +231,9 @@ impl Connections {
         if self.next_renewal().is_none_or(|at| at > self.now) {
             return None;
         }
-        self.renew_at = self.now + RENEWAL_PERIOD;
-        self.awaiting_bodies.retain(|slot| self.slots[*slot as usize].is_some());
-        let clients = self.awaiting_bodies.iter().filter_map(|slot| self.get(*slot));
+        self.awaiting_bodies.renew_at = self.now + RENEWAL_PERIOD;
+        self.awaiting_bodies.slots.retain(|slot| self.clients.get(*slot).is_some());
+        let clients = self.awaiting_bodies.slots.iter().filter_map(|slot| self.get(*slot));
         Some(
             clients
                 .filter(|client| client.output.awaits_read())

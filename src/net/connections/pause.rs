@@ -6,17 +6,25 @@
 use super::Connections;
 use crate::types::UnixMillis;
 
+#[derive(Debug, Default)]
+pub(super) struct Pauses {
+    /// The end of CLIENT PAUSE, until which job and queue commands wait.
+    pub(super) paused_until: Option<UnixMillis>,
+    /// Whether the start barrier was closed when it was last checked.
+    pub(super) is_barrier_closed: bool,
+}
+
 impl Connections {
     /// Returns when the current CLIENT PAUSE ends, if there is one.
     #[inline]
     pub(in crate::net) fn paused_until(&self) -> Option<UnixMillis> {
-        self.paused_until
+        self.pauses.paused_until
     }
 
     /// Ends a CLIENT PAUSE whose time is over.
     pub(in crate::net) fn end_pause(&mut self) {
-        if self.paused_until.is_some_and(|until| until <= self.now) {
-            self.paused_until = None;
+        if self.pauses.paused_until.is_some_and(|until| until <= self.now) {
+            self.pauses.paused_until = None;
             tracing::info!("Clients are no longer paused");
             self.resume_held_clients();
         }
@@ -25,12 +33,12 @@ impl Connections {
     /// Records the state of the start barrier, and resumes the clients when it opens. Returns true if the state has
     /// changed.
     pub(in crate::net) fn set_barrier(&mut self, is_closed: bool) -> bool {
-        if is_closed == std::mem::replace(&mut self.is_barrier_closed, is_closed) {
+        if is_closed == std::mem::replace(&mut self.pauses.is_barrier_closed, is_closed) {
             return false;
         }
         if !is_closed {
             // The node has caught up, so its users are current and no login is provisional any more.
-            self.slots.iter_mut().flatten().for_each(|client| client.set_login_provisional(false));
+            self.clients.clients_mut().for_each(|client| client.set_login_provisional(false));
             self.resume_held_clients();
         }
         true

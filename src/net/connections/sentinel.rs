@@ -109,7 +109,7 @@ impl Connections {
         let is_due = lacks_detector || self.failover.next_check <= self.now;
         self.failover.is_check_pending = !is_due;
         // Behind the start barrier, the view of the cluster is incomplete or out of date.
-        is_due && !self.is_barrier_closed
+        is_due && !self.pauses.is_barrier_closed
     }
 
     /// Tells the subscribers if they should leave their node.

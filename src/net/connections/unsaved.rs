@@ -1,7 +1,8 @@
-//! Replies that wait for a disk write. They are replaced by errors if saving the node table fails or the records
-//! of the AOF are overdue.
+//! Turns replies into errors when the disk write that they wait for does not succeed. There are two cases:
 //!
-//! The node table, `nodes.conf`, also stores policies and users.
+//! * Saving the node table (`nodes.conf`, which also stores policies and users) fails. Each reply that waited for it is
+//!   replaced by an error, and the connection stays open.
+//! * Records of the AOF are overdue. Each connection that waited for them gets at most one error, and is closed.
 
 use std::ops::Range;
 
@@ -74,21 +75,20 @@ impl Connections {
             let Some(client) = self.get_mut(slot).filter(|client| client.details.serial == serial) else {
                 continue;
             };
-            // Unconfirmed deliveries are tracked by their offsets in the output, which a replacement would shift.
+            // Close the connection if its output has jobs. They are tracked by their offsets in the output, which the
+            // replacement would shift.
             if !client.delivered.is_empty() || !client.output.replace(bytes, &error) {
                 self.close(slot, Closing::Now);
             }
         }
     }
 
-    /// Closes the connections whose replies wait for records of the AOF, and sends the error `text` in place of the
-    /// replies. They would otherwise wait beyond every timeout. Returns their pending requests, which the engine
-    /// must cancel.
-    ///
-    /// The packages resend a job with a key to another node if its reply is lost, but raise an error reply. So a client
-    /// that uses keys gets no error when writes fail, and its job does not fail with them.
+    /// Closes the connections whose replies wait for overdue records of the AOF, because they would otherwise wait beyond
+    /// every timeout. Where possible, a client first gets the error `text` in place of its replies. Returns the pending
+    /// requests of those clients, which the engine must cancel.
     #[must_use]
     pub(in crate::net) fn fail_held(&mut self, storage: &Storage, text: &str) -> Vec<ClientId> {
+        // Records are overdue. A stall is a disk that hangs, so without one the disk keeps reporting an error.
         let has_write_error = storage.stall().is_none();
         let mut withdrawn = Vec::new();
         for slot in self.awaiting_aof.clone() {
@@ -96,12 +96,13 @@ impl Connections {
             if !matches!(client.output_state, OutputState::Held(hold) if storage.awaits_records(hold)) {
                 continue;
             }
-            // Close without an error in two more cases: jobs are requeued only if no bytes are written in their place,
-            // and an error cannot follow a partly sent reply.
-            if client.has_sent_key && has_write_error
-                || !client.delivered.is_empty()
-                || client.output.may_be_partly_sent()
-            {
+            // If the disk reports an error, close the connection of a client that uses keys without an error reply. Our
+            // packages then resend the keyed job to another node, whereas they would raise an error reply.
+            let will_resend = client.has_sent_key && has_write_error;
+            // The jobs in the output are requeued only if no bytes are written in their place.
+            let has_unsent_jobs = !client.delivered.is_empty();
+            // An error cannot follow a partly sent reply.
+            if will_resend || has_unsent_jobs || client.output.may_be_partly_sent() {
                 self.close(slot, Closing::Now);
                 continue;
             }

@@ -14,8 +14,10 @@ impl Peers {
     /// cluster secret or a certificate decides who may join. Returns whether it did.
     pub(in crate::net) fn refuse_uninvited(
         &mut self,
-        (slot, via): (u32, Via),
-        (header, message): (&Header, &Message<'_>),
+        slot: u32,
+        via: Via,
+        header: &Header,
+        message: &Message<'_>,
         engine: &Engine,
         cx: LinkContext<'_>,
     ) -> bool {

@@ -150,7 +150,8 @@ impl Saving {
     /// Starts to remove the copy of the snapshot, once the node table is stored.
     fn check_storing(
         &mut self,
-        (now, is_stored): (UnixMillis, Option<bool>),
+        now: UnixMillis,
+        is_stored: Option<bool>,
         copy: PathBuf,
         waker: &Arc<Waker>,
     ) -> Option<SaveStep> {
@@ -201,7 +202,8 @@ impl Security {
         engine: &Engine,
         config: &Configuration,
         waker: &Arc<Waker>,
-        (now, is_stored): (UnixMillis, Option<bool>),
+        now: UnixMillis,
+        is_stored: Option<bool>,
     ) -> Option<SaveStep> {
         let saving = &mut self.saving;
         match &mut saving.stage {
@@ -212,7 +214,7 @@ impl Security {
                 saving.stage = if file.is_ok() { Stage::Storing(now) } else { Stage::Idle };
                 Some(SaveStep::Load(client, file.and_then(|file| self.change_for_load(file, engine, config))))
             }
-            Stage::Storing(_) => saving.check_storing((now, is_stored), copy_path(config), waker),
+            Stage::Storing(_) => saving.check_storing(now, is_stored, copy_path(config), waker),
             Stage::Cleaning(receiver) => receiver.try_recv().ok().map(|()| saving.finish(Ok(()))),
             Stage::Idle => {
                 saving.clients = std::mem::take(&mut saving.next_clients);

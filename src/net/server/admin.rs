@@ -228,8 +228,9 @@ impl Server {
         if !self.security.uses_aclfile() {
             return;
         }
-        let table = (self.reactor.now(), self.storage.has_saved_nodes());
-        match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker(), table) {
+        let (now, is_stored) = (self.reactor.now(), self.storage.has_saved_nodes());
+        match self.security.continue_saving(&self.engine, &self.config, self.reactor.waker(), now, is_stored)
+        {
             None => {}
             Some(SaveStep::Load(client, change)) => self.finish_loading_users(client, change),
             Some(SaveStep::Record(users)) => self.step(Input::Control(Control::UsersInFile(users))),

@@ -14,8 +14,7 @@ use crate::config::Setting;
 use crate::engine::{
     ClientId, Control, Effect, HandedJob, Input, Outgoing, Persistence, Reply, Request, SpillInput, Via,
 };
-use crate::net::connections::Cause;
-use crate::net::connections::slot_of;
+use crate::net::connections::{Cause, slot_of};
 use crate::net::peers::LinkContext;
 use crate::net::peers::Rejected;
 use crate::net::security::{BUS_UNPROTECTED, filter};
@@ -130,7 +129,7 @@ impl Server {
                     connections.reply_failure(*client, text.as_bytes(), cause);
                 }
                 Effect::Reply { client, reply: Reply::Hello { me, nodes } } => {
-                    connections.reply_hello(*client, (me, nodes), peers.members(), config, cause);
+                    connections.reply_hello(*client, me, nodes, peers.members(), config, cause);
                 }
                 Effect::Reply { client, reply } if listing.is_some() || filter::may_reveal_queues(reply) => {
                     let filtered = security.filter_reply(reply, connections.user(*client), listing, engine);
@@ -452,7 +451,7 @@ impl Server {
                     self.peers.count_message();
                     let cx = LinkContext::new(&self.reactor, &self.config);
                     if self.connections.is_protected(&self.config)
-                        && self.peers.refuse_uninvited((slot, via), (&header, &message), &self.engine, cx)
+                        && self.peers.refuse_uninvited(slot, via, &header, &message, &self.engine, cx)
                     {
                         break;
                     }
@@ -548,22 +547,27 @@ impl Server {
 
     /// Answers another node's request for a report.
     ///
-    /// The engine decides whether the sender gets an answer, and on which link: it replies with an empty page
-    /// (`Message::Piece`). The report is sent ahead of that page, which the sender then ignores.
+    /// The engine decides whether the sender gets an answer, on which link and in which form: it replies with an empty
+    /// page. The report is sent ahead of that page, which the sender then ignores.
     #[cold]
     fn send_report(&mut self, report: Report, request_id: u64, input: Input<'_>) {
         self.effects.clear();
         self.engine.step(self.reactor.now(), input, &mut self.effects);
-        let link = self.effects.iter().find_map(|effect| match effect {
-            Effect::Send { to, message }
-                if matches!(self.effects.message(message), Message::Piece { .. }) =>
-            {
-                Some(*to)
-            }
+        let empty_page = self.effects.iter().find_map(|effect| match effect {
+            Effect::Send { to, message } => match self.effects.message(message) {
+                Message::Page { .. } => Some((*to, false)),
+                Message::Piece { .. } => Some((*to, true)),
+                _ => None,
+            },
             _ => None,
         });
-        if let Some(to) = link {
-            let message = Report::message(&self.report(report), request_id);
+        if let Some((to, is_packed)) = empty_page {
+            let answer = Report::answer(&self.report(report));
+            let message = if is_packed {
+                answer.packed(request_id)
+            } else {
+                Message::Page { request_id, answer: Box::new(answer) }
+            };
             self.peers.send(
                 to,
                 &self.engine.header(),

@@ -1,4 +1,5 @@
 //! Detects crash loops with a marker file that a cluster member creates when it starts, and removes when it stops.
+//! Other nodes avoid a node in a crash loop, for replicas and as a coordinator.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +10,7 @@ pub const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 
 /// The marker file, whose modification time is the start of the process.
 ///
-/// Errors are ignored: the only effect of a missing marker is that a node in a crash loop may coordinate limits.
+/// Errors are ignored: without the marker, a node in a crash loop is merely not avoided.
 pub(in crate::net) struct StartMarker(PathBuf);
 
 impl StartMarker {

@@ -1,4 +1,4 @@
-//! Checks the table of conditions and purposes in docs/internals/health.md against a running cluster.
+//! Checks the table of conditions and purposes in src/engine/cluster/purposes.md against a running cluster.
 
 use disque::types::Millis;
 
@@ -64,7 +64,7 @@ fn cluster_with(condition: &str) -> Net {
 
 #[test]
 fn each_purpose_includes_a_member_in_the_conditions_that_the_table_says() {
-    let page = include_str!("../../../docs/internals/health.md");
+    let page = include_str!("../../../src/engine/cluster/purposes.md");
     let lines = page
         .lines()
         .skip_while(|line| !line.starts_with("| Purpose"))

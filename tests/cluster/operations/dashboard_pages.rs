@@ -2,47 +2,64 @@
 
 use std::collections::BTreeMap;
 
-use disque::engine::{AskPiece, Input, JobStates, QueueRequest, Reply, Request};
-use disque::types::{FoundJob, JobId, JobSearch, Millis, Piece, QueueFigures};
+use disque::bus::Search;
+use disque::engine::{AskPages, Input, JobStates, QueueRequest, Reply, Request};
+use disque::types::pages::{Matches, Page, PageRequest};
+use disque::types::{FoundJob, JobId, Millis, QueueFigures};
 
 use crate::net::{Net, id};
 
-/// Everything that all living nodes tell, put together.
-fn ask(net: &mut Net, search: Option<&JobSearch<'static>>) -> Vec<Piece<'static>> {
+/// Returns all pages of all living nodes, from the page `first` on.
+fn pages(net: &mut Net, first: &PageRequest) -> Vec<Page> {
     let mut pages = Vec::new();
     let alive: Vec<_> = (0..net.nodes.len()).filter(|place| net.nodes[*place].up).collect();
     for place in alive {
-        let mut cursor = 0;
-        loop {
-            let asked = AskPiece { node: id(place + 1), question: 7, cursor, search: search.cloned() };
-            let Reply::Piece { request_id: 7, piece: page } =
-                net.request(place, Request::Queue(QueueRequest::AskPiece(Box::new(asked))))
-            else {
-                panic!("no page from {place}")
-            };
-            cursor = page.next;
-            pages.push(*page);
-            if cursor == 0 {
-                break;
-            }
+        let mut next = Some(first.clone());
+        while let Some(request) = next {
+            let asked = AskPages { ticket: 7, pages: vec![(id(place + 1), request)] };
+            let reply = net.request(place, Request::Queue(QueueRequest::AskPages(Box::new(asked))));
+            let Reply::Pages(mut answers) = reply else { panic!("{place} has answered {reply:?}") };
+            let (_, answer) = answers.pages.pop().expect("a node answers itself at once");
+            pages.push(answer.page);
+            next = answer.next;
         }
     }
     pages
 }
 
-fn search(state: &str) -> JobSearch<'static> {
+fn ask(net: &mut Net, search: &Search) -> Vec<Matches> {
+    let matches = |page| match page {
+        Page::Jobs(matches) | Page::Outcomes(matches, _) => matches,
+        other => panic!("{other:?} answers no search"),
+    };
+    pages(net, &PageRequest::Jobs { search: search.clone(), slot: 0 }).into_iter().map(matches).collect()
+}
+
+/// Returns a search for the jobs in `state` that contain `text`.
+fn search(state: &str, text: &str) -> Search {
     let mut states = JobStates::default();
     assert!(state == "dead" || states.insert(state.as_bytes()));
-    JobSearch { states: states.bits(), dead: state == "dead", most: 100, ..JobSearch::default() }
+    let mut search = Search::default();
+    (search.states, search.dead, search.most) = (states.bits(), state == "dead", 100);
+    search.criteria.find = text.into();
+    search
 }
 
 fn count(net: &mut Net, state: &str) -> u64 {
-    ask(net, Some(&search(state))).iter().map(|page| page.matches).sum()
+    count_with(net, state, "")
+}
+
+fn count_with(net: &mut Net, state: &str, text: &str) -> u64 {
+    ask(net, &search(state, text)).iter().map(|matches| matches.count).sum()
 }
 
 fn figures(net: &mut Net) -> BTreeMap<String, QueueFigures> {
     let mut queues: BTreeMap<String, QueueFigures> = BTreeMap::new();
-    for queue in ask(net, None).into_iter().flat_map(|page| page.queues) {
+    let rows = |page| match page {
+        Page::Queues(rows) => rows,
+        other => panic!("{other:?} has no statistics"),
+    };
+    for queue in pages(net, &PageRequest::Tallies { slot: 0 }).into_iter().flat_map(rows) {
         queues.entry(String::from_utf8_lossy(&queue.name).into_owned()).or_default().add(&queue);
     }
     queues
@@ -109,30 +126,27 @@ fn a_due_job_no_longer_counts_as_delayed_on_any_node() {
 #[test]
 fn searches_match_text_and_attributes_and_resume_in_order() {
     let mut net = cluster();
-    let mut find = |text: &str| {
-        let search = JobSearch { text: text.as_bytes().to_vec().into(), ..search("waiting") };
-        ask(&mut net, Some(&search)).iter().map(|page| page.matches).sum::<u64>()
-    };
+    let mut find = |text: &str| count_with(&mut net, "waiting", text);
     assert_eq!(["BODY-", "body-3", "user=u1", "u2", "user=x", "nothing"].map(&mut find), [4, 1, 1, 1, 0, 0]);
-    let told = |net: &mut Net, search: &JobSearch<'static>| -> Vec<FoundJob<'static>> {
-        let mut jobs: Vec<_> = ask(net, Some(search)).into_iter().flat_map(|page| page.jobs).collect();
+    let told = |net: &mut Net, search: &Search| -> Vec<FoundJob<'static>> {
+        let mut jobs: Vec<_> = ask(net, search).into_iter().flat_map(|page| page.jobs).collect();
         jobs.sort_by_key(FoundJob::place);
         jobs
     };
-    let all = told(&mut net, &search("waiting"));
+    let all = told(&mut net, &search("waiting", ""));
     assert!(all.windows(2).all(|pair| pair[0].at <= pair[1].at) && all.len() == 4);
-    let behind = JobSearch { after: Some(all[1].place()), ..search("waiting") };
+    let mut behind = search("waiting", "");
+    behind.after = Some(all[1].place());
     assert_eq!(told(&mut net, &behind), all[2..]);
-    let latest = JobSearch { after: Some(all[1].place()), latest_first: true, ..search("waiting") };
-    assert_eq!(told(&mut net, &latest), all[..1]);
+    behind.latest_first = true;
+    assert_eq!(told(&mut net, &behind), all[..1]);
 }
 
 #[test]
 fn a_search_by_id_is_answered_by_every_holder() {
     let mut net = cluster();
     let job = net.add_job(1, "ADDJOB q b 0 REPLICATE 3 RETRY 1000");
-    let by_id = JobSearch { text: job.into_bytes().into(), ..search("delayed") };
-    let pages = ask(&mut net, Some(&by_id));
+    let pages = ask(&mut net, &search("delayed", &job));
     let mut states: Vec<u8> = pages.iter().flat_map(|page| &page.jobs).map(|found| found.job.state).collect();
     states.sort_unstable();
     assert_eq!(states, [1, 1, 2], "one has it in its queue, the others hold copies");
@@ -174,9 +188,6 @@ fn a_search_of_completed_jobs_leaves_out_what_the_packages_wrote() {
     let mut net = Net::of(1);
     let id = net.add_job(0, "ADDJOB q x 0 KEEP 1h DEDUP disque-resend:q0IbMz_4hTT-81aa WINDOW 60");
     net.call_ok(0, &format!("ACKJOB {id} RESULT \"$disque.no-result too large\""));
-    let matches = ["large", "IBM", "result"].map(|text| {
-        let pages = ask(&mut net, Some(&JobSearch { text: text.as_bytes().into(), ..search("done") }));
-        pages.iter().map(|page| page.matches).sum::<u64>()
-    });
+    let matches = ["large", "IBM", "result"].map(|text| count_with(&mut net, "done", text));
     assert_eq!(matches, [1, 0, 0]);
 }

@@ -2,9 +2,8 @@
 //! wildcard, so the compiler asks for an arm for each new request.
 
 use super::{
-    AddJob, AddJobs, AddUnique, AskPiece, Attempt, Binder, Failure, Fenced, Global, JScan, LimitRequest,
-    MoveJobs, NackReply, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest,
-    pages,
+    AddJob, AddJobs, AddUnique, Attempt, Binder, Failure, Fenced, Global, JScan, LimitRequest, MoveJobs,
+    NackReply, Order, PauseState, QConf, QScan, ReadKept, ReplayJobs, Restriction, TopicRequest, pages,
 };
 use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
@@ -130,9 +129,6 @@ pub enum QueueRequest<'a> {
     Global(Global<'a>),
     /// SHOW … GLOBAL and CANCEL BATCH, which begin by asking the node that knows best about a job.
     ShowGlobal(Box<ShowGlobal>),
-    /// Internal: requests a page of queues or jobs from one node. See `features/query/dashboard.rs`.
-    #[cfg_attr(not(feature = "internals"), expect(dead_code))]
-    AskPiece(Box<AskPiece>),
     /// Internal: requests a page from each of several nodes, for the dashboard.
     AskPages(Box<pages::AskPages>),
     /// Internal: looks up the queues of jobs that only other nodes know, for a permission check.

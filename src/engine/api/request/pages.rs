@@ -13,9 +13,9 @@ pub(crate) const PAGE_TIMEOUT: Millis = Millis(1000);
 #[derive(Debug)]
 pub struct AskPages {
     /// The request ID, which the reply repeats.
-    pub(crate) ticket: u64,
+    pub ticket: u64,
     /// The nodes to ask, which may include this one, each with its request.
-    pub(crate) pages: Vec<(NodeId, PageRequest)>,
+    pub pages: Vec<(NodeId, PageRequest)>,
 }
 
 /// The answers of the nodes that have answered [`AskPages`] in time.
@@ -23,7 +23,7 @@ pub struct AskPages {
 pub struct Answers {
     pub(crate) ticket: u64,
     /// In order of arrival.
-    pub(crate) pages: Vec<(NodeId, Answer)>,
+    pub pages: Vec<(NodeId, Answer)>,
 }
 
 /// The result of asking the other nodes for the queues of some jobs.

@@ -1,6 +1,6 @@
 //! Serves this node's pages of queue statistics and jobs for the dashboard, which shows the whole cluster.
 //!
-//! A request goes to one node and carries a cursor; the answer carries the next cursor. The answering node therefore
+//! A request goes to one node and says where its page begins; the answer names the next request. The answering node therefore
 //! keeps no state, and limits its own work so that a page takes about a millisecond at most. The requester merges the
 //! pages (`net/http/dashboard/cluster.rs`).
 //!
@@ -18,10 +18,9 @@ use super::matcher::JobMatcher;
 use super::scan::active_part;
 use super::{global, summaries};
 use crate::bus::Message;
-use crate::engine::api::request::AskPiece;
 use crate::engine::api::request::states::ActiveJob;
 use crate::engine::api::spill::Purpose;
-use crate::engine::api::{ClientId, Effects, JobState, Outgoing, Reply};
+use crate::engine::api::{Effects, JobState, Outgoing};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::responsibility::acts_for_holders;
 use crate::engine::runtime::{JobIndex, QueueId};
@@ -37,8 +36,8 @@ use crate::types::ownership::Stage;
 use crate::types::pages::{Answer, Matches, Page, PageRequest};
 use crate::types::search::{Mode, Search};
 use crate::types::{
-    BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Piece, Place,
-    QueueFigures, Span32, SpilledBody, UnixMillis, attempts, callback, error_text,
+    BodyArg, Ctime, Extras, FoundJob, JobId, JobImage, NodeId, NodeIndex, NodeSet, Place, QueueFigures,
+    Span32, SpilledBody, UnixMillis, attempts, callback, error_text,
 };
 
 /// How many job slots one page scans.
@@ -72,7 +71,7 @@ pub(crate) fn responsive_index(local: &Local, id: &NodeId) -> Option<NodeIndex> 
     local.nodes.query_recipients().iter().chain([NodeIndex::MYSELF]).find(|node| local.nodes.id(*node) == *id)
 }
 
-/// Sends ASKPIECE to another node.
+/// Asks another node for a page.
 pub(super) fn ask_node(
     local: &mut Local,
     node: NodeIndex,
@@ -80,29 +79,16 @@ pub(super) fn ask_node(
     request: &PageRequest,
     out: &mut Effects,
 ) {
-    let (cursor, search) = request.to_wire();
-    let message = Message::AskPiece { request_id: id, cursor, search: search.map(Box::new) };
+    let message = if local.nodes.runs_last_release(node) {
+        request.packed(id)
+    } else {
+        Message::AskPage { request_id: id, request: Box::new(request.clone()) }
+    };
     local.nodes.send(node, Outgoing::Other(Box::new(message)), out);
 }
 
-/// Handles the request for a single page that is part of the released API. The caller is responsible for timeouts.
-pub(crate) fn request_page(local: &mut Local, asked: &AskPiece, out: &mut Effects) {
-    let (request_id, request) = (asked.question, PageRequest::from_wire(asked.cursor, asked.search.as_ref()));
-    match responsive_index(local, &asked.node) {
-        Some(NodeIndex::MYSELF) => {
-            if let Some(page) =
-                answer_page(local, NodeIndex::MYSELF, request_id, &request, &BodyReads::default(), out)
-            {
-                out.reply(ClientId::NOBODY, Reply::Piece { request_id, piece: Box::new(page) });
-            }
-        }
-        Some(node) => ask_node(local, node, request_id, &request, out),
-        None => {}
-    }
-}
-
-/// Handles ASKPIECE. Answers once the spilled bodies that the page needs have been read; an unreadable body counts as
-/// empty. If this node made the request, returns the content of PIECE instead of sending it.
+/// Handles ASKPAGE. Answers once the spilled bodies that the page needs have been read; an unreadable body counts as
+/// empty. If this node made the request, returns the answer instead of sending it.
 pub(crate) fn answer_page(
     local: &mut Local,
     asked_by: NodeIndex,
@@ -110,8 +96,8 @@ pub(crate) fn answer_page(
     request: &PageRequest,
     reads: &BodyReads,
     out: &mut Effects,
-) -> Option<Piece<'static>> {
-    let page = build_page(local, request, reads).into_wire();
+) -> Option<Answer> {
+    let page = build_page(local, request, reads);
     let again = || Purpose::Page {
         asked_by: local.nodes.id(asked_by),
         request_id,
@@ -123,11 +109,12 @@ pub(crate) fn answer_page(
     if asked_by == NodeIndex::MYSELF {
         return Some(page);
     }
-    local.nodes.send(
-        asked_by,
-        Outgoing::Other(Box::new(Message::Piece { request_id, piece: Box::new(page) })),
-        out,
-    );
+    let message = if local.nodes.runs_last_release(asked_by) {
+        page.packed(request_id)
+    } else {
+        Message::Page { request_id, answer: Box::new(page) }
+    };
+    local.nodes.send(asked_by, Outgoing::Other(Box::new(message)), out);
     None
 }
 

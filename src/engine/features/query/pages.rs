@@ -1,4 +1,4 @@
-//! The requesting side of ASKPIECE. Fetches one page from each node for the dashboard, and looks up the queues of jobs
+//! The requesting side of ASKPAGE. Fetches one page from each node for the dashboard, and looks up the queues of jobs
 //! that this node does not know.
 //!
 //! Both kinds of reply go to the engine's driver, not to a connection. Every request gets a reply, even if its client
@@ -7,7 +7,7 @@
 //! A job that has ended without an outcome may live on as a dead letter, or as the job that a redrive has made of that.
 //! It belongs to the queue of the first such successor, because commands that name the job act on its successors.
 //!
-//! ASKPIECE asks for a page, and `dashboard.rs` answers it.
+//! ASKPAGE asks for a page, and `dashboard.rs` answers it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ use crate::engine::store::derived::dead_letter_source;
 use crate::engine::store::{BodyReads, Store};
 use crate::types::criteria::Criteria;
 use crate::types::extras::{ENDED, ENDED_IN};
-use crate::types::pages::{Answer, PageRequest};
+use crate::types::pages::{Answer, Matches, PageRequest};
 use crate::types::search::Search;
 use crate::types::{JobId, NodeId, NodeIndex, NodeSet, Piece, UnixMillis};
 
@@ -62,8 +62,8 @@ impl Lookup {
     }
 
     /// Merges an answer. Returns true if it was the node's last one.
-    fn take(&mut self, sender: NodeIndex, page: &Piece<'_>) -> bool {
-        for job in page.jobs.iter().map(|found| &found.job) {
+    fn take(&mut self, sender: NodeIndex, matches: &Matches) -> bool {
+        for job in matches.jobs.iter().map(|found| &found.job) {
             let queue =
                 if job.extras.get(ENDED).is_some() { job.extras.get(ENDED_IN) } else { Some(&*job.queue) };
             match queue {
@@ -118,7 +118,7 @@ impl Pages {
             } else if let Some(page) =
                 dashboard::answer_page(local, node, id, &request, &BodyReads::default(), out)
             {
-                self.page_arrived(local, node, id, &page, out);
+                self.page_arrived(local, node, id, page, out);
             }
         }
         if !asked.contains(NodeIndex::MYSELF) {
@@ -192,30 +192,46 @@ impl Pages {
         self.rounds.begin(round, members, asked, deadline)
     }
 
-    /// Handles a page from another node (PIECE) or from this one.
+    /// Handles PIECE, the page of a node of 0.13.0. It can be decoded only together with its request.
+    pub(crate) fn piece_arrived(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        id: u64,
+        piece: &Piece<'_>,
+        out: &mut Effects,
+    ) {
+        let request = match self.rounds.merged_mut(id) {
+            Some(Round::Pages(open, _)) => open.get(&sender).cloned(),
+            // All requests of a lookup are answered with jobs, as this one is.
+            Some(Round::Lookup(_)) => Some(PageRequest::States(Vec::new())),
+            None => None,
+        };
+        if let Some(request) = request {
+            self.page_arrived(local, sender, id, Answer::from_wire(request, piece.to_static()), out);
+        }
+    }
+
+    /// Handles a page from another node (PAGE) or from this one.
     pub(crate) fn page_arrived(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         id: u64,
-        page: &Piece<'_>,
+        answer: Answer,
         out: &mut Effects,
     ) {
         let gathered = match self.rounds.merged_mut(id) {
-            // The page is late, or it answers `Request::AskPiece`, whose caller chooses its own request IDs.
-            None => {
-                return out.reply(
-                    ClientId::NOBODY,
-                    Reply::Piece { request_id: id, piece: Box::new(page.to_static()) },
-                );
-            }
+            // The page is late.
+            None => return,
             Some(Round::Pages(open, answers)) => {
-                let answer = open.remove(&sender).map(|request| Answer::from_wire(request, page.to_static()));
-                answers.pages.extend(answer.map(|answer| (local.nodes.id(sender), answer)));
+                if open.remove(&sender).is_some() {
+                    answers.pages.push((local.nodes.id(sender), answer));
+                }
                 self.rounds.reply(id, sender, |_| ())
             }
             Some(Round::Lookup(lookup)) => {
-                let is_last = lookup.take(sender, page);
+                let is_last = lookup.take(sender, &answer.page.into_matches());
                 if lookup.open.is_empty() {
                     self.rounds.close(id)
                 } else {

@@ -21,7 +21,8 @@ use crate::engine::features::qconf::publish;
 use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::PolicyMap;
-use crate::engine::store::policy::map::topic_pauses::{Reach, SPARES_BOUND_QUEUES, local_hold_field};
+use crate::engine::store::policy::map::held_queues::Reach;
+use crate::engine::store::policy::map::topic_pauses::{SPARES_BOUND_QUEUES, local_hold_field};
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::TARGETS;
 

@@ -1,7 +1,14 @@
 //! Merges another node's report into this node's ownership record. `mod.rs` defines reports, records and terms.
 //!
-//! [`rules::merge`] decides by the two versions. This file gathers its inputs, applies its decision, and handles the
-//! cases that versions do not settle: prepared jobs, and a job that exists in two queues.
+//! For each job in a STATE message, this node:
+//!
+//! 1. compares the two versions with [`rules::merge`], which returns a decision;
+//! 2. adds the holders that the report names;
+//! 3. applies the decision: it adopts the record, takes the job, or answers with its own record;
+//! 4. drops its replica if that has become useless.
+//!
+//! Versions do not settle everything. A commit of a prepared job is never undone, even by a higher version. And two sides
+//! of a network partition may have put the same job into different queues.
 
 use super::super::{Replicator, repair, send};
 use super::reports::{live_job, report, report_back};
@@ -33,32 +40,38 @@ impl Replicator {
             if live.take_if(|index| local.store.is_purged(&local.store.jobs[*index])).is_some() {
                 cancel::refuse_purged(local, sender, received.job, out);
             }
-            let Some(index) = live else {
-                let Ownership { version, stage, .. } = received.record;
-                // The report transfers a job to this node's queue, but the job has ended here.
-                if version.owner == local.nodes.me()
-                    && stage == Stage::Waiting
-                    && local.store.has_ended(&received.job)
-                {
-                    local.store.emit(Event::TransferredJobEnded { job: received.job, from: sender });
-                }
-                continue;
-            };
-            let (was_stub, was_owned) =
-                (local.store.jobs[index].is_stub(), local.store.jobs[index].is_owned());
-            let merged = self.merge_report(local, sender, index, received);
-            let job = &local.store.jobs[index];
-            // The replica of an at-most-once job is useless once another node owns the job, or no term can still arrive
-            // for it.
-            let is_useless_replica = job.is_at_most_once()
-                && !job.is_owned()
-                && !job.is_stub()
-                && (was_owned || self.drain.has_waited_for_terms(local.store.now));
-            if (was_stub && merged == Merge::Follow) || is_useless_replica {
-                local.store.drop_record(index);
-            } else if is_in_other_queue(local, index, received) {
-                self.yield_to_other_queue(local, sender, index, received, out);
+            match live {
+                Some(index) => self.merge_and_prune(local, sender, index, received, out),
+                None => note_transfer_of_ended_job(local, sender, received),
             }
+        }
+    }
+
+    /// Merges the report of a live job, and then drops this node's record of the job if it is no longer needed.
+    fn merge_and_prune(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        received: &JobReport,
+        out: &mut Effects,
+    ) {
+        let job = &local.store.jobs[index];
+        let (was_stub, was_owned) = (job.is_stub(), job.is_owned());
+        let merged = self.merge_report(local, sender, index, received);
+        let job = &local.store.jobs[index];
+        // A stub is what remains of an at-most-once job during its transfer. A newer record shows that the job has arrived.
+        let is_finished_stub = was_stub && merged == Merge::Follow;
+        // An at-most-once job is never taken over, so a replica serves only to receive a transfer. None will come if this
+        // node has just lost the job, or if it is leaving and has waited long enough.
+        let is_useless_replica = job.is_at_most_once()
+            && !job.is_owned()
+            && !job.is_stub()
+            && (was_owned || self.drain.has_waited_for_terms(local.store.now));
+        if is_finished_stub || is_useless_replica {
+            local.store.drop_record(index);
+        } else if is_in_other_queue(local, index, received) {
+            self.yield_to_other_queue(local, sender, index, received, out);
         }
     }
 
@@ -84,12 +97,6 @@ impl Replicator {
     }
 
     /// Merges another node's report of a job that is live here. Returns the decision that it applied.
-    ///
-    /// Three cases override the decision of [`rules::merge`]:
-    ///
-    /// - This node owns a prepared job, and the report has a later stage. It has missed the commit, and adopts it.
-    /// - `Doubt` is ignored for an at-most-once job, because nobody bids for such a job.
-    /// - `Follow` is ignored if the record names no owner, and no owner has issued it.
     pub(in crate::engine::replication) fn merge_report(
         &mut self,
         local: &mut Local,
@@ -99,7 +106,7 @@ impl Replicator {
     ) -> Merge {
         debug_assert_ne!(local.store.jobs[index].phase, Phase::Ended);
         let (me, record, job) = (local.nodes.me(), &received.record, &local.store.jobs[index]);
-        // A job that still waits for its replicas only notes a rival, and bids when it is activated.
+        // This node is still adding the job. If the report names another owner, remember to bid once the add is complete.
         if job.phase == Phase::Replicating {
             let has_rival = record.version.owner != me && record.version.owner != Version::UNKNOWN_OWNER;
             if has_rival && !job.is_at_most_once() {
@@ -110,21 +117,31 @@ impl Replicator {
         if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
             return self.merge_uncommitted(local, sender, index, received);
         }
+        // After a power loss, a node may have restored an outdated record, so its version cannot be trusted (`restored.rs`).
         let may_be_restored = [job.step(), record.version.step].contains(&Version::RESTORED_STEP);
         if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, received) {
             return merged;
         }
-        let job = &local.store.jobs[index];
-        let merged = rules::merge(
-            me,
-            role(job, record, local.store.now),
-            &ownership_of(local, index).version,
-            &record.version,
-        );
+        let role = role(&local.store.jobs[index], record, local.store.now);
+        let merged = rules::merge(me, role, &ownership_of(local, index).version, &record.version);
+        self.apply_merge(local, sender, index, received, merged);
+        merged
+    }
+
+    /// Adds the holders of a report, and carries out the decision `merged`.
+    fn apply_merge(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        index: JobIndex,
+        received: &JobReport,
+        merged: Merge,
+    ) {
         let confirmed = merge_holders(local, sender, index, received);
-        let job = &local.store.jobs[index];
+        let (record, job) = (&received.record, &local.store.jobs[index]);
         let missed_commit = job.is_owned() && job.phase.is_uncommitted() && record.stage != Stage::Prepared;
         match merged {
+            // This node keeps its prepared job, but the report shows that the job has been committed.
             Merge::Ignore | Merge::Correct | Merge::Reassert if missed_commit => {
                 adopt_commit(local, index, received)
             }
@@ -134,12 +151,14 @@ impl Replicator {
                 report_back(local, sender, index);
             }
             Merge::Reassert => local.store.reassert(index, rules::term_after_bid(record.version.term)),
+            // Doubt leads to a bid, and nobody bids for an at-most-once job.
             Merge::Doubt if local.store.jobs[index].is_at_most_once() => {}
             Merge::Doubt => {
                 let job = &local.store.jobs[index];
                 local.store.mark_ownership_uncertain(index, job.stage(), job.requeue_at());
                 self.record_changed(local, sender, index);
             }
+            // A record that no owner has issued, and that names none, says nothing new.
             Merge::Follow
                 if record.version.owner == Version::UNKNOWN_OWNER && record.version.is_implied() => {}
             Merge::Follow => {
@@ -153,7 +172,6 @@ impl Replicator {
                 self.take_transfer(local, sender, index, record);
             }
         }
-        merged
     }
 
     /// Merges a report in which a job is still prepared, although this replica knows that it is committed. The replica keeps
@@ -182,12 +200,13 @@ impl Replicator {
         let job = &local.store.jobs[index];
         let id = job.id;
         if job.is_at_most_once() {
-            // Replicas from earlier terms may still be under way (`replica_receiver::is_outdated`).
+            // Replicas from earlier terms may still be under way. A tombstone makes this node refuse them
+            // (`replica_receiver::is_outdated`), so that the job is not delivered twice.
             if local.nodes.rc1_members().is_empty() {
                 let (ctime, limit, now) = (job.ctime, local.store.memory.limit, local.store.now);
                 local.store.tombstones.insert_terms_before(id, ctime, record.version.term, limit, now);
             }
-            // The sender drops its stub when it receives the first step of this term.
+            // Confirm the transfer, so that the sender drops its stub.
             local.store.jobs.remove_holders(index, NodeSet::only(sender));
             report_back(local, sender, index);
         } else if record.stage != Stage::Waiting {
@@ -206,19 +225,27 @@ impl Replicator {
         if self.bids.withdraw(&job.id)
             && let Some(owner) = job.owner().filter(|owner| *owner != sender)
         {
-            // This node may have bid because the owner said that it lacks the job. If it still does, it answers this
-            // report by saying so again.
+            // This node may have bid because the owner said that it lacks the job. Send the owner a report. If the owner
+            // still lacks the job, it says so again, and this node bids again.
             report(local, NodeSet::only(owner), index);
         }
         self.watch(local, index);
     }
 }
 
+/// Tells routing if a report transfers a job to this node's queue although the job has ended here.
+fn note_transfer_of_ended_job(local: &mut Local, sender: NodeIndex, received: &JobReport) {
+    let Ownership { version, stage, .. } = received.record;
+    if version.owner == local.nodes.me() && stage == Stage::Waiting && local.store.has_ended(&received.job) {
+        local.store.emit(Event::TransferredJobEnded { job: received.job, from: sender });
+    }
+}
+
 /// Returns this node's role in a job, for merging the record `received`.
 fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     if job.is_owned() {
-        // A takeover counts one attempt. A record with more means that the worker has returned the job, or that another
-        // worker has got it.
+        // A rival may have taken the job over while our worker still runs it. Our lease prevails, unless the rival has
+        // delivered the job too, or has seen it fail. The takeover itself counts one additional delivery, so allow that.
         let lease_prevails = !matches!(received.stage, Stage::Leased | Stage::HandingOff)
             && received.nacks <= job.nacks()
             && received.additional_deliveries <= job.additional_deliveries().saturating_add(1);
@@ -231,8 +258,8 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     }
 }
 
-/// Adopts the commit of a prepared job that this node owns. A rival owner has made the commit, or this node did before it
-/// lost records. No later term may undo a commit, so this node keeps the job, in a term above both records.
+/// Commits a prepared job that this node owns, because the report shows a commit: by a rival owner, or by this node before
+/// it lost records. This node keeps the job, in a term above both records, so that neither can undo the commit.
 fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
     let term = rules::term_after_bid(received.record.version.term.max(local.store.jobs[index].term()));
     follow(local, index, received);
@@ -246,7 +273,7 @@ pub(super) fn note_arrival(store: &mut Store, from: NodeIndex, index: JobIndex) 
     store.emit(Event::JobArrived { queue: job.queue, from });
 }
 
-/// Whether this node follows an owner that has the job in a different queue. That happens if both sides of a partition
+/// Whether this node follows an owner that has the job in a different queue. That happens if both sides of a network partition
 /// have moved or dead-lettered the same job.
 fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bool {
     received.extras.get(QUEUE_CHECKSUM).is_some_and(|theirs| {
@@ -295,11 +322,12 @@ fn merge_holders(local: &mut Local, sender: NodeIndex, index: JobIndex, received
         return myself;
     }
     let (known, is_owned) = (job.holders(), job.is_owned());
-    // An empty list means that the job has the requested number of holders, and that all have confirmed. If this node
-    // knows more holders than that, it cannot tell which are meant. Any other list begins with the confirmed holders.
     let confirmed = match received.holders.len() {
+        // To save bytes, a report omits the list if the job has the requested number of holders and all have confirmed.
         0 if known.len() <= u32::from(job.replicate()) => known,
+        // This node knows more holders than were requested, so it cannot tell which are meant.
         0 => NodeSet::only(sender),
+        // A list begins with the confirmed holders.
         len => local.rows_of(&received.holders[..len.min(received.confirmed.into())]),
     };
     let version = received.record.version;

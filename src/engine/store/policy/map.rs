@@ -13,6 +13,7 @@ pub(crate) mod bindings;
 mod dead_queues;
 mod entry;
 mod exemptions;
+pub(crate) mod held_queues;
 pub(crate) mod parents;
 mod pauses;
 mod purges;

@@ -49,11 +49,11 @@ struct Later {
 impl Row<'_> {
     /// Whether the jobs were given up because of a member, which may or may not still be a dead letter.
     fn blames_member(&self) -> bool {
-        self.group.scope.0 && callback::blames_member(self.group.pattern)
+        self.group.scope.is_dead && callback::blames_member(self.group.pattern)
     }
 
     fn queues(&self) -> impl Iterator<Item = &[u8]> {
-        [&self.group.scope.1[..]].into_iter().chain(self.later.steps.keys().map(|(name, _)| &name[..]))
+        [&self.group.scope.queue[..]].into_iter().chain(self.later.steps.keys().map(|(name, _)| &name[..]))
     }
 
     fn has_text(&self, needle: &Needle) -> bool {
@@ -74,8 +74,8 @@ impl Row<'_> {
         let mut row = failures::row(scope, pattern, &cause.group);
         (row["count"], row["stranded"]) = ((*count).into(), later.stranded.into());
         row["names"] = cause.names.iter().map(|name| json::bytes(name)).collect();
-        row["may"] = caller.actions_on(&scope.1);
-        row["is_sum"] = failures.is_sum(&scope.1).into();
+        row["may"] = caller.actions_on(&scope.queue);
+        row["is_sum"] = failures.is_sum(&scope.queue).into();
         row["blames_member"] = self.blames_member().into();
         row["later"] = json!({
             "waiting": later.steps.values().sum::<u64>(),
@@ -100,7 +100,7 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     let groups = failures.groups(|name| caller.user.may_read(name)).into_iter();
     let mut rows = Vec::from_iter(groups.map(|group| Row { group, later: Later::default() }));
     let failing = failing_without_steps(&rows, caller, app).await?;
-    let needs_steps = request.parameter("brief").is_none() && rows.iter().any(|row| row.group.scope.0);
+    let needs_steps = request.parameter("brief").is_none() && rows.iter().any(|row| row.group.scope.is_dead);
     let steps = if needs_steps { app.cluster_steps(Scope::Dead).await? } else { Default::default() };
     let is_complete = attribute(&mut rows, &failures, &steps, caller);
     let is_wanted = |own: &[u8]| queue.as_deref().is_none_or(|name| partitions::covers(name, own));
@@ -155,7 +155,7 @@ fn fold(failures: &Rc<Failures>, queue: Option<&[u8]>, find: &[u8], caller: &Cal
         let found = Vec::from_iter(names.iter().filter(|name| partitions::has_text(name, &needle)));
         prefixes.retain(|prefix| {
             needle.is_in(prefix)
-                || causes.iter().any(|group| group.scope.1.starts_with(prefix))
+                || causes.iter().any(|group| group.scope.queue.starts_with(prefix))
                 || !found.iter().any(|name| name.starts_with(prefix))
         });
     }
@@ -164,9 +164,9 @@ fn fold(failures: &Rc<Failures>, queue: Option<&[u8]>, find: &[u8], caller: &Cal
 
 /// Moves the blocked steps from their own rows to those of their causes. Returns whether it has covered all of them.
 fn attribute(rows: &mut [Row<'_>], failures: &Failures, steps: &Steps, caller: &Caller) -> bool {
-    let dead_rows = rows.iter().enumerate().filter(|(_, row)| row.group.scope.0);
+    let dead_rows = rows.iter().enumerate().filter(|(_, row)| row.group.scope.is_dead);
     let by_group: HashMap<(&[u8], &[u8]), usize> =
-        dead_rows.map(|(at, row)| ((&row.group.scope.1[..], row.group.pattern), at)).collect();
+        dead_rows.map(|(at, row)| ((&row.group.scope.queue[..], row.group.pattern), at)).collect();
     let row_of_kind =
         Vec::from_iter(steps.kinds().iter().map(|kind| {
             by_group.get(&failures.dead_group_of(&kind.queue, kind.pattern.as_ref()?)?).copied()
@@ -202,7 +202,7 @@ fn attribute(rows: &mut [Row<'_>], failures: &Failures, steps: &Steps, caller: &
 async fn failing_without_steps(rows: &[Row<'_>], caller: &Caller, app: &App) -> Result<Value, Response> {
     let mut later: HashMap<&[u8], u64> = HashMap::new();
     for row in rows.iter().filter(|row| row.blames_member()) {
-        *later.entry(&row.group.scope.1).or_default() += row.group.count;
+        *later.entry(&row.group.scope.queue).or_default() += row.group.count;
     }
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let mut failing = failing_queues(&partitions::failing(&queues.rows, caller), |name| {

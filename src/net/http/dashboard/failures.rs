@@ -21,8 +21,13 @@ use crate::types::pages::{Page, PageRequest};
 /// A scan is cached for this multiple of its duration. Scans run only while someone has the dashboard open.
 const CACHE_FACTOR: u32 = 4;
 
-/// Identifies a set of failed jobs: whether they are dead letters, and the name of their queue.
-pub(super) type Scope = (bool, Vec<u8>);
+/// Identifies a set of failed jobs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Scope {
+    /// Whether they are dead letters. Otherwise they wait for a retry.
+    pub(super) is_dead: bool,
+    pub(super) queue: Vec<u8>,
+}
 
 /// The result of a scan for failures.
 #[derive(Default)]
@@ -48,7 +53,7 @@ pub(super) struct Group<'a> {
 impl Failures {
     /// Merges one node's group into the groups of its queue, and of its schedule if it has one.
     fn add(&mut self, key: FailureKey, group: FailureGroup) {
-        let scope = (key.is_dead, key.queue);
+        let scope = Scope { is_dead: key.is_dead, queue: key.queue };
         if !key.schedule.is_empty() {
             let scopes = self.schedules.entry(key.schedule).or_default();
             scopes
@@ -61,7 +66,7 @@ impl Failures {
 
     /// Returns the groups of the queues that `is_shown` accepts.
     pub(super) fn groups(&self, is_shown: impl Fn(&[u8]) -> bool) -> Vec<Group<'_>> {
-        let scopes = self.queues.iter().filter(|((_, name), _)| is_shown(name));
+        let scopes = self.queues.iter().filter(|(scope, _)| is_shown(&scope.queue));
         scopes
             .flat_map(|(scope, causes)| {
                 causes.iter().map(move |(pattern, cause)| Group {
@@ -76,17 +81,17 @@ impl Failures {
 
     /// Returns the names of the queues with failures that the caller may see, each once.
     pub(super) fn queues(&self, caller: &Caller) -> BTreeSet<&[u8]> {
-        self.queues.keys().map(|(_, name)| &name[..]).filter(|name| caller.user.may_read(name)).collect()
+        self.queues.keys().map(|scope| &scope.queue[..]).filter(|name| caller.user.may_read(name)).collect()
     }
 
     /// Returns the groups that the caller may see, with those of all queues under each of `prefixes` merged.
     pub(super) fn fold(&self, prefixes: &[&[u8]], caller: &Caller) -> Failures {
         let folded = prefixes.iter().map(|prefix| prefix.to_vec()).collect();
         let mut result = Failures { folded, sources: self.sources, now: self.now, ..Failures::default() };
-        for ((is_dead, name), causes) in
-            self.queues.iter().filter(|((_, name), _)| caller.user.may_read(name))
+        for (Scope { is_dead, queue: name }, causes) in
+            self.queues.iter().filter(|(scope, _)| caller.user.may_read(&scope.queue))
         {
-            let scope = (*is_dead, result.shown_name(name));
+            let scope = Scope { is_dead: *is_dead, queue: result.shown_name(name) };
             result
                 .queues
                 .entry(scope)
@@ -104,8 +109,9 @@ impl Failures {
 
     /// Returns the name and the pattern of the group that has the dead letters of `queue` with `pattern`.
     pub(super) fn dead_group_of(&self, queue: &[u8], pattern: &[u8]) -> Option<(&[u8], &[u8])> {
-        let ((_, name), causes) = self.queues.get_key_value(&(true, self.shown_name(queue)))?;
-        Some((&name[..], causes.group_of(pattern)?))
+        let (scope, causes) =
+            self.queues.get_key_value(&Scope { is_dead: true, queue: self.shown_name(queue) })?;
+        Some((&scope.queue[..], causes.group_of(pattern)?))
     }
 
     /// Whether a group's name stands for a prefix.
@@ -118,7 +124,7 @@ impl Failures {
         // In reverse order, dead letters come first.
         let scopes = self.schedules.get(name).into_iter().flatten().rev();
         scopes
-            .filter(|((_, queue), _)| caller.user.may_read(queue))
+            .filter(|(scope, _)| caller.user.may_read(&scope.queue))
             .map(|(scope, group)| row(scope, b"", group))
             .collect()
     }
@@ -142,7 +148,7 @@ impl App {
     }
 }
 
-pub(super) fn row((is_dead, queue): &Scope, pattern: &[u8], group: &FailureGroup) -> Value {
+pub(super) fn row(Scope { is_dead, queue }: &Scope, pattern: &[u8], group: &FailureGroup) -> Value {
     json!({
         "queue": json::bytes(queue),
         "state": if *is_dead { "dead" } else { "retrying" },

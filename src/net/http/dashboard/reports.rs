@@ -40,16 +40,23 @@ impl Report {
     /// The report that another node's message asks for, with the number of its request.
     #[inline]
     pub(in crate::net) fn requested_by(message: &Message<'_>) -> Option<(Report, u64)> {
-        let Message::AskPiece { request_id, cursor, search: None } = message else { return None };
-        let PageRequest::Report(report) = PageRequest::from_wire(*cursor, None) else { return None };
-        Some((report, *request_id))
+        match message {
+            Message::AskPage { request_id, request } if let PageRequest::Report(report) = **request => {
+                Some((report, *request_id))
+            }
+            Message::AskPiece { request_id, cursor, search: None }
+                if let PageRequest::Report(report) = PageRequest::from_wire(*cursor, None) =>
+            {
+                Some((report, *request_id))
+            }
+            _ => None,
+        }
     }
 
-    /// The message that carries a report to another node.
-    pub(in crate::net) fn message(report: &Value, request_id: u64) -> Message<'static> {
+    /// Returns the page that carries a report to another node.
+    pub(in crate::net) fn answer(report: &Value) -> Answer {
         let page = Page::Report(Some(report.to_string().into_bytes().into()));
-        let answer = Answer { page, next: Report::after(report).map(PageRequest::Report) };
-        Message::Piece { request_id, piece: Box::new(answer.into_wire()) }
+        Answer { page, next: Report::after(report).map(PageRequest::Report) }
     }
 
     /// Builds this node's report.

@@ -87,7 +87,7 @@ impl Certificates {
     fn read(&self, config: &Configuration) -> Result<(Identity, Loaded), String> {
         // Taken first, so that a change during the read is seen by the next check.
         let files = reload::fingerprint(config);
-        let (chain, key) = identity(config)?;
+        let Identity { chain, key } = identity(config)?;
         let parsed = Chain::parse(&chain);
         if self.loaded.as_ref().is_none_or(|loaded| loaded.chain != chain) {
             match parsed.check_validity(wall_clock()).map_err(|why| about_certificate(config, &why)) {
@@ -99,7 +99,10 @@ impl Certificates {
                 tracing::warn!("{}", about_certificate(config, CA_AS_OWN_CERTIFICATE));
             }
         }
-        Ok(((chain.clone(), key), Loaded { expiry: Expiry::of(&chain, config), chain, files }))
+        Ok((
+            Identity { chain: chain.clone(), key },
+            Loaded { expiry: Expiry::of(&chain, config), chain, files },
+        ))
     }
 }
 
@@ -220,7 +223,7 @@ fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> 
         opening
             .dangerous()
             .with_custom_certificate_verifier(verifier)
-            .with_client_auth_cert(own.0.clone(), own.1.clone_key())
+            .with_client_auth_cert(own.chain.clone(), own.key.clone_key())
     });
     let mut opening = opening.map_err(|error| error.to_string())?;
     // Disable resumption so that every link presents its certificates. Links are few and long-lived.
@@ -229,7 +232,10 @@ fn for_links(config: &Configuration, own: &Identity) -> Result<LinkTls, String> 
 }
 
 /// This node's certificate chain and private key.
-type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
+struct Identity {
+    chain: Vec<CertificateDer<'static>>,
+    key: PrivateKeyDer<'static>,
+}
 
 /// Reads the node's certificate chain and key, and checks that both are of a supported kind.
 fn identity(config: &Configuration) -> Result<Identity, String> {
@@ -243,12 +249,12 @@ fn identity(config: &Configuration) -> Result<Identity, String> {
             path.display()
         ));
     }
-    Ok((chain, key))
+    Ok(Identity { chain, key })
 }
 
 fn server_config(
     config: &Configuration,
-    (chain, key): &Identity,
+    Identity { chain, key }: &Identity,
     verifier: Arc<dyn ClientCertVerifier>,
 ) -> Result<ServerConfig, String> {
     let checks_certificates = verifier.offer_client_auth();

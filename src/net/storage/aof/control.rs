@@ -4,9 +4,9 @@
 //! rewrite replaces them with a new base and log. Segments are the files beside them that hold spilled job
 //! bodies.
 
-use std::collections::VecDeque;
 use std::path::Path;
 
+use super::held_messages::HeldMessages;
 use super::{AofError, Load, OpenFile, chain_and_next_number, lock, open_folder, origin, place, policy};
 use crate::aof::{BaseFrames, Failure, FileLayer, LoadError, Marker, Names, Origin, Rewriter};
 use crate::config::{Configuration, Setting};
@@ -96,8 +96,9 @@ impl Storage {
         if purpose != Purpose::Resumed {
             self.begin_incomplete_aof(engine, config, now)?;
         }
-        self.spill.open(self.aof_location(engine, config)?, engine, waker)?;
-        let folder = open_folder(self.aof_location(engine, config)?, &self.inventory)?;
+        let (files, names) = self.aof_location(engine, config)?;
+        self.spill.open(files.clone(), names.clone(), engine, waker)?;
+        let folder = open_folder(files, names, &self.inventory)?;
         let mut file = OpenFile::turn_on(config, folder, engine, now, waker)?;
         file.once = purpose == Purpose::Once;
         if file.once {
@@ -166,7 +167,7 @@ impl Storage {
         self.note_known_files(engine, config);
         if !all_written {
             // The held messages would confirm records that are lost.
-            self.aof.held_messages.iter_mut().for_each(VecDeque::clear);
+            self.aof.held_messages = HeldMessages::default();
         }
         Some(all_written)
     }

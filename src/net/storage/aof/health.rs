@@ -1,7 +1,10 @@
-//! Detects whether the AOF can be written. An overdue write counts as failed, because a hanging disk reports no error.
+//! Detects whether the AOF can be written. There are two signs of trouble, with different effects:
 //!
-//! Replies wait for records until those are overdue, whether the disk hangs or keeps reporting an error. A brief error, such
-//! as a full disk that the ballast relieves, therefore fails no command that has already run.
+//! * The AOF is *failing* while the writer reports an error, or while records are overdue. New jobs are then refused.
+//! * Records are *overdue* if they are not safe after [`WRITE_TIMEOUT`], because the disk hangs or keeps reporting an
+//!   error. Only then do the replies that wait for them fail.
+//!
+//! So a brief error, such as a full disk on which space is freed at once, fails no command that has already run.
 
 use super::OpenFile;
 use crate::aof::{Failure, SyncPolicy};
@@ -9,9 +12,9 @@ use crate::net::storage::Storage;
 use crate::net::storage::watchdog::Watchdog;
 use crate::types::{Millis, UnixMillis};
 
-/// How long records may take to become as durable as `appendfsync` requires. A large backlog gets extra time, computed
-/// at the slowest acceptable rate.
+/// How long records may take to become as durable as `appendfsync` requires.
 pub const WRITE_TIMEOUT: Millis = Millis(3000);
+/// A backlog of records gets the extra time that a disk needs at this rate, 20 MB a second.
 const SLOWEST_BYTES_PER_MILLI: u64 = 20_000;
 /// A sync under `appendfsync everysec` is reported as stalled after this time. Jobs are still accepted, because no
 /// reply waits for it.
@@ -22,9 +25,9 @@ const SYNC_TIMEOUT: Millis = Millis(6000);
 pub(super) struct WriterHealth {
     /// The error that the writer has reported.
     error: Option<Failure>,
-    /// Times the records until they are as durable as `appendfsync` requires, or during an error until they are synced.
+    /// Detects overdue records.
     writes: Watchdog,
-    /// Times the background sync of `appendfsync everysec`.
+    /// Detects an overdue background sync under `appendfsync everysec`.
     syncs: Watchdog,
 }
 
@@ -36,42 +39,52 @@ pub(in crate::net) enum Stall {
 }
 
 impl OpenFile {
-    /// Polls the writer's status and checks for stalls. Returns true if the file became writable or unwritable.
+    /// Polls the writer's status and checks for stalls. Returns true if failing has begun or ended.
     #[inline]
     fn update_health(&mut self, now: UnixMillis) -> bool {
-        let status = self.disk.changed_status();
-        let has_news = status.is_some();
-        if let Some(status) = status {
-            if status.health.needs_rewrite(self.rewrites.running().is_some()) {
-                self.rewrites.ask();
-            }
-            let error = status.health.failure().cloned();
-            // One error that follows another does not restart the timer.
-            let is_lasting = error.is_some() && self.health.error.is_some();
-            let writes = if is_lasting { self.health.writes } else { Watchdog::default() };
-            self.health = WriterHealth { error, writes, syncs: Watchdog::default() };
+        let has_new_status = self.poll_writer();
+        let was_overdue = self.health.writes.is_overdue();
+        self.check_watchdogs(now);
+        let has_changed = has_new_status || was_overdue != self.health.writes.is_overdue();
+        has_changed && self.update_failure()
+    }
+
+    /// Adopts the writer's status if that has changed, and restarts the watchdogs. Returns whether it has changed.
+    #[inline]
+    fn poll_writer(&mut self) -> bool {
+        let Some(status) = self.disk.changed_status() else { return false };
+        if status.health.needs_rewrite(self.rewrites.running().is_some()) {
+            self.rewrites.ask();
         }
-        let (was_stalled, progress) = (self.health.writes.is_overdue(), self.progress());
+        let error = status.health.failure().cloned();
+        // If one error follows another, keep the timer running, or the records would never become overdue.
+        let is_lasting = error.is_some() && self.health.error.is_some();
+        let writes = if is_lasting { self.health.writes } else { Watchdog::default() };
+        self.health = WriterHealth { error, writes, syncs: Watchdog::default() };
+        true
+    }
+
+    /// Tells the watchdogs how far the writer has got.
+    #[inline]
+    fn check_watchdogs(&mut self, now: UnixMillis) {
+        let (submitted, progress) = (self.submitted.0, self.progress());
         if self.health.error.is_some() {
-            // After a failed sync all records may be written, while replies to SYNC still wait for them.
-            self.health.writes.check(self.submitted.0, progress.durable.0, WRITE_TIMEOUT, now);
-        } else {
-            let (submitted, safe) = (self.submitted.0, progress.safe().0);
-            let allowance =
-                Millis(WRITE_TIMEOUT.0 + submitted.saturating_sub(safe) / SLOWEST_BYTES_PER_MILLI);
-            self.health.writes.check(submitted, safe, allowance, now);
-            // Only `everysec` has a background sync. Under the other policies this watchdog sees no backlog.
-            let synced =
-                if self.policy == SyncPolicy::EverySecond { progress.durable } else { progress.written };
-            self.health.syncs.check(progress.written.0, synced.0, SYNC_TIMEOUT, now);
+            // Time the records until they are synced. If only the sync has failed, all of them are written, but the
+            // replies to `ADDJOB … SYNC` still wait.
+            return self.health.writes.check(submitted, progress.durable.0, WRITE_TIMEOUT, now);
         }
-        (has_news || was_stalled != self.health.writes.is_overdue()) && self.adopt_failure()
+        let safe = progress.safe().0;
+        let time_for_backlog = submitted.saturating_sub(safe) / SLOWEST_BYTES_PER_MILLI;
+        self.health.writes.check(submitted, safe, Millis(WRITE_TIMEOUT.0 + time_for_backlog), now);
+        // Only `everysec` syncs in the background. Under the other policies, nothing that is written awaits such a sync.
+        let synced = if self.policy == SyncPolicy::EverySecond { progress.durable } else { progress.written };
+        self.health.syncs.check(progress.written.0, synced.0, SYNC_TIMEOUT, now);
     }
 
     /// Sets `failure` from the writer's error or an overdue write. Returns true if failing has begun or
     /// ended.
     #[cold]
-    fn adopt_failure(&mut self) -> bool {
+    fn update_failure(&mut self) -> bool {
         let timed_out =
             || Failure { call: "write", reason: "the disk does not answer".to_owned(), code: None };
         let failure = self.health.error.clone().or_else(|| self.health.writes.is_overdue().then(timed_out));

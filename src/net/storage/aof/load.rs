@@ -65,7 +65,7 @@ impl Load {
             return Ok(None);
         }
         let (files, names) = fixed.map_or_else(|| place(config), Ok)?;
-        let folder = open_folder((files.clone(), names.clone()), inventory)?;
+        let folder = open_folder(files.clone(), names.clone(), inventory)?;
         let mut loader = Loader::new(TrackedFiles::new(&folder), names.clone()).map_err(AofError::Load)?;
         if !config.appendonly && loader.files().is_empty() {
             return Err(AofError::Nothing { name: names.rc1() });
@@ -198,7 +198,7 @@ impl Storage {
     ) -> Result<bool, AofError> {
         let Some(load) = &mut self.aof.load else { return Ok(false) };
         if !std::mem::replace(&mut load.has_begun, true) {
-            self.spill.open((load.files.clone(), load.names.clone()), engine, waker)?;
+            self.spill.open(load.files.clone(), load.names.clone(), engine, waker)?;
             load.has_lost_bodies =
                 segments::note_emptied(&mut load.files, &load.names, engine).map_err(AofError::Io)?;
         }
@@ -278,7 +278,10 @@ impl Storage {
         if let Some(spill) = load.spill.filter(|_| has_spilled) {
             // Until the rewrite, the bodies are on disk twice, and the next start would spill them again.
             file.rewrites.ask();
-            self.spill.adopt_segments(spill.keep(), reactor.waker()).map_err(AofError::Io)?;
+            let kept = spill.keep();
+            self.spill
+                .adopt_segments(kept.numbers, kept.written_bytes, reactor.waker())
+                .map_err(AofError::Io)?;
         }
         self.aof.file = Some(Box::new(file));
         Ok(())

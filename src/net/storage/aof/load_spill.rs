@@ -44,8 +44,9 @@ impl LoadSpill {
         while let Some(segment) = engine.segments_mut().spill_while_loading() {
             self.remove_unused(engine);
             let is_written = self.write(&segment, engine);
-            // `None` reports a failed write. The empty list says that the segment lacks none of its bodies.
-            engine.segments_mut().set_written(now, segment.number(), is_written.then(Vec::new));
+            // A segment that was written lacks none of its bodies. `None` reports a failed write.
+            let lacking_bodies = is_written.then(Vec::new);
+            engine.segments_mut().set_written(now, segment.number(), lacking_bodies);
         }
     }
 
@@ -88,8 +89,8 @@ impl LoadSpill {
         true
     }
 
-    /// Whether this load has created the segment. A later record may name the same number for a segment that no longer
-    /// exists, and the segment key tells the two apart.
+    /// Whether this load has created a segment with this number. A record that is loaded later may name the same number,
+    /// but then means an older segment that no longer exists.
     pub(super) fn has_made(&self, number: u32) -> bool {
         self.made.contains(&number)
     }
@@ -98,10 +99,19 @@ impl LoadSpill {
         !self.made.is_empty()
     }
 
-    /// Keeps the segments for the running node. Returns their numbers, and how many bytes were written.
-    pub(super) fn keep(mut self) -> (Vec<u32>, u64) {
-        (std::mem::take(&mut self.made).into_iter().collect(), self.written_bytes)
+    /// Keeps the segments for the running node, instead of deleting them.
+    pub(super) fn keep(mut self) -> KeptSegments {
+        KeptSegments {
+            numbers: std::mem::take(&mut self.made).into_iter().collect(),
+            written_bytes: self.written_bytes,
+        }
     }
+}
+
+/// The segments that a finished load leaves to the running node.
+pub(super) struct KeptSegments {
+    pub(super) numbers: Vec<u32>,
+    pub(super) written_bytes: u64,
 }
 
 impl Drop for LoadSpill {

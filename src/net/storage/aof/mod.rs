@@ -14,6 +14,7 @@ mod gate;
 mod gauge;
 mod handover;
 mod health;
+mod held_messages;
 mod leftovers;
 mod load;
 mod load_spill;
@@ -24,7 +25,6 @@ mod segments;
 mod space;
 mod unloaded;
 
-use std::collections::VecDeque;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -46,8 +46,8 @@ use crate::disk::{Disk, Folder, Inventory, Lock, LockError, OsFiles, Role, Track
 use crate::engine::Engine;
 use crate::net::process::os_text;
 use crate::types::{NodeId, UnixMillis, counted};
-use gate::HeldMessage;
 use handover::Handover;
+use held_messages::HeldMessages;
 use rewrite::Rewrites;
 use space::Space;
 
@@ -65,8 +65,8 @@ pub(crate) struct Aof {
     pub(super) file: Option<Box<OpenFile>>,
     /// The load in progress, if any.
     pub(super) load: Option<Box<Load>>,
-    /// Messages to other nodes that wait for the disk, indexed by `gate::HeldFor`.
-    held_messages: [VecDeque<HeldMessage>; 3],
+    /// Messages to other nodes that wait for the disk.
+    held_messages: HeldMessages,
     /// How many milliseconds the wall clock was ahead of the engine's time when the engine was last updated.
     wall_ahead: i64,
     /// The files that this process has loaded or written, in the state in which it left them.
@@ -189,12 +189,9 @@ pub(in crate::net) fn lock(files: &OsFiles, names: &Names) -> Result<Lock, AofEr
 }
 
 /// Locks the AOF in a directory.
-fn open_folder(
-    (files, names): (OsFiles, Names),
-    inventory: &Arc<Inventory>,
-) -> Result<Arc<Folder>, AofError> {
+fn open_folder(files: OsFiles, names: Names, inventory: &Arc<Inventory>) -> Result<Arc<Folder>, AofError> {
     let lock = lock(&files, &names)?;
-    Folder::open((files, names), lock, inventory).map_err(AofError::Io)
+    Folder::open(files, names, lock, inventory).map_err(AofError::Io)
 }
 
 /// Returns the files that make up the AOF in a directory, and the number of the log that follows them.

@@ -72,7 +72,8 @@ impl Spill {
     /// engine.
     pub(in crate::net) fn open(
         &mut self,
-        (files, names): (OsFiles, Names),
+        files: OsFiles,
+        names: Names,
         engine: &mut Engine,
         waker: &Arc<Waker>,
     ) -> Result<(), AofError> {
@@ -98,7 +99,8 @@ impl Spill {
     /// Takes over the segments, of `bytes` in total, that loading has written.
     pub(super) fn adopt_segments(
         &mut self,
-        (numbers, bytes): (Vec<u32>, u64),
+        numbers: Vec<u32>,
+        bytes: u64,
         waker: &Arc<Waker>,
     ) -> io::Result<()> {
         self.writes.written_bytes += bytes;
@@ -110,9 +112,10 @@ impl Spill {
         let disk = match self.disk.take() {
             Some(disk) => disk,
             None => {
-                let place = self.place.clone().expect("segments come with an append-only file");
+                let (files, names) = self.place.clone().expect("segments come with an append-only file");
                 SegmentDisk::start(
-                    place,
+                    files,
+                    names,
                     Arc::clone(&self.inventory),
                     spare_descriptors,
                     super::aof::wake(waker),

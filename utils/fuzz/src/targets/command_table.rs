@@ -203,8 +203,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             given.fold(words, |words, (option, text)| with_text(words, option, Some(text)))
         }
         Request::Queue(
-            QueueRequest::AskPiece(_)
-            | QueueRequest::AskPages(_)
+            QueueRequest::AskPages(_)
             | QueueRequest::FindQueues(_)
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)

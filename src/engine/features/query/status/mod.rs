@@ -175,7 +175,7 @@ impl StatusQueries {
             follows: false,
             restriction: None,
         };
-        self.begin(local, client, request, (job, Detail::Fate), out);
+        self.begin(local, client, request, job, Detail::Fate, out);
     }
 
     /// Handles `SHOW … GLOBAL` and `CANCEL BATCH`.
@@ -193,7 +193,7 @@ impl StatusQueries {
             _ => Detail::WithMembers,
         };
         local.rt.blocked.insert(client, WaitsFor::Nodes);
-        self.begin(local, client, request, (first, detail), out);
+        self.begin(local, client, request, first, detail, out);
     }
 
     fn begin(
@@ -201,7 +201,8 @@ impl StatusQueries {
         local: &mut Local,
         client: ClientId,
         request: ShowGlobal,
-        (first, detail): (JobId, Detail),
+        first: JobId,
+        detail: Detail,
         out: &mut Effects,
     ) {
         let (deadline, [asked, answered]) = (local.store.now + TIMEOUT, [NodeSet::EMPTY; 2]);

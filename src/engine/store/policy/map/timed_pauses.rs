@@ -1,17 +1,16 @@
-//! Timed pauses (`PAUSE … FOR`) in the policy map. There is one register per name, direction and node, and its value is
-//! the end time.
+//! Timed pauses (`PAUSE … FOR`) in the policy map.
 //!
-//! A node sets only its own registers, so a short pause cannot replace a longer one that another node has just set. A
-//! timed pause applies in addition to the `pause` field, for as long as its register has a value. Its end therefore
-//! never resumes a queue that an operator has paused.
+//! The map consists of *registers*: values with the stamp of their last change, of which the later stamp wins. A register
+//! without a value is a *tombstone*. A timed pause is a register whose value is the end time.
 //!
-//! At the end time, each node removes the register without sending a message. No tombstone is needed, because a node
-//! that still has the value ends the pause by itself. The exception is a pause that replaced a tombstone or a longer
-//! pause, since a node that was unreachable may still have the older value. Each node then leaves the same tombstone,
-//! whose stamp is derived from that of the value.
+//! Each node has its own register for each name and direction, so a short pause cannot replace a longer one that another
+//! node has just set. These registers are separate from the `pause` field, so the end of a timed pause never resumes a
+//! queue that an operator has paused.
 //!
-//! A *register* is a value with the stamp of its last change, and the later stamp wins. A tombstone is a
-//! register without a value.
+//! At the end time, each node removes the register by itself, without a message and normally without a tombstone. But
+//! suppose that a pause of a minute has replaced one of an hour. A node that was unreachable still has the hour, and would
+//! bring it back. So a pause that has replaced a longer pause or a tombstone leaves a tombstone. Its stamp is derived from
+//! that of the pause, so all nodes write the same one.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +46,7 @@ impl Entry {
     /// Adds the entry's timed pauses to `state`. Returns the latest end time.
     pub(super) fn apply_timed_pauses(&self, state: &mut PauseState) -> Option<UnixMillis> {
         let [input, output] =
-            [INPUT, OUTPUT].map(|start| self.values_from(start).map(|(_, value)| end_of(value)).max());
+            [INPUT, OUTPUT].map(|prefix| self.values_from(prefix).map(|(_, value)| end_of(value)).max());
         state.input |= input.is_some();
         state.output |= output.is_some();
         input.max(output)
@@ -55,7 +54,7 @@ impl Entry {
 
     /// The registers of its `pause` field and of its timed pauses.
     pub(super) fn pause_registers(&self) -> impl Iterator<Item = &Register> {
-        let timed = [INPUT, OUTPUT].into_iter().flat_map(|start| self.values_from(start));
+        let timed = [INPUT, OUTPUT].into_iter().flat_map(|prefix| self.values_from(prefix));
         timed.map(|(field, _)| field).chain([PAUSE]).filter_map(|field| self.register(field))
     }
 }
@@ -66,12 +65,13 @@ impl PolicyMap {
         self.value(name, field).map(end_of)
     }
 
-    /// Returns when the pauses of a name's input and of its output end, for each that only timed pauses hold.
+    /// Returns when a name's input and its output resume. A direction has `None` if it is not paused, or is also paused
+    /// without an end.
     pub(crate) fn ends_of_pause(&self, name: &[u8]) -> [Option<UnixMillis>; 2] {
         let (untimed, entries) = (self.untimed_pause(name), Vec::from_iter(self.pauses_in_force(name)));
-        [(INPUT, untimed.input), (OUTPUT, untimed.output)].map(|(start, lasts)| {
-            let ends = entries.iter().flat_map(|found| found.entry.values_from(start));
-            ends.map(|(_, end)| end_of(end)).max().filter(|_| !lasts)
+        [(INPUT, untimed.input), (OUTPUT, untimed.output)].map(|(prefix, has_no_end)| {
+            let ends = entries.iter().flat_map(|found| found.entry.values_from(prefix));
+            ends.map(|(_, end)| end_of(end)).max().filter(|_| !has_no_end)
         })
     }
 
@@ -80,12 +80,13 @@ impl PolicyMap {
         let Some(entry) = self.entry(name) else { return Vec::new() };
         [INPUT, OUTPUT]
             .into_iter()
-            .flat_map(|start| entry.values_from(start))
+            .flat_map(|prefix| entry.values_from(prefix))
             .map(|(field, _)| field.into())
             .collect()
     }
 
-    /// Has the pauses that are still running leave tombstones. After a restart it is not known what they have replaced.
+    /// Makes each running pause leave a tombstone at its end. Call this after a restart, when it is no longer known what
+    /// the pauses have replaced.
     pub(crate) fn keep_tombstones_of_running_pauses(&mut self, now: UnixMillis) {
         self.pause_ends.iter_mut().for_each(|((end, ..), needs_tombstone)| *needs_tombstone |= *end > now);
     }

@@ -9,7 +9,10 @@
 //! - The binding was made by a user who may not pause the queue.
 //! - The pause was made by a user who may not pause all bound queues ([`SPARES_BOUND_QUEUES`]).
 //!
-//! Only a user who may pause a held queue may change the pause that holds it ([`PolicyMap::queues_held_at`]).
+//! A queue can also be bound to a prefix, such as `orders.*`. So the *bound name* of a binding is a topic or a prefix. A
+//! queue *follows* a name if its bound name covers that name, or is covered by it.
+//!
+//! This file keeps the list of held queues on this node. `held_queues.rs` answers what permission checks ask about them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -27,9 +30,10 @@ use crate::types::NodeId;
 /// of them.
 pub(crate) const SPARES_BOUND_QUEUES: &[u8] = b"pause-spares-bound-queues";
 
-/// How the fields begin that mark a name whose local pause holds bound queues back. The first eight characters of the
-/// node's ID follow. Without the mark, other nodes would accept changes that end this pause.
-const HOLDS_LOCALLY: &[u8] = b"pause-holds-bound-queues:";
+/// The prefix of the field by which a node tells the others that its local pause of a name holds bound queues back. The
+/// first eight characters of the node's ID follow. Other nodes do not see a local pause, so without this field they would
+/// let any user make a change that releases the queues.
+pub(super) const HOLDS_LOCALLY: &[u8] = b"pause-holds-bound-queues:";
 
 pub(crate) fn local_hold_field(node: NodeId) -> Name {
     [HOLDS_LOCALLY, &node.text()[..8]].concat().into()
@@ -52,10 +56,15 @@ pub(super) struct TopicPauses {
     changed_bindings: BTreeSet<(Name, Name)>,
 }
 
+/// The result of a review: for each queue that was examined, the topic that now holds it back, if any.
+type Reviewed = BTreeMap<Name, Option<Name>>;
+
 impl TopicPauses {
+    /// Records a changed field for the next review.
     pub(super) fn note_change(&mut self, name: &[u8], field: &[u8]) {
         if let Some(queue) = bound_queue_of(field) {
             self.changed_bindings.insert((name.into(), queue.into()));
+            // A bound queue does not count as a topic, so its own pause must be reviewed when its bindings change.
             self.changed_names.extend(self.paused.get(queue).cloned());
         } else if [PAUSE, SPARES_BOUND_QUEUES, EXEMPT_WITHIN].contains(&field) || is_of_timed_pause(field) {
             self.changed_names.insert(name.into());
@@ -81,71 +90,20 @@ fn below<'a>(names: &'a BTreeSet<Name>, name: &[u8]) -> impl DoubleEndedIterator
         .map(|name| &**name)
 }
 
+/// Whether `name` is `other`, or is a prefix such as `mail.*` that matches it.
 pub(super) fn covers(name: &[u8], other: &[u8]) -> bool {
     let (text, is_prefix) = split(name);
     if is_prefix { other.starts_with(text) } else { other == name }
 }
 
+/// Whether the entry's own pause stops bound queues on this node.
 fn stops_bound_queues(entry: &Entry) -> bool {
     entry.pause(Scope::Node).output && entry.value(SPARES_BOUND_QUEUES).is_none()
 }
 
-/// Whether the entry's own pause stops bound queues on any node.
-fn stops_bound_queues_anywhere(entry: &Entry) -> bool {
-    let is_paused = [Scope::Node, Scope::Cluster].into_iter().any(|scope| entry.pause(scope).output)
-        || entry.values_from(HOLDS_LOCALLY).next().is_some();
-    is_paused && entry.value(SPARES_BOUND_QUEUES).is_none()
-}
-
-/// Which pauses a change of a name can weaken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// Only that of the name itself.
-    Own,
-    /// Also those of its prefixes, from which the change exempts it.
-    Inherited,
-}
-
 impl PolicyMap {
-    /// Returns the bound queues that follow `name` and are held back, on any node, by a pause within `reach`.
-    pub(crate) fn queues_held_at<'a>(
-        &'a self,
-        name: &'a [u8],
-        reach: Reach,
-    ) -> impl Iterator<Item = &'a [u8]> {
-        let mut holding: Vec<Match<'_>> = Vec::new();
-        for found in self.matches(name, false) {
-            if found.entry.is_exempt(Scope::Cluster)
-                && found.entry.is_exempt(Scope::Node)
-                && !found.entry.pause(Scope::Node).output
-            {
-                holding.retain(|above| !found.entry.can_lift(above.entry));
-            }
-            if stops_bound_queues_anywhere(found.entry) && (reach == Reach::Inherited || found.name() == name)
-            {
-                holding.push(found);
-            }
-        }
-        let following = (!holding.is_empty()).then(|| self.queues_following(name)).into_iter().flatten();
-        following.filter(move |queue| holding.iter().any(|found| !found.covers(queue)))
-    }
-
-    /// Whether the binding of `queue` to `bound` holds the queue back on any node.
-    pub(crate) fn is_held_through(&self, bound: &[u8], queue: &[u8]) -> bool {
-        let holds = |name: &[u8]| self.queues_held_at(name, Reach::Inherited).any(|held| held == queue);
-        self.is_bound(bound, queue)
-            && (holds(bound)
-                || self.names_below(bound, stops_bound_queues_anywhere).iter().any(|name| holds(name)))
-    }
-
-    /// The fields of exactly this name that mark a local pause, whichever node has set them.
-    pub(crate) fn local_holds_of(&self, name: &[u8]) -> Vec<Name> {
-        let marks = self.entry(name).into_iter().flat_map(|entry| entry.values_from(HOLDS_LOCALLY));
-        marks.map(|(field, _)| field.into()).collect()
-    }
-
-    /// Updates `held` for the changes since the last call. Returns the queues whose entries there were added, removed
-    /// or changed.
+    /// Updates `held` for the changes since the last call. Returns the queues that were held back or released, or that
+    /// another topic now holds back.
     pub(super) fn review_topic_pauses(&mut self) -> Vec<Name> {
         let names = std::mem::take(&mut self.topic_pauses.changed_names);
         let bindings = std::mem::take(&mut self.topic_pauses.changed_bindings);
@@ -153,41 +111,57 @@ impl PolicyMap {
             let is_paused = self.entry(name).is_some_and(stops_bound_queues);
             set_member(&mut self.topic_pauses.paused, name.clone(), is_paused);
         }
-        let TopicPauses { paused, held, .. } = &self.topic_pauses;
-        if paused.is_empty() && held.is_empty() {
+        if self.topic_pauses.paused.is_empty() && self.topic_pauses.held.is_empty() {
             return Vec::new();
         }
-        // A queue may have thousands of bindings, so all are searched only if the change concerns the topic that holds it back.
-        let mut topics: BTreeMap<Name, Option<Name>> = BTreeMap::new();
-        let mut review = |changed: &[u8], bound: &[u8], queue: &[u8]| match held.get(queue) {
-            _ if topics.contains_key(queue) => {}
-            Some(topic) if covers(changed, topic) => {
-                _ = topics.insert(queue.into(), self.paused_topic_of(queue))
-            }
-            Some(_) => {}
-            None => topics
-                .extend(self.paused_topic_through(bound, queue).map(|topic| (queue.into(), Some(topic)))),
-        };
+        let mut reviewed = Reviewed::new();
         for name in &names {
             for (bound, queues) in self.bindings_following(name) {
-                queues.for_each(|queue| review(name, &bound, queue));
+                queues.for_each(|queue| self.review_binding(name, &bound, queue, &mut reviewed));
             }
         }
-        bindings.iter().for_each(|(bound, queue)| review(bound, bound, queue));
-        topics.retain(|queue, topic| held.get(queue) != topic.as_ref());
-        for (queue, topic) in &topics {
-            self.topic_pauses.held.remove(queue);
-            self.topic_pauses.held.extend(topic.clone().map(|topic| (queue.clone(), topic)));
+        for (bound, queue) in &bindings {
+            self.review_binding(bound, bound, queue, &mut reviewed);
         }
-        topics.into_keys().collect()
+        let held = &mut self.topic_pauses.held;
+        reviewed.retain(|queue, topic| held.get(queue) != topic.as_ref());
+        for (queue, topic) in &reviewed {
+            match topic {
+                Some(topic) => held.insert(queue.clone(), topic.clone()),
+                None => held.remove(queue),
+            };
+        }
+        reviewed.into_keys().collect()
     }
 
-    /// Returns the bound queues that a pause of `name` may hold back, possibly with duplicates.
+    /// Works out what a change of the name `changed` means for `queue`, which is bound to `bound`. A queue may have
+    /// thousands of bindings, so the others are searched only if necessary.
+    fn review_binding(&self, changed: &[u8], bound: &[u8], queue: &[u8], reviewed: &mut Reviewed) {
+        if reviewed.contains_key(queue) {
+            return;
+        }
+        match self.topic_pauses.held.get(queue) {
+            // The topic that held the queue back may have resumed, but any other binding may still hold it.
+            Some(topic) if covers(changed, topic) => {
+                reviewed.insert(queue.into(), self.paused_topic_of(queue));
+            }
+            // A topic that has not changed still holds the queue back.
+            Some(_) => {}
+            // The queue was delivering, so only this binding can have stopped it.
+            None => {
+                if let Some(topic) = self.paused_topic_through(bound, queue) {
+                    reviewed.insert(queue.into(), Some(topic));
+                }
+            }
+        }
+    }
+
+    /// Returns the queues that follow `name`, which a pause of it may hold back, possibly with duplicates.
     pub(crate) fn queues_following<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
         self.bindings_following(name).flat_map(|(_, queues)| queues)
     }
 
-    /// Returns the same queues, by the name that they are bound to.
+    /// Returns the queues that follow `name`, grouped by their bound names.
     fn bindings_following<'a>(
         &'a self,
         name: &'a [u8],
@@ -211,14 +185,17 @@ impl PolicyMap {
         if !self.is_bound(bound, queue) || self.is_bound_by_writer(bound, queue) {
             return None;
         }
+        // Two kinds of pauses do not count, as the top of this file explains.
+        let counts = |found: &Match<'_>| {
+            let spares_bound_queues =
+                found.entry.pause(Scope::Node).output && !stops_bound_queues(found.entry);
+            !found.covers(queue) && !spares_bound_queues
+        };
         let holds_queue = |topic: &&[u8]| {
-            let counts = |found: &Match<'_>| {
-                !found.covers(queue)
-                    && (stops_bound_queues(found.entry) || !found.entry.pause(Scope::Node).output)
-            };
             pause_from(self.matches(topic, false).filter(counts).map(|found| found.entry), Scope::Node).output
         };
-        // A binding of a prefix may also match dead-letter queues and bound queues, which are paused for their own workers.
+        // A prefix also matches dead-letter queues and bound queues. They are no topics: their pauses stop only their own
+        // workers.
         let is_topic = |name: &&[u8]| derived_suffix(name).is_none() && !self.has_topics(name);
         let mut topics =
             [bound].into_iter().chain(below(&self.topic_pauses.paused, bound).rev().filter(is_topic));

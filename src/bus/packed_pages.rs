@@ -1,7 +1,8 @@
-//! Converts searches and pages (`types/pages.rs`) from and to the fields of ASKPIECE, PIECE and ORDER.
+//! The form in which nodes of 0.13.0 exchange dashboard pages: the messages ASKPIECE and PIECE. Newer nodes use it only
+//! with such a peer, and otherwise send ASKPAGE and PAGE (`batch/pages.rs`). ORDER still carries its search in this form.
 //!
-//! Those messages have only a cursor, a [`JobSearch`] and a [`Piece`]. Everything else
-//! is packed into their fields:
+//! Do not extend this form. The messages have only a cursor, a [`JobSearch`] and a [`Piece`], so 0.13.0 packs everything
+//! else into those fields:
 //!
 //! | Data | On the wire |
 //! | --- | --- |
@@ -13,6 +14,7 @@
 //! | changes | the row of the sum, and then for each queue its row and that of its activity |
 //! | fingerprints, report | the name of the only queue row |
 
+use super::Message;
 use crate::types::criteria::Criteria;
 use crate::types::extras::Tag;
 use crate::types::failure::{FailureGroup, FailureKey};
@@ -44,8 +46,14 @@ const MODES: [(Mode, u32); 3] =
 const MARK: &[u8] = b"\0\xffdisque-criteria\0";
 
 impl PageRequest {
+    /// Returns this request as ASKPIECE.
+    pub(crate) fn packed(&self, request_id: u64) -> Message<'static> {
+        let (cursor, search) = self.to_wire();
+        Message::AskPiece { request_id, cursor, search: search.map(Box::new) }
+    }
+
     /// Returns the cursor and the search of ASKPIECE.
-    pub(crate) fn to_wire(&self) -> (u64, Option<JobSearch<'static>>) {
+    fn to_wire(&self) -> (u64, Option<JobSearch<'static>>) {
         let search = match self {
             PageRequest::Jobs { search, .. } | PageRequest::Outcomes { search, .. } => Some(search.to_wire()),
             PageRequest::States(ids) => {
@@ -106,7 +114,12 @@ impl PageRequest {
 }
 
 impl Answer {
-    pub(crate) fn into_wire(self) -> Piece<'static> {
+    /// Returns this answer as PIECE.
+    pub(crate) fn packed(self, request_id: u64) -> Message<'static> {
+        Message::Piece { request_id, piece: Box::new(self.into_wire()) }
+    }
+
+    fn into_wire(self) -> Piece<'static> {
         let named = |name: Box<[u8]>| QueueFigures { name, ..QueueFigures::default() };
         let (matches, queues) = match self.page {
             Page::Jobs(matches) => (matches, Vec::new()),
