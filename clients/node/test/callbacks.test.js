@@ -76,6 +76,15 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     for (const callback of callbacks) assert.deepEqual(await callback.result(), [1, 'succeeded', 'cancelled']);
   });
 
+  test('a list of successors fails with the remedy', async (t) => {
+    const { address, disque } = await single(t);
+    const worker = new Worker(address);
+    worker.on('error', () => {});
+    const split = worker.task('split', () => [1, 2].map((page) => disque.task('page').successor(page)));
+    serve(t, worker);
+    await assert.rejects((await split.enqueue()).result(), /a job has one successor/);
+  });
+
   test('a worker waits where the server cannot', async (t) => {
     const { address, disque } = await single(t);
     const { task, member } = setUp(t, address);

@@ -93,6 +93,15 @@ class Callbacks(WorkerTest):
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])
 
+    def test_a_list_of_successors_fails_with_the_remedy(self):
+        def split():
+            return [self.member.successor(), self.member.successor()]
+
+        handle = self.worker.task(split).enqueue()
+        self.start()
+        eventually(lambda: handle.status().state == "failed", "it has failed")
+        self.assertIn("a job has one successor", handle.status().error)
+
     def test_a_callback_has_no_ttl_unless_it_names_one(self):
         task = self.report.after([self.member.using(delay=10 * 86_400).enqueue()])
         callbacks = [task.enqueue(), task.using(ttl=86_400).enqueue()]

@@ -21,6 +21,11 @@ const { hasOwnOptions, showJob } = require('./limits.js');
 const { readEndings } = require('./outcomes.js');
 const { applySchema, describeLoss } = require('./schema.js');
 
+const ONE_SUCCESSOR = 'a job has one successor: enqueue the others, or return a callback over them with after';
+
+/** @param {unknown} returned */
+const hasSuccessors = (returned) => Array.isArray(returned) && returned.some((each) => each instanceof Then);
+
 /**
  * @typedef {import('../client.js').Job} Job
  * @typedef {object} Context
@@ -135,6 +140,7 @@ class TaskRunner {
       const job = jobs[at];
       const report = (/** @type {Error} */ error) =>
         mode === 'test' ? rethrow(error) : this.#context.report(error, job);
+      if (!ending.failed && hasSuccessors(ending.result)) return { failed: true, error: new GiveUp(ONE_SUCCESSOR) };
       if (!ending.failed) return { failed: false, result: this.#encode(ending.result, job, report) };
       job[STATE].isHopeless = this.#isHopeless(ending.error);
       return ending;
@@ -172,6 +178,7 @@ class TaskRunner {
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
       throw new GiveUp(headlineWithCause(error), { cause: error });
     }
+    if (hasSuccessors(returned)) throw new GiveUp(ONE_SUCCESSOR);
     return this.#encode(returned, job, report);
   }
 

@@ -360,6 +360,8 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     def _encode(self, job: Job, returned: object) -> object:
         if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
             return returned  # The worker refuses it.
+        if isinstance(returned, (list, tuple, set)) and any(isinstance(each, Then) for each in returned):
+            raise GiveUp("a job has one successor: enqueue the others, or return a callback over them with after()")
         try:
             value = returned.result if isinstance(returned, Then) else returned
             result = exact_json(data := self._conversion.dump_result(value))

@@ -7,6 +7,7 @@ from typing import Any, Generic, Protocol, TypeVar, Unpack, cast, overload
 from uuid import UUID
 
 from .._markers import NO_RESULT
+from .._work import GiveUp
 from ..handles import TaskHandle
 from ..jobs import Job
 from ..tasks import _NOT_GIVEN, Task, _running_tasks
@@ -134,7 +135,13 @@ class ChunkedTask(Task[[Item], R_co], Generic[Item, R_co]):  # noqa: UP046
                 jobs
             )
         pairs = zip(jobs, outcomes, strict=True)
-        return [each if isinstance(each, BaseException) else self._encode(job, each) for job, each in pairs]
+        return [each if isinstance(each, BaseException) else self._encode_one(job, each) for job, each in pairs]
+
+    def _encode_one(self, job: Job, returned: object) -> object:
+        try:
+            return self._encode(job, returned)
+        except GiveUp as error:  # It must not fail the other jobs of the chunk.
+            return error
 
 
 class ChunkedTaskDecorator(Protocol):
