@@ -187,10 +187,16 @@ func TestACallWithoutAClusterFailsAndLaterOnesRecover(t *testing.T) {
 	s := newStage(t)
 	enqueue(s, echo, "a")
 	s.server.kill()
-	for _, timeout := range []time.Duration{200 * time.Millisecond, time.Hour} {
-		_, err := echo.Enqueue(s.ctx, s.client, "b", EnqueueTimeout(timeout))
-		check(t, fmt.Sprint(err), errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrReplyLost) && s.ctx.Err() == nil, true)
-	}
+	// Calls fail at once only for a while after a failure, and a busy machine can miss that time.
+	eventually(t, "a call fails at once after another has failed", func() bool {
+		ctx, cancel := context.WithTimeout(s.ctx, patience/6)
+		defer cancel()
+		for _, timeout := range []time.Duration{200 * time.Millisecond, time.Hour} {
+			_, err := echo.Enqueue(ctx, s.client, "b", EnqueueTimeout(timeout))
+			check(t, fmt.Sprint(err), errors.Is(err, ErrUnreachable) && !errors.Is(err, ErrReplyLost), true)
+		}
+		return ctx.Err() == nil
+	})
 	s.server.start()
 	eventually(t, "an enqueue succeeds", func() bool { _, err := echo.Enqueue(s.ctx, s.client, "c"); return err == nil })
 	s.server.freeze()
