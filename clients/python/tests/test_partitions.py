@@ -137,7 +137,9 @@ class Threads(WorkerTest):
         for task in (plain, *tasks):
             task.enqueue_many([()] * 200)
         self.start()
-        eventually(lambda: len(order) == 600, "all jobs have run")
+        for count in range(50, 601, 50):
+            eventually(lambda count=count: len(order) >= count, f"{count} jobs have run")
+        self.assertEqual(len(order), 600)
         self.assertEqual(set(order[:150]), {"plain", "a", "b"})
 
     def test_named_tasks_share_the_time_of_the_slots_and_not_the_jobs(self):
