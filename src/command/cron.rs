@@ -83,9 +83,15 @@ fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {
 /// The options of CRON SET itself.
 const OWN_OPTIONS: [&[u8]; 4] = [b"TZ", b"QUEUE", b"BODY", b"MISSED"];
 
+struct SplitOptions {
+    /// The index of the value of each of `OWN_OPTIONS`.
+    own: [Option<usize>; 4],
+    job_options: Vec<Vec<u8>>,
+}
+
 /// Splits the options from index `at` on. Returns the index of the value of each of [`OWN_OPTIONS`], and the
 /// arguments that are ADDJOB options.
-fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec<u8>>) {
+fn split_options(args: &Args<'_>, mut at: usize) -> Result<SplitOptions, CommandError> {
     let (mut own, mut job_options, mut in_attributes) = ([None; 4], Vec::new(), false);
     while let Some(word) = args.get(at) {
         // MISSED as the last option is recognized in any case, even after attributes.
@@ -96,6 +102,9 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
             false => word.eq_ignore_ascii_case(OWN_OPTIONS[*index]),
         };
         if let Some(index) = (0..OWN_OPTIONS.len()).find(matches_option).filter(|_| at + 1 < args.len()) {
+            if own[index].is_some_and(|earlier| args.at(earlier) != args.at(at + 1)) {
+                return Err(CommandError::RepeatedOption(word.to_vec()));
+            }
             (own[index], at, in_attributes) = (Some(at + 1), at + 2, false);
             continue;
         }
@@ -115,7 +124,7 @@ fn split_options(args: &Args<'_>, mut at: usize) -> ([Option<usize>; 4], Vec<Vec
         job_options.extend((at..at + words).filter_map(|at| args.get(at)).map(<[u8]>::to_vec));
         at += words;
     }
-    (own, job_options)
+    Ok(SplitOptions { own, job_options })
 }
 
 /// Parses CRON SET. Its own options and those of ADDJOB follow the schedule in any order.
@@ -132,7 +141,8 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");
     let when = if is_every { format!("EVERY {}", text(4)) } else { text(3) };
-    let ([zone, queue, body, missed], mut job_options) = split_options(&args, if is_every { 5 } else { 4 });
+    let SplitOptions { own: [zone, queue, body, missed], mut job_options } =
+        split_options(&args, if is_every { 5 } else { 4 })?;
     let missed = missed.map_or(Ok(Missed::default()), |at| parse_missed(args.at(at)))?;
     let (Some(queue), Some(body)) = (queue, body) else { return Err(FORM) };
     let zone = zone.map(text).unwrap_or_default();

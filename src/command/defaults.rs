@@ -37,7 +37,12 @@ pub(super) fn set_default(
         .iter()
         .find(|(token, ..)| token.eq_ignore_ascii_case(option))
         .ok_or(CommandError::DefaultForm)?;
-    store(extras, *tag, value)
+    let earlier = extras.get(*tag).map(<[u8]>::to_vec);
+    store(extras, *tag, value)?;
+    match earlier.is_some_and(|earlier| extras.get(*tag) != Some(&earlier)) {
+        true => Err(CommandError::RepeatedOption([b"DEFAULT ", option].concat())),
+        false => Ok(()),
+    }
 }
 
 /// A default never weakens the delivery guarantee, so 0 is refused.

@@ -140,7 +140,7 @@ impl AddJobOptions {
 
 /// The options of ADDJOB, followed by COSTS, BODIES and KEYED, which only ADDJOBS takes.
 static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
-    OptionRow::value(
+    OptionRow::<AddJobOptions>::value(
         "REPLICATE",
         "replicas",
         ArgType::Integer,
@@ -150,8 +150,8 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.replicate = Some(replicas.and_then(NonZeroU16::new).ok_or(CommandError::ReplicateRange)?);
             Ok(())
         },
-    ),
-    OptionRow::value(
+    ).as_in_rc1(),
+    OptionRow::<AddJobOptions>::value(
         "TTL",
         "duration",
         ArgType::Duration,
@@ -161,8 +161,8 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.ttl = Some(ttl);
             if ttl > Millis(0) { Ok(()) } else { Err(CommandError::TtlNotPositive) }
         },
-    ),
-    OptionRow::value(
+    ).as_in_rc1(),
+    OptionRow::<AddJobOptions>::value(
         "RETRY",
         "duration",
         ArgType::Duration,
@@ -171,8 +171,8 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.retry = Some(Span32::new(arguments::duration(value, CommandError::RetryNotADuration)?));
             Ok(())
         },
-    ),
-    OptionRow::value(
+    ).as_in_rc1(),
+    OptionRow::<AddJobOptions>::value(
         "DELAY",
         "duration",
         ArgType::Duration,
@@ -181,7 +181,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.delay = Span32::new(arguments::duration(value, CommandError::DelayNotADuration)?);
             Ok(())
         },
-    ),
+    ).as_in_rc1(),
     OptionRow::value(
         "AT",
         "time",
@@ -192,7 +192,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             Ok(())
         },
     ),
-    OptionRow::value(
+    OptionRow::<AddJobOptions>::value(
         "MAXLEN",
         "count",
         ArgType::Integer,
@@ -202,7 +202,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.maxlen = Some(count.and_then(NonZeroU64::new).ok_or(CommandError::MaxlenNotPositive)?);
             Ok(())
         },
-    ),
+    ).as_in_rc1(),
     OptionRow::flag("ASYNC", "async", "reply without waiting for replication", |options| {
         options.is_async = true;
     }),

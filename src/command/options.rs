@@ -12,6 +12,8 @@ pub(super) struct OptionRow<T> {
     doc: ArgDoc,
     takes: Takes<T>,
     ends_pairs: EndsPairs,
+    /// Whether a later value replaces an earlier one, instead of being refused.
+    is_replaceable: bool,
 }
 
 /// Whether a token ends a preceding list of name-value pairs, instead of being the next name in it.
@@ -135,6 +137,11 @@ impl<T> OptionRow<T> {
         OptionRow { doc, ..self }
     }
 
+    /// Lets the last value count if the option is repeated, as in Disque 1.0-rc1.
+    pub(super) const fn as_in_rc1(self) -> OptionRow<T> {
+        OptionRow { is_replaceable: true, ..self }
+    }
+
     /// Documents that another option can take the place of this one.
     pub(super) const fn optional(self) -> OptionRow<T> {
         OptionRow { doc: ArgDoc { optional: true, ..self.doc }, ..self }
@@ -165,7 +172,7 @@ impl<T> OptionRow<T> {
     ) -> OptionRow<T> {
         let repeats = Repeats::Never;
         let doc = ArgDoc { name, kind, token: Some(token), optional: true, repeats, summary };
-        OptionRow { token, doc, takes, ends_pairs: EndsPairs::Always }
+        OptionRow { token, doc, takes, ends_pairs: EndsPairs::Always, is_replaceable: false }
     }
 }
 
@@ -216,11 +223,17 @@ pub(super) fn parse<T>(
     into: &mut T,
     other: fn(&mut T, &[u8]) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
-    let mut at = first;
+    let (mut at, mut seen) = (first, 0u64);
     let find = |word: &[u8]| rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word));
     while let Some(word) = args.get(at) {
-        let row = find(word);
+        let position = rows.iter().position(|row| row.token.as_bytes().eq_ignore_ascii_case(word));
+        let (row, bit) =
+            (position.map(|position| &rows[position]), position.map_or(0, |position| 1 << position));
         let value = args.get(at + 1);
+        if seen & bit != 0 {
+            row.map_or(Ok(()), |row| check_repeat(row, args, first, at))?;
+        }
+        seen |= bit;
         at += 1;
         match (row.map(|row| &row.takes), value) {
             (Some(Takes::Nothing(set)), _) => set(into),
@@ -265,6 +278,22 @@ pub(super) fn parse<T>(
         }
     }
     Ok(())
+}
+
+/// Refuses the repeated option at index `at` if it would replace another value.
+#[cold]
+fn check_repeat<T>(row: &OptionRow<T>, args: &Args<'_>, first: usize, at: usize) -> Result<(), CommandError> {
+    let is_replaced = row.doc.repeats == Repeats::Never && !row.is_replaceable;
+    let is_same = |earlier| {
+        args.at(earlier).eq_ignore_ascii_case(args.at(at)) && args.get(earlier + 1) == args.get(at + 1)
+    };
+    match row.takes {
+        Takes::Value(_) | Takes::Index(_) if (first..at).any(is_same) || at + 1 == args.len() => Ok(()),
+        Takes::Value(_) | Takes::Index(_) | Takes::Counted(_) if is_replaced => {
+            Err(CommandError::RepeatedOption(args.at(at).to_vec()))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Refuses an option that is given twice with different values. Commands that change many jobs call this, because

@@ -43,7 +43,10 @@ fn parse_pause(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             broadcast = true;
             continue;
         } else if is("for") {
-            span = Some(arguments::duration(words.next().unwrap_or_default(), CommandError::PauseForm)?);
+            let value = arguments::duration(words.next().unwrap_or_default(), CommandError::PauseForm)?;
+            if span.replace(value).is_some_and(|earlier| earlier != value) {
+                return Err(CommandError::RepeatedOption(word.to_vec()));
+            }
             continue;
         } else if is("in") {
             state.input = true;

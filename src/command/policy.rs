@@ -159,10 +159,11 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             let mut values: Vec<(PolicyField, Box<[u8]>)> = Vec::new();
             for at in (3..len).step_by(2) {
                 let (field, value) = value(args.at(at), args.at(at + 1))?;
-                // Keep only a field's last value. Each value is stored and sent with a copy of the queue
-                // name.
-                values.retain(|(earlier, _)| *earlier != field);
-                values.push((field, value));
+                match values.iter().find(|(earlier, _)| *earlier == field) {
+                    None => values.push((field, value)),
+                    Some((_, earlier)) if *earlier == value => {}
+                    Some(_) => return Err(CommandError::RepeatedOption(args.at(at).to_vec())),
+                }
             }
             QConf::Set { queue: args.into_arg(2), values }
         }

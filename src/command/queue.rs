@@ -191,7 +191,7 @@ enum SourceList {
 
 static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
     OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
-    OptionRow::value(
+    OptionRow::<GetJobOptions>::value(
         "TIMEOUT",
         "ms-timeout",
         ArgType::Integer,
@@ -200,8 +200,9 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
             options.timeout = arguments::timeout(value)?;
             Ok(())
         },
-    ),
-    OptionRow::value(
+    )
+    .as_in_rc1(),
+    OptionRow::<GetJobOptions>::value(
         "COUNT",
         "count",
         ArgType::Integer,
@@ -211,7 +212,8 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
             options.count = count.filter(|count| *count > 0).ok_or(CommandError::CountNotPositive)?;
             Ok(())
         },
-    ),
+    )
+    .as_in_rc1(),
     OptionRow::flag(
         "WITHCOUNTERS",
         "withcounters",

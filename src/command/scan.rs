@@ -82,19 +82,34 @@ const COUNT_HELP: &str = "approximate page size; default 100";
 const BUSYLOOP_HELP: &str = "scan everything in one call, blocking the server";
 
 static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
-    OptionRow::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
+    OptionRow::<QScanOptions>::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
         options.paging.set_count(value)
-    }),
+    })
+    .as_in_rc1(),
     OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
-    OptionRow::value("MINLEN", "length", ArgType::Integer, "minimum queue length", |options, value| {
-        options.min_len = optional_bound(value)?;
-        Ok(())
-    }),
-    OptionRow::value("MAXLEN", "length", ArgType::Integer, "maximum queue length", |options, value| {
-        options.max_len = optional_bound(value)?;
-        Ok(())
-    }),
-    OptionRow::value(
+    OptionRow::<QScanOptions>::value(
+        "MINLEN",
+        "length",
+        ArgType::Integer,
+        "minimum queue length",
+        |options, value| {
+            options.min_len = optional_bound(value)?;
+            Ok(())
+        },
+    )
+    .as_in_rc1(),
+    OptionRow::<QScanOptions>::value(
+        "MAXLEN",
+        "length",
+        ArgType::Integer,
+        "maximum queue length",
+        |options, value| {
+            options.max_len = optional_bound(value)?;
+            Ok(())
+        },
+    )
+    .as_in_rc1(),
+    OptionRow::<QScanOptions>::value(
         "IMPORTRATE",
         "rate",
         ArgType::Integer,
@@ -103,7 +118,8 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
             options.import_rate = optional_bound(value)?;
             Ok(())
         },
-    ),
+    )
+    .as_in_rc1(),
     OptionRow::flag(
         "GLOBAL",
         "global",
@@ -159,11 +175,15 @@ struct JScanOptions {
 }
 
 static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
-    OptionRow::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
+    OptionRow::<JScanOptions>::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
         options.paging.set_count(value)
-    }),
+    })
+    .as_in_rc1(),
     OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
-    OptionRow::index("QUEUE", "queue", "only jobs of this queue", |options, at| options.queue = Some(at)),
+    OptionRow::<JScanOptions>::index("QUEUE", "queue", "only jobs of this queue", |options, at| {
+        options.queue = Some(at)
+    })
+    .as_in_rc1(),
     OptionRow::value(
         "STATE",
         "wait-repl|active|queued|acked|done|delayed|retrying|working",
@@ -174,7 +194,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
         },
     )
     .accumulating(),
-    OptionRow::value(
+    OptionRow::<JScanOptions>::value(
         "REPLY",
         "id|all",
         ArgType::Text,
@@ -189,7 +209,8 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
             };
             Ok(())
         },
-    ),
+    )
+    .as_in_rc1(),
     OptionRow::value(
         "WHERE",
         "filter",
