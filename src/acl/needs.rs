@@ -4,10 +4,10 @@
 use super::command_set::Form;
 use crate::command::{ShellCommand, lookup};
 use crate::engine::{
-    AddJob, CronRequest, Global, KeyRequest, MoveJobs, OnceAdded, PolicyField, QConf, Query, QueueRequest,
-    ReplayJobs, Request, TopicRequest, WorkerRequest,
+    AddJob, CronRequest, Global, KeyRequest, LimitRequest, MoveJobs, OnceAdded, PolicyField, QConf, Query,
+    QueueRequest, ReplayJobs, Request, TopicRequest, WorkerRequest,
 };
-use crate::types::{Args, JobId, after};
+use crate::types::{Args, JobId, LimitAct, after};
 
 /// A permission on a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +101,9 @@ fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut
         | QueueRequest::PauseFor { queue, .. }
         | QueueRequest::ReleaseKeys { queue }
         | QueueRequest::QPurge { queue, .. } => see(Need::Queue(queue, Right::Both)),
+        QueueRequest::Limit(LimitRequest { name, act: LimitAct::Get }) => see(Need::Queue(name, Right::Read)),
+        // Its reply is filtered.
+        QueueRequest::ListLimits => {}
         QueueRequest::Limit(request) => see(Need::Queue(request.name, Right::Write)),
         QueueRequest::QConf(request) => needs_of_qconf(request, see),
         QueueRequest::Move { from, what, .. } => {

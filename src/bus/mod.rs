@@ -68,7 +68,7 @@ pub use message::{Audience, Counts, Durability, Gossip, MAX_JOBS, Message, Notic
 pub(crate) use message::{extensions, frames, long_entries, short_entries};
 pub use nodes_conf::{NodeFlags, NodeLine, NodesConf, NodesConfError};
 pub use ownership::{Bid, End, EndRange, JobReport};
-pub use permits::{LimitAnswer, PermitRequest};
+pub use permits::{Demand, Grant, Interest, LimitAnswer, Shortage, Urgency};
 pub use policy_changes::{CHANGES_FOLLOW, apply_changes, change_lines};
 pub use replica_status::ReplicaStatus;
 pub use session::{Admitted, ClusterSecrets, Distrust, LinkNonce, Session};

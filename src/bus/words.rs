@@ -141,7 +141,7 @@ impl Verdict {
 pub enum Matching {
     /// To all nodes: the sender's workers use this queue, so it must not be removed as idle.
     InUse,
-    /// Requests permits to deliver jobs of a limited queue.
+    /// From a node of 0.13.0: requests permits to deliver jobs of a limited queue.
     AskPermits {
         /// Identifies the period since which the sender counts permits.
         round: u64,
@@ -152,7 +152,7 @@ pub enum Matching {
         /// How many more permits the sender could use.
         wanted: u32,
     },
-    /// Grants permits.
+    /// To or from a node of 0.13.0: grants permits.
     Permits {
         /// The round of the request.
         round: u64,

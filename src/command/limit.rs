@@ -9,8 +9,9 @@ use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{LimitRequest, QueueRequest, Request};
 use crate::types::{Args, LimitAct, Millis};
 
-const FORM: CommandError =
-    CommandError::Limit("ERR LIMIT takes TAKE name [COST number] [WITHIN duration], or CHARGE name amount");
+const FORM: CommandError = CommandError::Limit(
+    "ERR LIMIT takes TAKE name [COST number] [WITHIN duration], CHARGE name amount, GET name or LIST",
+);
 const WILDCARD: CommandError =
     CommandError::Limit("ERR LIMIT takes one name, such as llm/acme, and no wildcard");
 const COST_RANGE: CommandError = CommandError::Limit("ERR COST must be a whole number from 0 to 4294967295");
@@ -26,18 +27,19 @@ pub(super) const CHUNK_FORM: CommandError = CommandError::Limit(
 
 pub(super) const LIMIT: CommandSpec = CommandSpec {
     name: "limit",
-    arity: Arity::AtLeast(3),
+    arity: Arity::AtLeast(2),
     flags: Flags::READONLY.union(Flags::BLOCKING).union(Flags::NO_MULTI),
     group: Group::Queues,
     since: "0.13.0",
-    summary: "Draws on a rate limit without a job.",
+    summary: "Draws on a limit without a job, or shows limits and their use.",
+    complexity: "O(1); for GET O(N) in the number of queues, and for LIST in that of policy values",
     args: &[
         ArgDoc::required(
             "subcommand",
             ArgType::Text,
-            "TAKE reserves a call; CHARGE corrects the cost that was used",
+            "TAKE reserves a call; CHARGE corrects the cost that was used; GET and LIST show limits",
         ),
-        ArgDoc::required("name", ArgType::Text, "a shared limit, a task or a queue, such as llm/acme"),
+        ArgDoc::optional("name", ArgType::Text, "a shared limit, a task or a queue, such as llm/acme"),
         ArgDoc::optional("amount", ArgType::Integer, "for CHARGE: the further cost, or a refund if negative"),
     ],
     options: &TAKE_DOCS,
@@ -77,7 +79,12 @@ static TAKE_DOCS: [ArgDoc; 2] = options::docs(&TAKE_OPTIONS);
 
 fn parse_limit(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let is = |word: &str| args.at(1).eq_ignore_ascii_case(word.as_bytes());
-    let act = if is("take") {
+    if args.len() == 2 {
+        return if is("list") { Ok(Request::Queue(QueueRequest::ListLimits)) } else { Err(FORM) };
+    }
+    let act = if is("get") && args.len() == 3 {
+        LimitAct::Get
+    } else if is("take") {
         let mut options = TakeOptions { cost: 1, within: Millis(0) };
         options::parse(&TAKE_OPTIONS, &args, 3, &mut options, |_, _| Err(FORM))?;
         LimitAct::Take { cost: options.cost, within: options.within }

@@ -180,6 +180,7 @@ fn show(request: &Request<'_>) -> String {
             request @ (QueueRequest::QPurge { .. }
             | QueueRequest::ShowGlobal(_)
             | QueueRequest::Limit(_)
+            | QueueRequest::ListLimits
             | QueueRequest::ReleaseKeys { .. }
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)

@@ -54,8 +54,8 @@ pub use api::policy::{PolicyField, policy_manual};
 pub use api::refusal::{PartialCause, Refusal};
 pub(crate) use api::reply::StatusReport;
 pub use api::reply::{
-    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, Moved, QueueDetails, QueueFacts,
-    Reply, ScheduleDetails,
+    ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, LimitDetails, Moved,
+    QueueDetails, QueueFacts, Reply, ScheduleDetails,
 };
 pub use api::request::ShowPurpose;
 pub use api::request::pages::AskPages;

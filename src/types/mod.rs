@@ -36,7 +36,7 @@ pub(crate) mod glob;
 mod job_id;
 mod job_image;
 pub(crate) mod job_view;
-mod limit_act;
+mod limit_use;
 pub mod limits;
 #[cfg(feature = "server")]
 mod memory_parts;
@@ -84,7 +84,7 @@ pub(crate) use filter::{BodyField, FilterKey, JsonBody};
 pub use filter::{Filter, FilterError};
 pub use job_id::{JobId, JobIdError};
 pub use job_image::{Form, ImageError, JobImage};
-pub use limit_act::LimitAct;
+pub use limit_use::{Amount, LimitAct, LimitUse, QueueUse};
 #[cfg(feature = "server")]
 pub(crate) use memory_parts::MemoryParts;
 pub use node::{NodeId, NodeIndex, NodeSet};

@@ -92,6 +92,8 @@ impl<'a> Input<'a> {
             }
             kind::WANTJOBS => self.want_jobs()?,
             kind::HAVEJOBS => self.have_jobs()?,
+            kind::DEMANDS => self.demands()?,
+            kind::GRANTS => self.grants()?,
             kind::TRYPERMITS => self.try_permits()?,
             kind::ASKBUDGETS => self.ask_budgets()?,
             kind::ASKLIMIT => return self.ask_limit(),

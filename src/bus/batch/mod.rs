@@ -59,6 +59,7 @@
 //! | 86 SHOWN     |                              | request ID; for each job: the job; term, and time to its requeue plus one or 0: numbers; 4 bytes: status, 1 if the body is left out, 1 if an owner follows, 1 if a worker follows; the owner's node ID; the worker's time of delivery, address and name |
 //! | 87 TRYPERMITS |                             | round, received, used, wanted: numbers; queue: name   |
 //! | 100 WANTJOBS, 101 HAVEJOBS |                | see `routing.rs`                                      |
+//! | 102 to 106   |                              | see `permits.rs`                                      |
 //! | 135 ASKPAGE, 136 PAGE |                     | see `pages.rs`                                        |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.

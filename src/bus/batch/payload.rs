@@ -5,9 +5,8 @@ use super::super::ownership::{Bid, JobReport};
 use super::super::words::{Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number};
 use super::ownership::put_report;
+use super::permits::put_permits;
 use super::routing::{put_request, put_supply_report};
-use crate::bus::LimitAnswer;
-use crate::types::LimitAct;
 use crate::types::job_view::JobView;
 use crate::types::{JobId, JobImage, JobSearch, NodeId, Piece, PolicyRow, QueueFigures, UnixMillis};
 
@@ -42,13 +41,14 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         Message::Kept { request_id, whole, jobs } => {
             to.numbers(&[*request_id]).flag(*whole).each(jobs, |to, (id, retained)| to.id(id).name(retained))
         }
-        Message::TryPermits { .. } | Message::WantJobs { .. } | Message::HaveJobs { .. } => {
-            put_routing(message, to)
-        }
+        Message::WantJobs { .. } | Message::HaveJobs { .. } => put_routing(message, to),
         Message::AskShow { .. } | Message::AskShows { .. } | Message::Shown { .. } => put_status(message, to),
-        Message::AskBudgets { .. } | Message::AskLimit { .. } | Message::Limited { .. } => {
-            put_budgets(message, to)
-        }
+        Message::Demands { .. }
+        | Message::Grants { .. }
+        | Message::TryPermits { .. }
+        | Message::AskBudgets { .. }
+        | Message::AskLimit { .. }
+        | Message::Limited { .. } => put_permits(message, to),
         Message::Group(word) => to.with(&**word, put_group_message),
         Message::NeedMatches { queue, filter } => to.name(queue).name(filter),
         Message::State { jobs } => to.each(jobs, Payload::report),
@@ -101,12 +101,9 @@ fn put_status<'a>(message: &Message<'_>, to: Payload<'a>) -> Payload<'a> {
     }
 }
 
-/// Appends the payload of a message about the supply, the demand or the permits of queues.
+/// Appends the payload of a message about the supply of queues, or the demand for their jobs.
 fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
     match message {
-        Message::TryPermits { queue, round, received, used, wanted } => {
-            to.numbers(&[*round, *received, (*used).into(), (*wanted).into()]).name(queue)
-        }
         Message::WantJobs { request_id, rows } => {
             to.numbers(&[*request_id]).each(rows, |to, row| to.with(row, put_request))
         }
@@ -114,40 +111,6 @@ fn put_routing<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
             .numbers(&[*request_id])
             .flag(*follows_loss)
             .each(rows, |to, row| to.with(row, put_supply_report)),
-        _ => unreachable!("the caller has handled the others"),
-    }
-}
-
-/// Appends the payload of a message about budgets.
-fn put_budgets<'o>(message: &Message<'_>, to: Payload<'o>) -> Payload<'o> {
-    match message {
-        Message::AskBudgets { queue, request } => to
-            .numbers(&[request.round, request.received])
-            .numbers(
-                &[request.used, request.wanted, request.held, request.calls, request.jobs_per_call]
-                    .map(u64::from),
-            )
-            .numbers(&request.spent.map(i64::cast_unsigned))
-            .numbers(&[request.cost_per_job.map_or(0, |cost| u64::from(cost) + 1)])
-            .flag(request.is_try)
-            .name(queue),
-        Message::AskLimit { request_id, name, act } => {
-            let (kind, cost, within) = match *act {
-                LimitAct::Take { cost, within } => (0, cost.into(), within.0),
-                LimitAct::Charge { cost } => (1, cost.cast_unsigned(), 0),
-            };
-            to.numbers(&[*request_id, cost, within]).bytes(&[kind]).name(name)
-        }
-        Message::Limited { request_id, answer } => {
-            let (kind, wait) = match *answer {
-                LimitAnswer::Reserved(wait) => (0, wait.0),
-                LimitAnswer::RetryIn(wait) => (1, wait.0),
-                LimitAnswer::Charged => (2, 0),
-                LimitAnswer::OutOfMemory => (3, 0),
-                LimitAnswer::TenantFull => (4, 0),
-            };
-            to.numbers(&[*request_id, wait]).bytes(&[kind])
-        }
         _ => unreachable!("the caller has handled the others"),
     }
 }

@@ -43,7 +43,7 @@ macro_rules! with_carried_rows {
                 /// Empty from a node that did not run it.
                 result: Extras<'a>,
             } = FORWARDED(7), Current, AfterLogAndNodeTable;
-            /// The coordinator of a queue has no more permits at the moment.
+            /// To or from a node of 0.13.0: the coordinator of a queue has no more permits at the moment.
             PermitsExhausted {
                 /// The queue.
                 queue: Cow<'a, [u8]>,
@@ -52,7 +52,7 @@ macro_rules! with_carried_rows {
                 /// The limit that is reached.
                 limit: Option<HeldBy>,
             } = PERMITSEXHAUSTED(8), Current, Immediate;
-            /// No worker has used the sender's last permit.
+            /// From a node of 0.13.0: no worker has used the sender's last permit.
             PermitUnused {
                 /// The queue.
                 queue: Cow<'a, [u8]>,

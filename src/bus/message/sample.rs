@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::{Notice, Totals};
 use crate::bus::level::Level;
 use crate::bus::ownership::{End, EndRange};
-use crate::bus::permits::{LimitAnswer, PermitRequest};
+use crate::bus::permits::{Demand, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching};
 use crate::types::job_view::Detail;
@@ -35,7 +35,7 @@ macro_rules! samples {
 }
 
 samples! {
-    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, PermitRequest, Piece<'static>, ReplicaStatus, UnixMillis;
+    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, Demand, Piece<'static>, ReplicaStatus, UnixMillis;
     Detail = Detail::Brief;
     End = End { reason: None, digest: 1, number: None, has_successor: false, is_uncounted: false, age: 0, sent_at: None };
     EndRange = EndRange { first: 0, len: 1 };

@@ -16,7 +16,7 @@ use super::to_static::ToStatic;
 use super::{Gossip, Notice};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
-use crate::bus::permits::{LimitAnswer, PermitRequest};
+use crate::bus::permits::{Demand, Grant, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
@@ -377,7 +377,7 @@ with_carried_rows! {
         /// The jobs that the sender knows. Of each chain, only the last can be unfinished.
         views: Vec<JobView<'a>>,
     } = SHOWN(86), Current, Immediate;
-    /// Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once.
+    /// From a node of 0.13.0. Like [`Matching::AskPermits`], but the coordinator drops what it cannot grant at once.
     TryPermits {
         /// The queue.
         queue: Cow<'a, [u8]>,
@@ -406,12 +406,12 @@ with_carried_rows! {
         /// The reports.
         rows: Vec<Report>,
     } = HAVEJOBS(101), Current, Immediate;
-    /// Like TRYPERMITS or [`Matching::AskPermits`], for a queue whose limits count calls or costs.
+    /// One row of DEMANDS without its priority and its interest, to or from a node of 0.13.0.
     AskBudgets {
         /// The queue.
         queue: Cow<'a, [u8]>,
-        /// The request.
-        request: Box<PermitRequest>,
+        /// The demand.
+        demand: Box<Demand>,
     } = ASKBUDGETS(102), Current, Immediate;
     /// Forwards the command LIMIT to the coordinator.
     AskLimit {
@@ -429,4 +429,14 @@ with_carried_rows! {
         /// The result.
         answer: LimitAnswer,
     } = LIMITED(104), Current, Immediate;
+    /// Tells a coordinator what the sender wants and has of the permits of limited queues.
+    Demands {
+        /// The queues whose demand has changed.
+        rows: Vec<(Box<[u8]>, Demand)>,
+    } = DEMANDS(105), Current, Immediate;
+    /// Grants permits, refuses them, or invites the receiver to ask again.
+    Grants {
+        /// The queues.
+        rows: Vec<(Box<[u8]>, Grant)>,
+    } = GRANTS(106), Current, Immediate;
 }

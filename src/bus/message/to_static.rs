@@ -6,7 +6,7 @@ use std::borrow::Cow;
 use super::{Gossip, Notice, Totals};
 use crate::bus::level::Level;
 use crate::bus::ownership::{Bid, End, EndRange, JobReport};
-use crate::bus::permits::{LimitAnswer, PermitRequest};
+use crate::bus::permits::{Demand, Grant, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
@@ -44,7 +44,7 @@ macro_rules! to_static {
 }
 
 to_static! {
-    owned: LimitAct, LimitAnswer, PermitRequest, HeldBy, bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), (JobId, JobId), Bid, Ctime, Detail, End, EndRange, EndReason, Gossip, GroupMessage, HybridClock, JobId,
+    owned: LimitAct, LimitAnswer, Demand, (Box<[u8]>, Demand), (Box<[u8]>, Grant), HeldBy, bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), (JobId, JobId), Bid, Ctime, Detail, End, EndRange, EndReason, Gossip, GroupMessage, HybridClock, JobId,
         Answer, PageRequest, (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Report, Request, QueueFigures, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, JobView, Piece, Sibling;
 }

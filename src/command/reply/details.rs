@@ -1,4 +1,4 @@
-//! Encodes the replies that are lists of names and values: SHOW, JSCAN … REPLY ALL, QSTAT and CRON GET.
+//! Encodes the replies that are lists of names and values: SHOW, JSCAN … REPLY ALL, QSTAT, LIMIT GET and CRON GET.
 //!
 //! The order of fields is frozen, because some libraries read them by position. Add new fields only at the
 //! end.
@@ -7,14 +7,15 @@
 //! it.
 
 use crate::engine::{
-    Effects, GlobalAbout, GlobalFigures, JobDetails, QueueDetails, ScheduleDetails, StatusReport,
+    Effects, GlobalAbout, GlobalFigures, JobDetails, LimitDetails, QueueDetails, ScheduleDetails,
+    StatusReport,
 };
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};
 use crate::types::extras::{self, Audience, ENDED_IN, ExtraKind, ExtraRow, HISTORY, LAST_ERROR, Pairs};
 pub use crate::types::job_view::WorkerFacts;
-use crate::types::{Body, Millis, NodeId, QueueFigures};
+use crate::types::{Body, Millis, NodeId, QueueFigures, QueueUse};
 
 /// Encodes the reply to SHOW: 15 pairs, then the extras that the job has. A long body is not copied.
 pub(super) fn job(job: &JobDetails, effects: &Effects, protocol: Protocol, out: &mut Output) {
@@ -242,6 +243,37 @@ pub(super) fn queue(queue: &QueueDetails, paused_topic: Option<&[u8]>) -> Value 
     });
     let fields = fields.into_iter().chain(ended).chain(arrivals).chain(obstacles).chain(topic).chain(limit);
     Value::Array(fields.flat_map(|(name, value)| [bulk(name.as_bytes()), value]).collect())
+}
+
+/// Builds the reply to LIMIT GET.
+pub(super) fn limit(limit: &LimitDetails) -> Value {
+    let queue = |queue: &QueueUse| {
+        fields([
+            ("name", bulk(&queue.name)),
+            ("running", count(queue.running)),
+            ("calls", Value::Int(queue.recent.calls)),
+            ("cost", Value::Int(queue.recent.cost)),
+            ("waiting", count(queue.is_waiting)),
+        ])
+    };
+    let usage = &limit.usage;
+    fields([
+        ("name", bulk(&limit.name)),
+        ("rate", bulk(&limit.rates[0])),
+        ("cost-rate", bulk(&limit.rates[1])),
+        ("in-flight", count(limit.in_flight)),
+        ("burst", count(limit.burst.0)),
+        ("weight", count(limit.weight)),
+        ("tasks", Value::Array(limit.tasks.iter().map(|task| bulk(task)).collect())),
+        ("rate-level", Value::Int(usage.levels[0])),
+        ("cost-level", Value::Int(usage.levels[1])),
+        ("running", count(usage.running)),
+        ("calls", Value::Int(usage.recent.calls)),
+        ("cost", Value::Int(usage.recent.cost)),
+        ("active-queues", count(usage.active_queues)),
+        ("waiting-queues", count(usage.waiting_queues)),
+        ("queues", Value::Array(usage.queues.iter().map(queue).collect())),
+    ])
 }
 
 /// Builds the reply to QLEN, QSTAT or QSCAN with GLOBAL.

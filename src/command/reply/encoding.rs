@@ -2,7 +2,7 @@
 //!
 //! `Effects` is the output of one call of the engine, and holds the jobs (rows) to which a reply refers.
 
-use super::refusal::{dead_letter_purge_text, refusal_text, topic_pause_text};
+use super::refusal::{dead_letter_purge_text, partition_name_text, refusal_text, topic_pause_text};
 use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
@@ -42,6 +42,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
             ends(jobs, &[ENDED, RESULT, SUCCESSOR][..2 + usize::from(*with_successor)], protocol, bytes)
         }
         Reply::Pause(state) => write::status(bytes, state.word().as_bytes()),
+        Reply::Limit(limit) => details::limit(limit).encode(protocol, bytes),
         Reply::Words(rows) => words(rows, bytes),
         Reply::Leaving(leaving) => write::status(bytes, if *leaving { b"yes" } else { b"no" }),
         Reply::Job(job) => details::job(job, effects, protocol, out),
@@ -79,6 +80,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         Reply::ClusterInfo(info) => write::bulk(bytes, cluster_info(info).as_bytes()),
         Reply::IsTopic(bound) => write::error(bytes, topic_pause_text(bound).as_bytes()),
         Reply::NamesDeadLetters(pattern) => write::error(bytes, dead_letter_purge_text(pattern).as_bytes()),
+        Reply::NamesPartition(name) => write::error(bytes, partition_name_text(name).as_bytes()),
         Reply::Refused(refusal) => write::error(bytes, &refusal_text(*refusal)),
     }
 }

@@ -245,3 +245,8 @@ fn partial(jobs: u64, cause: PartialCause) -> Cow<'static, [u8]> {
 fn owned(text: String) -> Cow<'static, [u8]> {
     Cow::Owned(text.into_bytes())
 }
+
+/// Returns the error for a partition's key in place of its percent-encoded `name`.
+pub(super) fn partition_name_text(name: &[u8]) -> String {
+    format!("ERR The key of a partition is percent-encoded in its name; use {}", name.escape_ascii())
+}

@@ -11,7 +11,8 @@ use crate::bus::NodesConf;
 use crate::types::extras::ENDED;
 use crate::types::job_view::{JobStatus, WorkerFacts};
 use crate::types::{
-    Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, Millis, NodeId, QueueFigures, UnixMillis,
+    Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, LimitUse, Millis, NodeId, QueueFigures,
+    UnixMillis,
 };
 
 /// The answer to one request.
@@ -45,7 +46,7 @@ pub enum Reply {
     NoJob,
     /// SHOW does not know the job.
     NoSuchJob,
-    /// QSTAT does not know the queue.
+    /// QSTAT does not know the queue, or LIMIT GET the limit.
     NoSuchQueue,
     /// SHOW.
     Job(Box<JobDetails>),
@@ -95,7 +96,11 @@ pub enum Reply {
     IsTopic(Vec<Box<[u8]>>),
     /// The refusal to purge the dead letters of this pattern by their name in the metrics.
     NamesDeadLetters(Box<[u8]>),
-    /// QCONF GET and LIST: rows of strings.
+    /// The refusal of a partition's key in place of this percent-encoded name.
+    NamesPartition(Box<[u8]>),
+    /// LIMIT GET.
+    Limit(Box<LimitDetails>),
+    /// QCONF GET and LIST, and LIMIT LIST: rows of strings.
     Words(Vec<Vec<Vec<u8>>>),
     /// QLEN, QSTAT and QSCAN with GLOBAL.
     Global(Box<GlobalFigures>),
@@ -293,6 +298,25 @@ pub enum GlobalAbout {
         /// The cursor of the next page, or 0 at the end.
         cursor: u64,
     },
+}
+
+/// The fields of LIMIT GET.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LimitDetails {
+    /// The limit.
+    pub name: Box<[u8]>,
+    /// Its `rate` and its `cost-rate`, as QCONF GET shows them.
+    pub rates: [Vec<u8>; 2],
+    /// Its `in-flight`, or 0.
+    pub in_flight: u32,
+    /// Its `burst`.
+    pub burst: Millis,
+    /// Its `weight`.
+    pub weight: u16,
+    /// The names whose `limit` it is.
+    pub tasks: Vec<Box<[u8]>>,
+    /// What its coordinator has reported.
+    pub usage: LimitUse,
 }
 
 /// The fields of QSTAT for one queue, in the order of the reply.

@@ -390,6 +390,11 @@ impl Cluster {
         self.members().filter(|node| self.table[node].pong_received >= Some(time))
     }
 
+    /// Returns the members that have pinged this node since `time`.
+    pub(in crate::engine) fn pinged_since(&self, time: UnixMillis) -> NodeSet {
+        self.members().filter(|node| self.table[node].ping_received >= Some(time))
+    }
+
     /// Records the round-trip time of a member's PONG, which may end its lag. Returns true if the PONG may have met a
     /// stall. Call this before the ping is marked as answered.
     pub(super) fn measure_round_trip(&mut self, node: NodeIndex, now: UnixMillis) -> bool {

@@ -7,6 +7,7 @@
 //! 2. `getjob/taking.rs`: takes the jobs that are deliverable now. That is all that a single node needs.
 //!    `getjob/chunks.rs` does so for `CHUNK`.
 //! 3. `getjob/plan.rs` and `getjob/rules.rs`: choose the queues of the cluster from which the jobs should come.
+//!    `getjob/rivals.rs` reorders those that wait for one limit.
 //! 4. `getjob/asking.rs`: requests their jobs, permits and votes, and waits for the answers. `getjob/askers.rs` lists the clients.
 //! 5. `getjob/blocking.rs`: blocks clients, and serves, wakes or times them out.
 //! 6. `getjob/waiters.rs` and `getjob/charges.rs`: the table of all waiting clients, and their memory.
@@ -19,6 +20,7 @@ mod blocking;
 pub(super) mod charges;
 mod chunks;
 mod plan;
+mod rivals;
 mod rules;
 mod taking;
 pub(super) mod waiters;
@@ -64,6 +66,8 @@ pub(super) struct Fetch {
     is_answered: bool,
     /// Whether it was blocked in its last round, and may still await the other answers of that round.
     was_blocked: bool,
+    /// Whether its sources that wait for one limit have been put in turn.
+    is_in_turn: bool,
     /// The first request for reports that it has sent. When that is answered, it knows all jobs that existed when it began.
     first_request: Option<u64>,
 }
@@ -129,6 +133,7 @@ impl Delivery {
             has_claimed: false,
             is_answered: false,
             was_blocked: false,
+            is_in_turn: false,
             first_request: None,
         }
     }
@@ -149,6 +154,14 @@ impl Delivery {
         let mut queues = std::mem::take(&mut self.queue_buffer);
         queues.clear();
         queues.extend(sources().map(|source| find_queue(local, source)));
+        if self.asking.openings > 0
+            && queues.len() > 1
+            && !std::mem::replace(&mut fetch.is_in_turn, true)
+            && let Some(sources) = rivals::in_turn(&local.store, &sources, &queues)
+        {
+            self.queue_buffer = queues;
+            return self.run_listed(local, fetch, &sources, out);
+        }
         let may_ask = local.coordinators.can_ask(&local.nodes) && local.store.now < fetch.deadline;
         let asks_first = may_ask && fetch.rounds < MAX_ROUNDS && !fetch.is_answered;
         if !(asks_first && self.ask(local, &mut fetch, &sources, &mut queues, out)) {

@@ -6,44 +6,45 @@
 //!
 //! Read the files in this order:
 //!
-//! 1. `limits/requests.rs`: a node requests permits, and reports those that it uses. `limits/ahead.rs` does so for later fetches,
-//!    and `limits/rivals.rs` decides between the queues of a fetch that share an `in-flight`.
-//! 2. `limits/grants.rs`: the coordinator grants them.
-//! 3. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
-//! 4. `limits/pace.rs`: keeps the rates across restarts and changes of coordinator.
-//! 5. `limits/commands.rs`: LIMIT TAKE and LIMIT CHARGE.
+//! 1. `limits/requests.rs`: a node sends its *demand* for a queue, and receives grants. `limits/ahead.rs` asks for later fetches.
+//! 2. `limits/grants.rs`: the coordinator answers with a *grant*.
+//! 3. `limits/outbox.rs`: the two messages, DEMANDS and GRANTS. `limits/last_release.rs` translates them for nodes of 0.13.0.
+//! 4. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
+//! 5. `limits/pace.rs`: keeps the rates across restarts and changes of coordinator.
+//! 6. `limits/commands.rs` and `limits/report.rs`: the command LIMIT.
 //!
-//! The counting is in `store/queue/limiter.rs` for the requesting node, and in `store/queue/allocator.rs` and `store/budgets/`
-//! for the coordinator. A queue that gets no permit is *parked* until a timer or a permit wakes it (`store/queue/parking.rs`).
+//! These files only connect two pure state machines to the rest of the engine: `store/queue/requester.rs` on each node, and
+//! `store/queue/ledger.rs` on the coordinator. `store/budgets/` decides whose turn it is.
 //!
 //! Invariants:
 //!
 //! * A node grants permits for a queue only while no other node is the queue's coordinator in its view.
-//! * Requests and grants carry cumulative totals, so repeating one is harmless and repairs the loss of an earlier one.
+//! * Demands and grants carry cumulative totals, so repeating one is harmless and repairs the loss of an earlier one.
 
 mod ahead;
 mod allowance;
 mod commands;
 mod grants;
+mod last_release;
+mod outbox;
 mod pace;
+mod report;
 mod requests;
-mod rivals;
 
 use std::sync::Arc;
 
+pub(super) use self::commands::Caller;
+pub(super) use self::outbox::Outbox;
 pub(super) use self::pace::is_slow_rate_free;
-pub(super) use self::rivals::review_rivals;
+pub(crate) use self::report::list_limits;
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::Peers;
-use crate::bus::{Matching, Message, PermitRequest};
+use crate::bus::{Demand, Grant, Message};
 use crate::engine::api::Effects;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::allocator::{Ask, Given};
-use crate::engine::store::queue::limiter::Limiter;
-use crate::engine::store::queue::limits::Amount;
-use crate::engine::store::queue::spending::Spending;
+use crate::engine::store::queue::requester::Requester;
 use crate::engine::store::{Queue, Store};
 use crate::types::NodeIndex;
 
@@ -70,7 +71,7 @@ impl Delivery {
 
     #[inline(never)]
     fn review_permits(&mut self, local: &mut Local, queue_id: QueueId, out: &mut Effects) {
-        let permits = |local: &Local| local.store.queues.queue(queue_id)?.limiter().map(Limiter::permits);
+        let permits = |local: &Local| local.store.queues.queue(queue_id)?.requester().map(Requester::permits);
         self.keep_permit_for_quick_workers(local, queue_id);
         let permits_before = permits(local);
         self.grant_permits(local, queue_id, out);
@@ -92,22 +93,22 @@ impl Delivery {
         out: &mut Effects,
     ) -> u64 {
         let lacks_permits =
-            |queue: &Queue| queue.limiter().is_some_and(|limiter| limiter.permits() < queue.claimed());
+            |queue: &Queue| queue.requester().is_some_and(|requester| requester.permits() < queue.claimed());
         if !local.store.queues.queue(queue_id).is_some_and(lacks_permits) {
             return 0;
         }
         self.ask_for_permits(local, queue_id, 0, out);
-        let (now, coordinator) = (local.store.now, local.coordinator(queue_id));
-        let is_late = coordinator
+        let is_late = local
+            .coordinator(queue_id)
             .and_then(|id| local.nodes.find_member(&id))
             .is_some_and(|node| !peers.is_prompt(node));
-        let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
+        let Some(requester) = local.store.queues.queue_mut(queue_id).and_then(Queue::requester_mut) else {
             return 0;
         };
         if is_late {
-            limiter.await_answer(now);
+            requester.await_answer();
         }
-        limiter.finished()
+        requester.demand().finished()
     }
 
     /// Requests the permits for a worker's call of up to this many jobs, if this node is the coordinator and so answers at once.
@@ -118,8 +119,7 @@ impl Delivery {
         jobs: u32,
         out: &mut Effects,
     ) {
-        let may_ask =
-            |queue: &Queue| queue.lacks_permit() && !queue.limiter().is_some_and(Limiter::awaits_notice);
+        let may_ask = |queue: &Queue| queue.lacks_permit() && !queue.is_parked();
         if local.store.queues.queue(queue_id).is_some_and(may_ask)
             && local.coordinator(queue_id).is_none_or(|node| node == local.nodes.me())
         {
@@ -140,69 +140,39 @@ impl Delivery {
         out: &mut Effects,
     ) {
         match message {
-            Message::Match { queue, word } => self.permit_message(local, sender, &queue, word, out),
-            Message::TryPermits { queue, round, received, used, wanted } => {
-                let request = Ask { round, received, used, wanted, is_try: true, spending: None };
-                self.try_permits(local, sender, &queue, request, out)
-            }
-            Message::AskBudgets { queue, request } => {
-                self.try_permits(local, sender, &queue, (*request).into(), out)
-            }
-            Message::PermitsExhausted { queue, request, limit } => {
-                self.permits_exhausted(local, sender, &queue, request.checked_sub(1), limit)
-            }
-            Message::PermitUnused { queue } => {
-                grants::permit_unused(&mut local.store, local.nodes.id(sender), &queue)
+            Message::Demands { rows } => rows
+                .into_iter()
+                .for_each(|(queue, demand)| self.demand_row(local, sender, &queue, demand, out)),
+            Message::Grants { rows } => {
+                rows.into_iter().for_each(|(queue, grant)| self.grant_row(local, sender, &queue, grant))
             }
             Message::AskLimit { request_id, name, act } => {
                 self.ask_limit(local, sender, request_id, &name, act, out)
             }
             Message::Limited { request_id, answer } => self.limited(local, request_id, answer, out),
-            _ => unreachable!("{} is not about limits", message.name()),
+            _ => self.last_release_message(local, sender, message, out),
         }
     }
 
-    /// Handles ASKPERMITS and PERMITS. Creates the queue if necessary, since its record holds the accounts.
-    fn permit_message(
+    fn demand_row(
         &mut self,
         local: &mut Local,
         sender: NodeIndex,
         name: &[u8],
-        message: Matching,
+        demand: Demand,
         out: &mut Effects,
     ) {
-        let (from, queue_id) = (local.nodes.id(sender), local.store.queues.intern(name));
-        local.store.queues.open(queue_id, local.store.now).touch(local.store.now);
-        match message {
-            Matching::AskPermits { round, received, used, wanted } => {
-                self.on_permit_request(
-                    local,
-                    from,
-                    queue_id,
-                    Ask { round, received, used, wanted, is_try: false, spending: None },
-                    out,
-                );
-            }
-            Matching::Permits { round, total } => {
-                let grant = Given { node: local.nodes.me(), round, total };
-                requests::on_permits_received(&mut local.store, queue_id, grant);
-            }
-            _ => {}
-        }
-    }
-
-    /// Handles TRYPERMITS and ASKBUDGETS.
-    fn try_permits(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        name: &[u8],
-        request: Ask,
-        out: &mut Effects,
-    ) {
+        // The queue's record holds the accounts.
         let Some(queue_id) = intern_if_capacity(&mut local.store, name) else { return };
         local.store.queues.open(queue_id, local.store.now).touch(local.store.now);
-        self.on_permit_request(local, local.nodes.id(sender), queue_id, request, out);
+        self.on_demand(local, sender, queue_id, demand, out);
+    }
+
+    fn grant_row(&mut self, local: &mut Local, sender: NodeIndex, name: &[u8], grant: Grant) {
+        // A node that has restarted must report that it has none of the granted permits, even if it has lost the queue.
+        let queue_id = local.store.queues.intern(name);
+        local.store.queues.open(queue_id, local.store.now).touch(local.store.now);
+        self.on_grant(local, sender, queue_id, grant);
     }
 
     /// Restarts the limits scan, because a coordinator may lack this node's requests and reports of leases. It ignores them
@@ -228,14 +198,9 @@ impl Delivery {
             let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
                 continue;
             };
-            if scan.has_new_coordinators {
-                limiter.reset_coordinator();
-            }
-            limiter.reset_backoff();
-            let (has_granted, draws) = (limiter.allocator.has_given(), Arc::clone(&limiter.draws));
-            for grant in limiter.allocator.grants_in_use() {
-                self.send_permits(local, queue_id, grant, out);
-            }
+            limiter.requester.expect_losses(scan.has_new_coordinators);
+            limiter.ledger.repeat_grants();
+            let (has_granted, draws) = (limiter.ledger.has_given(), Arc::clone(&limiter.requester.draws));
             if has_granted || local.coordinator(queue_id) == Some(local.nodes.me()) {
                 pace::resend(local, &draws, pace::Records::All, local.nodes.members(), out);
             }
@@ -248,70 +213,14 @@ impl Delivery {
 
 /// Records how many jobs the worker that is about to request permits takes in one call.
 pub(super) fn expect_calls_of(store: &mut Store, queue_id: QueueId, jobs: u32) {
-    if let Some(limiter) = store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
-        limiter.jobs_per_call = jobs;
+    if let Some(requester) = store.queues.queue_mut(queue_id).and_then(Queue::requester_mut) {
+        requester.jobs_per_call = jobs;
     }
 }
 
 /// Whether the next job of a queue lacks only a permit, and the coordinator is another node that may grant one at once.
 pub(super) fn awaits_permit(local: &Local, queue_id: QueueId) -> bool {
     let queue = local.store.queues.queue(queue_id).filter(|queue| queue.lacks_permit());
-    queue.and_then(Queue::limiter).is_some_and(|limiter| limiter.likely_permits(local.store.now) > 0)
+    queue.and_then(Queue::requester).is_some_and(|requester| requester.likely_permits(local.store.now) > 0)
         && local.coordinator(queue_id).is_some_and(|node| node != local.nodes.me())
-}
-
-/// Records that a worker which has waited for a permit of this queue has taken other jobs.
-pub(super) fn note_worker_left(local: &mut Local, queue_id: QueueId) {
-    if may_withdraw(local, queue_id)
-        && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
-    {
-        limiter.note_worker_left();
-    }
-}
-
-/// Whether a busy worker's request for a permit may end with its refusal (`store/queue/parking.rs`). Under a rate, the requests of
-/// a pattern stand, since its workers take whichever of many queues gets a permit.
-fn may_withdraw(local: &Local, queue_id: QueueId) -> bool {
-    let queues = &local.store.queues;
-    queues.policy(queue_id).in_flight > 0 || queues.prefixes_of(queues.name(queue_id)).next().is_none()
-}
-
-impl From<Ask> for PermitRequest {
-    fn from(ask: Ask) -> PermitRequest {
-        let Ask { round, received, used, wanted, is_try, spending } = ask;
-        let Spending { spent, held, calls, jobs_per_call, cost_per_job } = spending.unwrap_or_default();
-        let spent = [spent.jobs, spent.calls, spent.cost];
-        PermitRequest {
-            round,
-            received,
-            used,
-            wanted,
-            is_try,
-            spent,
-            held,
-            calls,
-            jobs_per_call,
-            cost_per_job,
-        }
-    }
-}
-
-impl From<PermitRequest> for Ask {
-    fn from(request: PermitRequest) -> Ask {
-        let PermitRequest {
-            round,
-            received,
-            used,
-            wanted,
-            is_try,
-            held,
-            calls,
-            jobs_per_call,
-            cost_per_job,
-            ..
-        } = request;
-        let spent = Amount { jobs: request.spent[0], calls: request.spent[1], cost: request.spent[2] };
-        let spending = Some(Spending { spent, held, calls, jobs_per_call, cost_per_job });
-        Ask { round, received, used, wanted, is_try, spending }
-    }
 }

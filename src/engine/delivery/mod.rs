@@ -34,7 +34,6 @@ mod shares;
 
 use std::collections::BTreeSet;
 
-use crate::engine::api::ClientId;
 use crate::engine::runtime::QueueId;
 use crate::engine::runtime::gather::Gather;
 use crate::types::UnixMillis;
@@ -56,8 +55,9 @@ pub(crate) struct Delivery {
     queue_reviews: BTreeSet<(UnixMillis, QueueId)>,
     grouping: Grouping,
     limits_scan: Option<LimitsScan>,
+    permit_outbox: limits::Outbox,
     /// The clients of LIMIT that wait for a coordinator.
-    limit_commands: Gather<ClientId>,
+    limit_commands: Gather<limits::Caller>,
     /// When budgets have last woken queues, and how many in that millisecond.
     woken: (UnixMillis, u32),
     /// The queues whose blocked workers are served when the start barrier opens. The barrier is closed while a node that has

@@ -122,6 +122,7 @@ impl Joining {
             && !local.nodes.is_alone()
         {
             self.begin(local, self.wait.as_ref().is_some_and(|wait| wait.is_new_member));
+            local.note_absence(time);
             local.store.emit(Event::WasSilent);
         }
     }

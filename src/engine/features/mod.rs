@@ -14,6 +14,7 @@ pub(crate) mod joining;
 mod keyed_batches;
 pub(crate) mod lifecycle;
 pub(crate) mod overflow;
+pub(crate) mod partition_names;
 pub(crate) mod prepared;
 pub(crate) mod qconf;
 pub(crate) mod query;

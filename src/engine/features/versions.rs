@@ -1,7 +1,7 @@
-//! Detects requests with options that a node of RC1 would ignore. They are refused while such a node is a member.
+//! Detects requests with options that a node of RC1 or of 0.13.0 would ignore. They are refused while such a node is a member.
 
 use crate::engine::api::PolicyField;
-use crate::engine::api::policy::values::Overflow;
+use crate::engine::api::policy::values::{Overflow, Rate};
 use crate::engine::api::request::topics::{ReplayJobs, TopicRequest};
 use crate::engine::api::request::{MoveJobs, QConf, QueueRequest};
 use crate::engine::local::Local;
@@ -18,7 +18,18 @@ pub(crate) fn is_too_new(local: &Local, request: &QueueRequest<'_>) -> bool {
         }),
         _ => filter_of(request).is_some_and(Filter::is_extended),
     };
-    (is_new || uses_shared_limits(request)) && local.nodes.has_rc1_member()
+    let has_last_release = || local.nodes.members().iter().any(|node| local.nodes.runs_last_release(node));
+    ((is_new || uses_shared_limits(request)) && local.nodes.has_rc1_member())
+        || (sets_long_period(request) && (has_last_release() || local.nodes.has_rc1_member()))
+}
+
+/// Whether a request sets a rate such as `5/30s`. A node that cannot read it would have no limit.
+fn sets_long_period(request: &QueueRequest<'_>) -> bool {
+    let QueueRequest::QConf(QConf::Set { values, .. }) = request else { return false };
+    values.iter().any(|(field, value)| {
+        matches!(field, PolicyField::Rate | PolicyField::CostRate | PolicyField::TenantRate)
+            && Rate::parse(&[value]).is_ok_and(Rate::has_long_period)
+    })
 }
 
 fn uses_shared_limits(request: &QueueRequest<'_>) -> bool {

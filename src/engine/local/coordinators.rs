@@ -4,13 +4,15 @@
 //! The coordinator grants the permits of the queue's limits (`delivery/limits.rs`). There is no election, so each side of a network partition has its own
 //! coordinator. This file therefore also tracks this node's *side*: the nodes whose shares of each limit it may grant.
 
+use std::ops::Range;
+
 use super::Local;
 use crate::engine::cluster::Cluster;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::runtime::{Event, Lifecycle, QueueId};
 use crate::engine::store::Queue;
 use crate::engine::timeouts::STOP_TRANSFERS_AFTER;
-use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 
 /// A side that this node was on until recently.
 #[derive(Clone, Copy, Debug)]
@@ -43,6 +45,8 @@ pub(crate) struct Coordinators {
     /// Oldest first. An entry is dropped at the first change that comes a node timeout or more after it.
     former_sides: Vec<FormerSide>,
     is_partially_partitioned: bool,
+    /// From the end of this node's last long stall until all members know of it.
+    unnoticed_return: Range<UnixMillis>,
 }
 
 impl Coordinators {
@@ -69,6 +73,12 @@ impl Coordinators {
     /// Whether another node is reachable, answers its pings and is not leaving.
     pub(crate) fn is_available(&self, nodes: &Cluster, node: NodeIndex, now: UnixMillis) -> bool {
         self.active.peers.contains(node) && nodes.silent_since(node, STOP_TRANSFERS_AFTER, now).is_none()
+    }
+
+    /// Whether a member may still take this node for silent after a stall. It stops when its ping is answered.
+    pub(crate) fn may_be_replaced(&self, nodes: &Cluster, now: UnixMillis) -> bool {
+        self.unnoticed_return.contains(&now)
+            && !nodes.pinged_since(self.unnoticed_return.start).contains_all(self.others_on_side())
     }
 
     /// Returns the sides that this node was recently on, oldest first.
@@ -100,17 +110,17 @@ impl Coordinators {
 impl Local {
     /// Returns the coordinator of a queue, or `None` if this node is leaving and reaches no other.
     pub(crate) fn coordinator(&self, queue_id: QueueId) -> Option<NodeId> {
-        match self.store.queues.queue(queue_id).and_then(Queue::limiter) {
+        match self.store.queues.queue(queue_id).and_then(Queue::requester) {
             // Its `limit` or its task's limits are not in force, so there is nothing to ask for.
-            Some(limiter) if limiter.draws.root().is_none() => Some(self.nodes.me()),
+            Some(requester) if requester.draws.root().is_none() => Some(self.nodes.me()),
             _ => self.coordinator_of_name(self.coordinated_name(queue_id)).map(|node| self.nodes.id(node)),
         }
     }
 
     /// Returns the name that decides a queue's coordinator: that of its outermost budget, or else its own.
     pub(crate) fn coordinated_name(&self, queue_id: QueueId) -> &[u8] {
-        let limiter = self.store.queues.queue(queue_id).and_then(Queue::limiter);
-        limiter.and_then(|limiter| limiter.draws.root()).unwrap_or(self.store.queues.name(queue_id))
+        let requester = self.store.queues.queue(queue_id).and_then(Queue::requester);
+        requester.and_then(|requester| requester.draws.root()).unwrap_or(self.store.queues.name(queue_id))
     }
 
     pub(crate) fn coordinator_of_name(&self, name: &[u8]) -> Option<NodeIndex> {
@@ -145,6 +155,14 @@ impl Local {
         for side in &mut self.coordinators.former_sides {
             side.nodes = side.nodes.intersection(self.nodes.members());
         }
+    }
+
+    /// Records that this node has stalled for so long that it was a side of its own. The others may not have noticed its return yet.
+    pub(crate) fn note_absence(&mut self, time: Millis) {
+        // TCP repeats the pings that a paused machine has missed, after up to as long again.
+        let (now, delay) = (self.store.now, time.min(self.rt.settings.node_timeout));
+        self.coordinators.unnoticed_return = now..now + delay;
+        self.record_former_side(NodeSet::EMPTY, false);
     }
 
     /// Records that `nodes` were the other nodes on this node's side until now. Call this after updating `active`.

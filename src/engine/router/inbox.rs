@@ -133,12 +133,14 @@ impl Engine {
                 features.purge_guard.on_message(local, &mut features.purges, sender, message, out)
             }
             Message::Group { .. }
+            | Message::Demands { .. }
             | Message::TryPermits { .. }
             | Message::WantJobs { .. }
             | Message::HaveJobs { .. }
             | Message::AskBudgets { .. }
             | Message::AskLimit { .. }
             | Message::Limited { .. }
+            | Message::Grants { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
             Message::State { .. }
             | Message::Bids { .. }
@@ -367,12 +369,15 @@ impl Engine {
         let queues = match &message {
             Message::WantJobs { rows, .. } => rows.len().max(1),
             Message::HaveJobs { rows, .. } => rows.len().max(1),
+            Message::Demands { rows } => rows.len().max(1),
+            Message::Grants { rows } => rows.len().max(1),
             _ => 1,
         };
         local.store.agenda.effort.add_routing(queues);
         match message {
             Message::NeedJobs { .. }
             | Message::Match { .. }
+            | Message::Demands { .. }
             | Message::TryPermits { .. }
             | Message::AskBudgets { .. }
             | Message::AskLimit { .. }

@@ -53,7 +53,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         // These reserve memory when they block.
         Request::GetJob(_) | Request::GetFromSources(_) | Request::WaitJob(..) => Ok(()),
         // The coordinator checks the memory for a new budget.
-        Request::Queue(QueueRequest::Limit(_)) => Ok(()),
+        Request::Queue(QueueRequest::Limit(_) | QueueRequest::ListLimits) => Ok(()),
         // A failure reason or a progress report is dropped if it does not fit.
         Request::Worker(WorkerRequest::Nack { .. } | WorkerRequest::Working { .. }) => Ok(()),
         // A node runs a bounded number of these tasks, and admission reserves their jobs.

@@ -17,6 +17,7 @@ use crate::engine::api::request::nested::AddRequest;
 use crate::engine::api::request::{QConf, Query, QueueRequest};
 use crate::engine::api::{ClientId, Effects, EngineSettings, PolicyField, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
+use crate::engine::delivery::limits::list_limits;
 use crate::engine::features::bulk::purge;
 use crate::engine::features::bulk::purge_guard::{Guard, Purge};
 use crate::engine::features::bulk::turns::BulkCall;
@@ -24,7 +25,7 @@ use crate::engine::features::history::replay::ReplayCommand;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{inspect, scan};
-use crate::engine::features::{FeatureSet, qconf, timers, topics, versions, worker};
+use crate::engine::features::{FeatureSet, partition_names, qconf, timers, topics, versions, worker};
 use crate::engine::local::Local;
 use crate::engine::local::users::Source;
 use crate::engine::replication::{Replicator, ownership};
@@ -397,6 +398,9 @@ impl Engine {
         guard: Guard,
         out: &mut Effects,
     ) {
+        if let Some(name) = partition_names::meant_name(&self.local.store, &request) {
+            return out.reply(client, Reply::NamesPartition(name));
+        }
         let request = qconf::resuming::prepare(&mut self.local, request, out);
         match topics::pauses::prepare(&mut self.local, request, out) {
             Ok(request) if versions::is_too_new(&self.local, &request) => {
@@ -432,6 +436,7 @@ impl Engine {
             {
                 return features.purge(local, client, queue, Purge::SetPolicy(values), guard, out);
             }
+            QueueRequest::ListLimits => list_limits(&local.store),
             QueueRequest::Limit(request) => return self.delivery.limit_command(local, client, request, out),
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),
             QueueRequest::Global(request) => {

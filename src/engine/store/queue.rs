@@ -11,20 +11,21 @@
 //! passes through stages: the jobs before it end, a worker wants it, the nodes vote on it, and it is granted to
 //! the worker.
 
-pub(crate) mod allocator;
 pub(crate) mod capacity;
 pub(crate) mod chunks;
 mod deadlines;
 pub(crate) mod discipline;
 pub(crate) mod groups;
 pub(crate) mod lanes;
+mod leases;
+pub(crate) mod ledger;
 pub(crate) mod limiter;
 pub(crate) mod limits;
 pub(crate) mod line;
-mod parking;
 mod purging;
+pub(crate) mod requester;
 pub(crate) mod rules;
-pub(crate) mod spending;
+pub(crate) mod series;
 pub(crate) mod suppliers;
 mod supply;
 pub(crate) mod traffic;
@@ -50,6 +51,7 @@ use groups::{Head, Stage};
 use lanes::Lanes;
 use limiter::Limiter;
 use line::Line;
+use requester::Requester;
 use rules::Rules;
 use traffic::Traffic;
 
@@ -323,7 +325,7 @@ impl Queue {
 
     /// Returns the name of the budget that [`Queue::holdups`] has found.
     pub(crate) fn budget_name(&self, limit: HeldBy) -> Option<Box<[u8]>> {
-        Some(self.limiter()?.draws.list.get(usize::from(limit.draw))?.name.clone())
+        Some(self.requester()?.draws.list.get(usize::from(limit.draw))?.name.clone())
     }
 
     /// Counts the waiting jobs that groups and limits hold back. `blocked` clients wait for the queue.
@@ -402,9 +404,9 @@ impl Queue {
         self.limiter().is_some() && !self.has_next() && self.has_next_for(Taker::Node)
     }
 
-    /// Whether workers skip the queue until its limits allow a delivery (`parking.rs`).
+    /// Whether workers skip the queue until its limits allow a delivery (`requester.rs`).
     pub(crate) fn is_parked(&self) -> bool {
-        self.limiter().is_some_and(Limiter::is_parked)
+        self.requester().is_some_and(Requester::is_parked)
     }
 
     /// The queue's limiter, if it draws on any budget.
@@ -414,6 +416,15 @@ impl Queue {
 
     pub(crate) fn limiter_mut(&mut self) -> Option<&mut Limiter> {
         self.discipline.as_mut()?.limiter.as_deref_mut()
+    }
+
+    /// This node's permits, if the queue draws on any budget.
+    pub(crate) fn requester(&self) -> Option<&Requester> {
+        Some(&self.limiter()?.requester)
+    }
+
+    pub(crate) fn requester_mut(&mut self) -> Option<&mut Requester> {
+        Some(&mut self.limiter_mut()?.requester)
     }
 
     /// Whether the queue is over its capacity, so that some jobs must be dropped.

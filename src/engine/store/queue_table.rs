@@ -308,7 +308,7 @@ impl QueueTable {
             .queue
             .as_mut()
             .and_then(|queue| queue.limiter_mut())
-            .map(|limiter| limiter.end_lease(job))
+            .map(|limiter| limiter.requester.leases.end(job))
             .is_some()
     }
 

@@ -43,7 +43,7 @@ pub(super) fn without_unknown_jobs<'a>(
 /// the row's first column.
 pub(in crate::net) fn listing(request: &Request<'_>) -> Option<Right> {
     match request {
-        Request::Queue(QueueRequest::QConf(QConf::List)) => Some(Right::Read),
+        Request::Queue(QueueRequest::QConf(QConf::List) | QueueRequest::ListLimits) => Some(Right::Read),
         Request::Queue(QueueRequest::Topic(topic, _))
             if matches!(*topic, TopicRequest::List { topic: None }) =>
         {
@@ -72,6 +72,7 @@ pub(in crate::net) fn may_reveal_queues(reply: &Reply) -> bool {
             | Reply::Ends { .. }
             | Reply::Schedules(_)
             | Reply::IsTopic(_)
+            | Reply::Limit(_)
     )
 }
 
@@ -92,6 +93,12 @@ pub(in crate::net) fn filter_reply(reply: &Reply, user: &User, engine: &Engine) 
             Reply::JobScanAll { cursor: *cursor, jobs: filtered(jobs, |job| may_see(&job.id)) }
         }
         Reply::IsTopic(bound) => Reply::IsTopic(filtered(bound, |queue| user.may_read(queue))),
+        Reply::Limit(limit) => {
+            let mut limit = limit.clone();
+            limit.tasks.retain(|task| user.may_read(task));
+            limit.usage.queues.retain(|queue| user.may_read(&queue.name));
+            Reply::Limit(limit)
+        }
         Reply::Schedules(all) => Reply::Schedules(filtered(all, |one| sees_schedule(user, one))),
         Reply::Ends { ends, with_successor } => {
             let ends = ends.iter().map(|(id, end)| (*id, visible_end(user, end))).collect();

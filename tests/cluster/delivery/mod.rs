@@ -6,6 +6,7 @@ mod batch_fetches;
 mod busy_workers;
 mod crowds;
 mod delivery_order;
+mod fair_limits;
 mod fairness;
 mod federation;
 mod fetch_costs;

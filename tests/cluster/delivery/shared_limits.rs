@@ -146,7 +146,7 @@ fn take_and_charge_count_alike_at_every_node() {
     let wait_in =
         |reply: &str| -> u32 { reply.trim_matches(|it: char| !it.is_ascii_digit()).parse().expect(reply) };
     for place in 0..3 {
-        let refusal = net.call(place, "LIMIT TAKE api/gold WITHIN 1s");
+        let refusal = net.call(place, "LIMIT TAKE api/acme WITHIN 1s");
         assert_error(&refusal, "LIMITED retry in");
         assert!((9900..=10_000).contains(&wait_in(&refusal)), "{refusal}");
     }

@@ -158,7 +158,7 @@ fields! {
     /// Waiting time that raises a job by one priority level; 0 disables it. Not with `lifo`.
     Aging = "aging", aging: Span32 = Span32::ZERO;
 
-    /// Cluster-wide delivery rate, such as `100/s`, `30/m` or `1000/h`; 0 is unlimited.
+    /// Cluster-wide delivery rate, such as `100/s`, `1000/h` or `5/30s`; 0 is unlimited.
     Rate = "rate", rate: Rate = Rate::NONE;
 
     /// Cluster-wide limit on leased jobs; 0 is unlimited.
@@ -172,6 +172,9 @@ fields! {
 
     /// The name of a [shared limit](../guides/rate-limits.md) that the queue and its partitions draw on. Set its limits first. Not for a name with a `/`.
     Limit = "limit", limit: SharedLimit = SharedLimit(None);
+
+    /// A customer's part of a [shared limit](../guides/rate-limits.md#who-goes-first) while others wait too, from 1 to 1000.
+    Weight = "weight", weight: u16 = 1, check check_weight;
 
     /// Cluster-wide limit on leased jobs per group, up to 1000; 0 is unlimited. Only 1 preserves order.
     GroupInFlight = "group-in-flight", group_in_flight: u16 = 1, check check_group_limit;
@@ -237,7 +240,7 @@ impl PolicyField {
             TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => true,
             Retry | Backoff | MaxDeliveries | WorkingLimit | Order | Aging | Rate | InFlight => false,
             GroupInFlight | GroupOrder | Fair | MaxLength | MaxBytes | Overflow | IdleDelete => false,
-            CostRate | Burst | Limit => false,
+            CostRate | Burst | Limit | Weight => false,
         }
     }
 
@@ -250,7 +253,7 @@ impl PolicyField {
                 ForPartitions::Default
             }
             WorkingLimit | Keep | KeepBody | Order | Aging | Burst | Limit | Fair => ForPartitions::Default,
-            GroupInFlight | GroupOrder | MaxLength | MaxBytes | Overflow => ForPartitions::Default,
+            GroupInFlight | GroupOrder | MaxLength | MaxBytes | Overflow | Weight => ForPartitions::Default,
             // These would move the partitions' jobs to other readers, or delete them.
             DeadQueue | IdleDelete | Unmatched | PurgedUntil => ForPartitions::Nothing,
             TenantMaxJobs | TenantMaxBytes | TenantRate | TenantMaxConnections => ForPartitions::Nothing,
@@ -284,6 +287,10 @@ fn check_burst(burst: &Span32) -> Result<(), ValueError> {
     } else {
         Ok(())
     }
+}
+
+fn check_weight(weight: &u16) -> Result<(), ValueError> {
+    if (1..=1000).contains(weight) { Ok(()) } else { Err(ValueError::OutOfRange { min: 1, max: 1000 }) }
 }
 
 /// Limits `group-in-flight`, because a vote on a group's order lists that many jobs.

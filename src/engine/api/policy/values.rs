@@ -1,7 +1,7 @@
 //! The types of policy fields, and how each is parsed and shown.
 
 use crate::types::value::{Value, ValueError, one};
-use crate::types::{Millis, Span32, duration_unit};
+use crate::types::{Millis, Span32, duration_unit, parse_duration_with_unit};
 
 /// The order in which jobs of equal priority are delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -93,6 +93,11 @@ impl Rate {
         self.period_nanos().checked_div(self.jobs.into()).unwrap_or(0).saturating_mul(jobs)
     }
 
+    /// Whether the period is several units, as in `5/30s`.
+    pub(crate) fn has_long_period(self) -> bool {
+        Rate::UNITS.iter().all(|(_, seconds)| *seconds != self.per)
+    }
+
     /// The period, in nanoseconds.
     pub(crate) fn period_nanos(self) -> u64 {
         u64::from(self.per) * 1_000_000_000
@@ -125,23 +130,27 @@ impl Value for SharedLimit {
 
 impl Value for Rate {
     fn parse(words: &[&[u8]]) -> Result<Self, ValueError> {
-        const EXPECTED: &str = "a number up to 4294967295 per s, m, h or d, as in 100/s, or 0 for no limit";
+        const EXPECTED: &str = "a number up to 4294967295 per s, m, h, d or whole seconds, as in 100/s or 5/30s, or 0 for no limit";
         let word = one(words, EXPECTED)?;
         let slash = word.iter().position(|byte| *byte == b'/');
         let (number, unit_name) = slash.map_or((word, &b"s"[..]), |at| (&word[..at], &word[at + 1..]));
-        let period = duration_unit(unit_name);
-        let unit = Rate::UNITS.iter().find(|(_, per)| period == Some(Millis::from_secs(u64::from(*per))));
-        match (u32::parse(&[number]), unit) {
+        let period = duration_unit(unit_name).or_else(|| parse_duration_with_unit(unit_name).ok());
+        let seconds = period.filter(|period| period.0.is_multiple_of(1000)).map(|period| period.0 / 1000);
+        match (u32::parse(&[number]), seconds.and_then(|seconds| u32::try_from(seconds).ok())) {
             // Only zero may be written without a unit.
             (Ok(0), _) => Ok(Rate::NONE),
-            (Ok(jobs), Some((_, per))) if slash.is_some() => Ok(Rate { jobs, per: *per }),
+            (Ok(jobs), Some(per @ 1..)) if slash.is_some() => Ok(Rate { jobs, per }),
             _ => Err(ValueError::Expected(EXPECTED)),
         }
     }
 
     fn show(&self) -> Vec<u8> {
-        let unit = Rate::UNITS.iter().find(|(_, per)| *per == self.per).map_or("s", |(name, _)| name);
-        if self.jobs == 0 { b"0".to_vec() } else { format!("{}/{unit}", self.jobs).into_bytes() }
+        let largest = Rate::UNITS.into_iter().rfind(|(_, seconds)| self.per.is_multiple_of(*seconds));
+        match largest.map(|(unit, seconds)| (self.per / seconds, unit)) {
+            Some((1, unit)) if self.jobs > 0 => format!("{}/{unit}", self.jobs).into_bytes(),
+            Some((count, unit)) if self.jobs > 0 => format!("{}/{count}{unit}", self.jobs).into_bytes(),
+            _ => b"0".to_vec(),
+        }
     }
 }
 

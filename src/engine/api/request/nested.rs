@@ -110,6 +110,8 @@ pub enum QueueRequest<'a> {
     },
     /// LIMIT: draws on a limit without a job.
     Limit(LimitRequest<'a>),
+    /// LIMIT LIST.
+    ListLimits,
     /// QBIND, QUNBIND and QBINDINGS.
     Topic(TopicRequest<'a>, Binder),
     /// CRON.

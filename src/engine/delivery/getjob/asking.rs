@@ -18,13 +18,13 @@ use super::{Fetch, Sources};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::limits::{expect_calls_of, note_worker_left, review_rivals};
+use crate::engine::delivery::limits::expect_calls_of;
 use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Queue;
-use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::store::queue::requester::Requester;
 use crate::engine::timeouts::VOTE_LIFETIME;
 use crate::types::{NodeSet, UnixMillis};
 
@@ -47,6 +47,8 @@ pub(in crate::engine::delivery) struct Asking {
     skips_votes_until: UnixMillis,
     /// How many fetches have run again since the last run of background work.
     resumed: usize,
+    /// How often a grant has opened a parked queue that shares a limit.
+    pub(in crate::engine::delivery) openings: u64,
     /// Whether reports have come in this step.
     pub(in crate::engine::delivery) has_reports: bool,
     /// Whether askers that have their reports must wait for the next run of background work.
@@ -77,7 +79,7 @@ impl Asking {
 pub(super) struct Request {
     pub(super) claim: Claim,
     pulled: Option<Pulled>,
-    /// The value of `Limiter::finished` at the request for a permit. A refusal that the coordinator sent before it knew this
+    /// The value of `Demand::finished` at the request for a permit. A refusal that the coordinator sent before it knew this
     /// count is ignored.
     ///
     /// Say that a worker acknowledges a job of a queue with `in-flight 1`, and fetches again at once. An earlier
@@ -87,6 +89,8 @@ pub(super) struct Request {
     requested_permits: u64,
     /// The token of the last vote that had been called then. The claim waits for no later vote.
     last_motion: u64,
+    /// The value of `Asking::openings` then.
+    openings: u64,
 }
 
 /// The answers that a claim still lacks.
@@ -111,9 +115,6 @@ impl Delivery {
         if self.needs_no_plan(local, fetch, queues) {
             return false;
         }
-        if fetch.rounds == 0 {
-            review_rivals(&mut local.store, queues);
-        }
         let mut plan = std::mem::take(&mut self.asking.plan);
         let awaited = self.request_round(local, fetch, sources, queues, &mut plan, out);
         self.asking.plan = plan;
@@ -136,7 +137,7 @@ impl Delivery {
         let mut with_jobs = 0;
         for queue_id in queues {
             let queue = queue_id.and_then(|queue_id| local.store.queues.queue(queue_id));
-            let is_plain = |queue: &&Queue| queue.limiter().is_none() && !queue.has_groups();
+            let is_plain = |queue: &&Queue| queue.requester().is_none() && !queue.has_groups();
             let Some(queue) =
                 queue.filter(is_plain).filter(|queue| self.routing.is_alone_with(queue, local.store.now))
             else {
@@ -210,7 +211,6 @@ impl Delivery {
         peers: Peers,
         out: &mut Effects,
     ) -> Box<[Request]> {
-        self.request_first_permits(local, plan, peers, out);
         let (now, mut unfilled) = (local.store.now, plan.unfilled);
         let request = |&claim: &Claim| {
             let queue_id = claim.queue_id;
@@ -218,47 +218,28 @@ impl Delivery {
             expect_calls_of(&mut local.store, queue_id, claim.chunk_size.unwrap_or(1));
             let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
-            let lacks_permit = queue.limiter().is_some_and(|limiter| limiter.permits() == 0);
-            let requested_permits = queue.limiter().map_or(0, Limiter::requested);
+            let lacks_permit = queue.requester().is_some_and(|requester| requester.permits() == 0);
+            let requested_permits = queue.requester().map_or(0, |requester| requester.demand().requested());
             let may_get_permit = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
             if may_get_permit && queue.has_groups() && queue.voted_count() < queue.claimed() {
                 // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
-                let ahead = if queue.limiter().is_some() { 0 } else { peers.jobs_ahead(queue, now) };
+                let ahead = if queue.requester().is_some() { 0 } else { peers.jobs_ahead(queue, now) };
                 self.call_votes_for_claims(local, queue_id, ahead.min(MAX_VOTES_AHEAD), out);
             }
             let pulled = may_get_permit
                 .then(|| self.routing.pull_for(local, queue_id, claim.jobs, &mut unfilled, peers));
             Request {
                 claim,
-                pulled: pulled.flatten(),
+                pulled: pulled
+                    .flatten()
+                    .or_else(|| Pulled::of_earlier_claims(local.store.queues.queue(queue_id)?)),
                 finished_permits,
                 requested_permits,
                 last_motion: self.grouping.last_motion(),
+                openings: self.asking.openings,
             }
         };
         plan.claims.iter().map(request).collect()
-    }
-
-    /// Requests one permit for each queue under a shared limit, before any queue requests a second. If the limit allows fewer
-    /// jobs than the fetch wants, the queues then take turns, as they would on one node.
-    fn request_first_permits(&mut self, local: &mut Local, plan: &Plan, peers: Peers, out: &mut Effects) {
-        let Some((_, earlier)) = plan.claims.split_last() else { return };
-        let shares_limit = |local: &Local, claim: &Claim| {
-            let limiter = local.store.queues.queue(claim.queue_id).and_then(Queue::limiter);
-            claim.chunk_size.is_none() && limiter.is_some_and(|limiter| limiter.draws.list.len() > 1)
-        };
-        if !earlier.iter().any(|claim| claim.jobs > 1 && shares_limit(local, claim)) {
-            return;
-        }
-        let now = local.store.now;
-        for claim @ &Claim { queue_id, .. } in plan.claims.iter().filter(|claim| !claim.is_fallback) {
-            if shares_limit(local, claim) {
-                local.store.queues.open(queue_id, now).traffic_mut(now).claimed += 1;
-                expect_calls_of(&mut local.store, queue_id, 1);
-                self.request_claimed_permits(local, queue_id, peers, out);
-                local.store.queues.open(queue_id, now).traffic_mut(now).claimed -= 1;
-            }
-        }
     }
 
     /// Whether a client may wait for the votes of the other nodes.
@@ -269,11 +250,11 @@ impl Delivery {
     /// Returns the answers that a claim still waits for.
     fn lacks(&self, local: &Local, request: &Request) -> Lacks {
         let Some(queue) = local.store.queues.queue(request.claim.queue_id) else { return Lacks::default() };
-        let possible = |limiter: &Limiter| match limiter.is_refusal_outdated(request.finished_permits) {
+        let possible = |requester: &Requester| match requester.is_refusal_outdated(request.finished_permits) {
             true => u32::MAX,
-            false => limiter.likely_permits(local.store.now),
+            false => requester.likely_permits(local.store.now),
         };
-        let jobs = request.claim.jobs.min(queue.limiter().map_or(u32::MAX, possible));
+        let jobs = request.claim.jobs.min(queue.requester().map_or(u32::MAX, possible));
         let may_vote = self.asking.skips_votes_until <= local.store.now;
         Lacks {
             jobs: request.pulled.is_some_and(|pulled| pulled.is_awaited(queue, jobs)),
@@ -281,9 +262,9 @@ impl Delivery {
                 && queue.open_votes() > 0
                 && queue.voted_count() < jobs
                 && self.grouping.awaits_ballots(local, request.last_motion),
-            permit: queue.limiter().is_some_and(|limiter| {
-                limiter.permits() < jobs.min(queue.obtainable_count())
-                    && limiter.received() < request.requested_permits
+            permit: queue.requester().is_some_and(|requester| {
+                requester.permits() < jobs.min(queue.obtainable_count())
+                    && requester.received() < request.requested_permits
             }),
         }
     }
@@ -351,6 +332,14 @@ impl Delivery {
     pub(super) fn end_asking(&mut self, local: &mut Local, slot: u32) -> bool {
         let Some(Awaited::Claims(requests)) = self.asking.askers.remove(slot) else { return false };
         release(local, &requests);
+        // A queue may have been refused because it is the turn of another one, which the fetch has skipped.
+        let has_yielded = |request: &Request| {
+            request.openings < self.asking.openings
+                && local.store.queues.queue(request.claim.queue_id).is_some_and(Queue::is_parked)
+        };
+        if requests.iter().any(has_yielded) {
+            return false;
+        }
         let peers = self.routing.peers(local);
         let facts_of = |request: &Request| {
             let queue_id = request.claim.queue_id;
@@ -378,8 +367,8 @@ impl Delivery {
             if lacks.vote {
                 self.asking.skips_votes_until = now + VOTE_LIFETIME;
             }
-            if let Some(limiter) = queue.limiter_mut().filter(|_| lacks.permit) {
-                limiter.await_answer(now);
+            if let Some(requester) = queue.requester_mut().filter(|_| lacks.permit) {
+                requester.await_answer();
                 late = late.union(coordinator.map_or(NodeSet::EMPTY, NodeSet::only));
             }
         }
@@ -390,10 +379,6 @@ impl Delivery {
 /// Ends claims. Their unused permits are returned at the end of the step.
 fn release(local: &mut Local, requests: &[Request]) {
     for Request { claim: Claim { queue_id, jobs, .. }, .. } in requests {
-        if local.store.queues.queue(*queue_id).is_some_and(Queue::is_parked) {
-            // If the client blocks instead, it renews the request before the step ends.
-            note_worker_left(local, *queue_id);
-        }
         let store = &mut local.store;
         store.queues.open(*queue_id, store.now).traffic_mut(store.now).claimed -= jobs;
         store.queues.watch_idle(*queue_id, store.now);

@@ -17,8 +17,8 @@ use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::awaits_permit;
 use crate::engine::local::Local;
 use crate::engine::runtime::{QueueId, WaitsFor};
-use crate::engine::store::queue::limiter::Limiter;
 use crate::engine::store::queue::line::WaiterKey;
+use crate::engine::store::queue::requester::Requester;
 use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::LAG_TIMEOUT;
 use crate::types::{Millis, UnixMillis};
@@ -197,7 +197,7 @@ impl Delivery {
                 queue.traffic.as_ref().is_some_and(|traffic| local.store.now < traffic.wakes_none_until);
             // Nothing is pulled for clients that wait for a permit, so it may belong to a job of another node.
             let plans_again = !is_paused
-                && queue.limiter().is_some()
+                && queue.requester().is_some()
                 && self.asking.could_resume()
                 && self.routing.peers(local).have_earlier_job(&local.store, queue);
             return in_line
@@ -234,7 +234,7 @@ impl Delivery {
         Some(self.chunk_of(store, key, queue_id).map_or(1, |chunk| chunk.size.get()))
     }
 
-    /// Returns for how many clients in its line a queue requests permits. A withdrawn request is not renewed for `NOHANG`, since
+    /// Returns for how many clients in its line a queue requests permits. A refused try is not renewed for `NOHANG`, since
     /// it would stand after that client has left.
     pub(in crate::engine::delivery) fn clients_needing_permits(
         &self,
@@ -245,7 +245,11 @@ impl Delivery {
         let first =
             queue.line.first(|key| self.waiters.is_live(key)).and_then(|key| self.waiters.in_slot(key.slot));
         let is_poll = first.is_some_and(|waiter| waiter.fetch.wait == Wait::Moment);
-        if is_poll && queue.limiter().is_some_and(Limiter::awaits_notice) { 0 } else { queue.line.len() }
+        if is_poll && queue.requester().is_some_and(Requester::awaits_invitation) {
+            0
+        } else {
+            queue.line.len()
+        }
     }
 
     /// Returns the CHUNK with which a client in a queue's line has named it.
@@ -411,10 +415,10 @@ fn note_change_of_line(store: &mut Store, queue_id: QueueId) {
 
 /// Updates a queue's entries in the indexes of patterns.
 fn update_indexes(store: &mut Store, queue_id: QueueId) {
-    if let Some(queue) = store.queues.queue_mut(queue_id).filter(|queue| queue.limiter().is_some()) {
+    if let Some(queue) = store.queues.queue_mut(queue_id).filter(|queue| queue.requester().is_some()) {
         let jobs = queue.obtainable_count();
         // `apply_limits` follows, and sets the timer.
-        queue.limiter_mut().into_iter().for_each(|limiter| _ = limiter.review_rest(jobs, store.now));
+        queue.requester_mut().into_iter().for_each(|requester| requester.review_rest(jobs, store.now));
     }
     store.queues.update_prefixes(queue_id, &store.jobs);
 }

@@ -23,9 +23,9 @@ type Entry<'a> = (Source<&'a [u8]>, Option<QueueId>);
 /// Returns the size of the chunks that a job may join. Workers run a job that has failed in ever smaller calls, and one with
 /// `RETRY 0` alone. A shared limit must count each of those calls, so it gives them one by one.
 fn call_size(store: &Store, queue_id: QueueId, job: JobIndex, size: u32) -> u32 {
-    match store.queues.queue(queue_id).and_then(Queue::limiter) {
-        Some(limiter) if limiter.draws.count_calls() && store.jobs[job].is_at_most_once() => 1,
-        Some(limiter) if limiter.draws.count_calls() => {
+    match store.queues.queue(queue_id).and_then(Queue::requester) {
+        Some(requester) if requester.draws.count_calls() && store.jobs[job].is_at_most_once() => 1,
+        Some(requester) if requester.draws.count_calls() => {
             (size / SHRINKAGE.saturating_pow(store.jobs.failures(job))).max(1)
         }
         _ => size,
@@ -121,9 +121,9 @@ impl Delivery {
             terms.permits = 0;
         }
         if !jobs.is_empty()
-            && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
+            && let Some(requester) = local.store.queues.queue_mut(queue_id).and_then(Queue::requester_mut)
         {
-            limiter.note_chunk(&jobs, size);
+            requester.note_chunk(&jobs, size);
             local.store.agenda.mark_ready(queue_id);
         }
         !jobs.is_empty()

@@ -15,7 +15,7 @@ use crate::engine::delivery::shares::divide;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Queue;
-use crate::engine::store::queue::limiter::Prospect;
+use crate::engine::store::queue::requester::Prospect;
 
 /// The most jobs that one fetch asks for.
 const MAX_CLAIMED_JOBS: u64 = 10_000;
@@ -165,19 +165,19 @@ impl Delivery {
     pub(super) fn facts_of(&self, local: &Local, queue_id: QueueId, queue: &Queue, peers: Peers) -> Facts {
         let (now, leases) = (local.store.now, local.store.queues.in_flight(queue_id));
         let can_vote = !queue.has_groups() || self.may_await_votes(local, peers);
-        let permits = queue.limiter().map(|limiter| {
+        let permits = queue.requester().map(|requester| {
             // A queue without room is still asked once, since only the refusal parks it. The earlier claims may be refused
             // because they have asked before a permit was freed.
-            let room = limiter.room(leases).max(limiter.permits()).max(1);
-            let room = room.saturating_add(if limiter.has_just_freed(now) { queue.claimed() } else { 0 });
-            let prospect = || match limiter.prospect(leases, now) {
+            let room = requester.draws.room(leases).max(requester.permits()).max(1);
+            let room = room.saturating_add(if requester.has_just_freed(now) { queue.claimed() } else { 0 });
+            let prospect = || match requester.prospect(leases, now) {
                 // Every node has the records of a slow rate, and each needless permit would cost two more.
-                Prospect::Unknown if is_slow_rate_free(local, &limiter.draws) => Prospect::Likely,
+                Prospect::Unknown if is_slow_rate_free(local, &requester.draws) => Prospect::Likely,
                 prospect => prospect,
             };
             Permits {
-                held: limiter.permits(),
-                possible: limiter.likely_permits(now).min(room),
+                held: requester.permits(),
+                possible: requester.likely_permits(now).min(room),
                 prospect: (local.coordinator(queue_id) != Some(local.nodes.me())).then(prospect),
             }
         });

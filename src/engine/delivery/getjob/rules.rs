@@ -1,6 +1,6 @@
 //! The decisions of a fetch in a cluster, as pure functions.
 
-use crate::engine::store::queue::limiter::Prospect;
+use crate::engine::store::queue::requester::Prospect;
 
 /// What a node knows about one queue of a fetch.
 #[derive(Clone, Copy, Debug, Default)]

@@ -8,7 +8,7 @@ use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::Queue;
-use crate::engine::store::queue::limiter::Limiter;
+use crate::engine::store::queue::requester::Requester;
 use crate::types::{Millis, UnixMillis};
 
 /// For how many queues of a pattern a permit may be requested before a fetch claims their jobs.
@@ -30,12 +30,13 @@ impl Delivery {
         // The first queue is the one that the fetch has claimed.
         let queues = local.store.queues.with_jobs(prefix).take(1 + (REQUESTS_PER_JOB * jobs).min(MAX_QUEUES));
         let now = local.store.now;
-        let is_due =
-            |limiter: &&mut Limiter| limiter.is_paced_alone() && limiter.expects_worker_until(now).is_none();
+        let is_due = |requester: &&mut Requester| {
+            requester.draws.are_paced_alone() && requester.expects_worker_until(now).is_none()
+        };
         for queue_id in Vec::from_iter(queues) {
             let queue = local.store.queues.queue_mut(queue_id).filter(|queue| queue.claimed() == 0);
-            if let Some(limiter) = queue.and_then(Queue::limiter_mut).filter(is_due) {
-                limiter.expect_worker(until);
+            if let Some(requester) = queue.and_then(Queue::requester_mut).filter(is_due) {
+                requester.expect_worker(until);
                 self.ask_for_permits(local, queue_id, 0, out);
             }
         }
@@ -44,16 +45,16 @@ impl Delivery {
     /// Keeps a permit that has come for a standing request, although the workers are away for a moment.
     pub(super) fn keep_permit_for_quick_workers(&mut self, local: &mut Local, queue_id: QueueId) {
         let queues = &local.store.queues;
-        let limiter = queues.queue(queue_id).and_then(Queue::limiter);
-        if !limiter.is_some_and(|limiter| limiter.is_woken() && limiter.is_paced_alone()) {
+        let requester = queues.queue(queue_id).and_then(Queue::requester);
+        if !requester.is_some_and(|requester| requester.is_woken() && requester.draws.are_paced_alone()) {
             return;
         }
         let expected =
             queues.prefixes_of(queues.name(queue_id)).find_map(|prefix| self.expected_jobs(local, prefix));
         if let Some((_, until)) = expected
-            && let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut)
+            && let Some(requester) = local.store.queues.queue_mut(queue_id).and_then(Queue::requester_mut)
         {
-            limiter.expect_worker(until);
+            requester.expect_worker(until);
         }
     }
 

@@ -7,7 +7,7 @@
 //!   granting permits. A node that leaves or stops grants no more, so its successor waits only until it can know the
 //!   leases of all nodes.
 //! * A coordinator whose side grows keeps its smaller share for [`SHARE_GROWTH_DELAY`], because the other side may still
-//!   have its own coordinator.
+//!   have its own coordinator. So does one that has stalled.
 //! * A node that was unstable keeps its share until all members have answered it, or until it would have noticed a
 //!   partition, because the node that stood in for it may not have learned that it coordinates again.
 //! * A node that reaches two coordinators counts for the one that ranks higher for the queue, since it asks that one.
@@ -20,8 +20,8 @@ use super::pace;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::local::coordinators::FormerSide;
-use crate::engine::store::queue::limiter::REPORT_TIME;
 use crate::engine::store::queue::limits::{Draws, Share};
+use crate::engine::store::queue::series::REPORT_TIME;
 use crate::types::{Meter, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How long a coordinator keeps its smaller share after its side has grown. Within this time, all nodes that can reach
@@ -70,13 +70,15 @@ pub(super) fn allowance_of(local: &Local, name: &[u8], draws: &Draws, has_grante
         local.nodes.coordinator_of(key, others.union(NodeSet::only(NodeIndex::MYSELF)))
             == Some(NodeIndex::MYSELF)
     };
+    let is_alone = local.coordinators.may_be_replaced(&local.nodes, now);
+    let asking = if is_alone { NodeSet::only(NodeIndex::MYSELF) } else { side };
     // A node that still reaches a lost node of higher rank asks that node for permits.
     let represented = local
         .nodes
         .lost_coordinators()
         .iter()
         .filter(|node| !ranks_first_among(NodeSet::only(*node)))
-        .fold(side, |side, rival| side.intersection(local.nodes.unable_to_reach(rival)));
+        .fold(asking, |side, rival| side.intersection(local.nodes.unable_to_reach(rival)));
     let limits_in_flight = draws.have(Meter::InFlight);
     let moved_at = local.store.queues.policies.moved_at(name).filter(|_| !members.is_empty());
     let inputs = Inputs {

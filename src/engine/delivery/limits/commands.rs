@@ -1,10 +1,11 @@
-//! LIMIT TAKE and LIMIT CHARGE, which draw on budgets without a job.
+//! LIMIT TAKE and LIMIT CHARGE, which draw on budgets without a job, and LIMIT GET.
 //!
 //! The node forwards the command to the budgets' coordinator, and never sends it again. A lost reply thus wastes some of a
 //! budget, but cannot exceed it.
 
 use super::allowance::allowance_of;
 use super::pace::{self, Records};
+use super::report;
 use crate::bus::{LimitAnswer, Message};
 use crate::engine::api::request::LimitRequest;
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
@@ -13,15 +14,22 @@ use crate::engine::local::Local;
 use crate::engine::runtime::gather::Gathered;
 use crate::engine::runtime::{QueueId, WaitsFor};
 use crate::engine::store::budgets::Terms;
-use crate::engine::store::queue::limiter::REPORT_TIME;
-use crate::engine::store::queue::limits::{Amount, Draws};
-use crate::engine::store::{Cost, Purpose};
-use crate::types::{LimitAct, Meter, Millis, NodeIndex, NodeSet};
+use crate::engine::store::queue::limits::Draws;
+use crate::engine::store::queue::series::REPORT_TIME;
+use crate::engine::store::{Cost, Purpose, Store};
+use crate::types::{Amount, LimitAct, Meter, Millis, NodeIndex, NodeSet};
 
 /// How long a client waits for the coordinator.
 const TIMEOUT: Millis = Millis(1000);
 /// The budgets that a tenant creates by this command take at most this fraction of its `tenant-max-bytes`.
 const TENANT_QUOTA_DIVISOR: u64 = 4;
+
+/// A client that waits for a coordinator.
+#[derive(Debug)]
+pub(in crate::engine::delivery) struct Caller {
+    client: ClientId,
+    name: Box<[u8]>,
+}
 
 impl Delivery {
     /// Handles the command, and replies now or when the coordinator has answered.
@@ -33,23 +41,33 @@ impl Delivery {
         out: &mut Effects,
     ) {
         let LimitRequest { name, act } = request;
-        let policies = &local.store.queues.policies;
-        let draws = policies.draws_of(name);
-        let is_take = matches!(act, LimitAct::Take { .. });
-        if !(draws.have(Meter::CostRate) || (is_take && draws.have(Meter::Rate))) {
-            return out.reply(client, Reply::Refused(Refusal::NoSuchLimit));
-        } else if is_take && policies.policy_of(name).pause.output {
-            return out.reply(client, Reply::Refused(Refusal::LimitPaused));
-        }
-        let Some(coordinator) = coordinator_of(local, &draws) else {
-            let answer = self.apply_limit_act(local, name, &draws, act, out);
-            return out.reply(client, reply_for(answer));
+        let (policies, draws) = (&local.store.queues.policies, draws_for(&local.store, name, act));
+        let has_rate = draws.have(Meter::Rate) || draws.have(Meter::CostRate);
+        let refusal = match act {
+            LimitAct::Take { .. } if !has_rate => Some(Refusal::NoSuchLimit),
+            LimitAct::Take { .. } => policies.policy_of(name).pause.output.then_some(Refusal::LimitPaused),
+            LimitAct::Charge { .. } => (!draws.have(Meter::CostRate)).then_some(Refusal::NoSuchLimit),
+            LimitAct::Get if draws.root().is_none() && !policies.is_shared_limit(name) => {
+                return out.reply(client, Reply::NoSuchQueue);
+            }
+            LimitAct::Get => None,
         };
+        if let Some(refusal) = refusal {
+            return out.reply(client, Reply::Refused(refusal));
+        }
+        let Some(coordinator) = coordinator_of(local, name, &draws) else {
+            let answer = self.apply_limit_act(local, name, &draws, act, out);
+            return out.reply(client, reply_for(&local.store, name, answer));
+        };
+        if act == LimitAct::Get && local.nodes.runs_last_release(coordinator) {
+            return out.reply(client, Reply::Refused(Refusal::MemberTooOld));
+        }
         let (asked, deadline) = (NodeSet::only(coordinator), local.store.now + TIMEOUT);
-        let request_id = self.limit_commands.begin(client, asked, asked, deadline);
+        let request_id =
+            self.limit_commands.begin(Caller { client, name: name.into() }, asked, asked, deadline);
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         local.store.agenda.work_by(deadline);
-        pace::resend(local, &draws, Records::OfSlowRates, asked, out);
+        pace::resend(local, &draws, Records::Lasting, asked, out);
         local.nodes.send_if_supported(
             asked,
             &Message::AskLimit { request_id, name: name.to_vec().into(), act },
@@ -67,9 +85,9 @@ impl Delivery {
         act: LimitAct,
         out: &mut Effects,
     ) {
-        let draws = local.store.queues.policies.draws_of(name);
+        let draws = draws_for(&local.store, name, act);
         // The nodes will soon agree on the policy and the coordinator. A charge is kept, in case that is this node.
-        let is_unsure = draws.root().is_none() || coordinator_of(local, &draws).is_some();
+        let is_unsure = draws.root().is_none() || coordinator_of(local, name, &draws).is_some();
         let answer = match act {
             LimitAct::Take { .. } if is_unsure => LimitAnswer::RetryIn(REPORT_TIME),
             _ => self.apply_limit_act(local, name, &draws, act, out),
@@ -85,10 +103,10 @@ impl Delivery {
         answer: LimitAnswer,
         out: &mut Effects,
     ) {
-        if let Some(Gathered::Complete(client) | Gathered::Partial(client, _)) =
+        if let Some(Gathered::Complete(caller) | Gathered::Partial(caller, _)) =
             self.limit_commands.close(request_id)
         {
-            local.rt.blocked.answer(client, reply_for(answer), out);
+            local.rt.blocked.answer(caller.client, reply_for(&local.store, &caller.name, answer), out);
         }
     }
 
@@ -98,10 +116,10 @@ impl Delivery {
         local: &mut Local,
         out: &mut Effects,
     ) {
-        while let Some(Gathered::Complete(client) | Gathered::Partial(client, _)) =
+        while let Some(Gathered::Complete(caller) | Gathered::Partial(caller, _)) =
             self.limit_commands.pop_overdue(local.store.now)
         {
-            local.rt.blocked.answer(client, Reply::Refused(Refusal::LimitUnanswered), out);
+            local.rt.blocked.answer(caller.client, Reply::Refused(Refusal::LimitUnanswered), out);
         }
     }
 
@@ -113,19 +131,18 @@ impl Delivery {
         act: LimitAct,
         out: &mut Effects,
     ) -> LimitAnswer {
-        let (now, bytes) = (local.store.now, local.store.queues.budgets.bytes_to_open(draws));
-        if bytes > 0 && local.store.check_node(Purpose::Settings, Cost::settings(bytes)).is_err() {
-            return LimitAnswer::OutOfMemory;
-        }
-        let policy = local.store.queues.policies.policy_of(name);
-        if let Some(tenant) = policy.tenants.last().filter(|_| policy.tenant_max_bytes.0 > 0) {
-            let most = (policy.tenant_max_bytes.0 / TENANT_QUOTA_DIVISOR) as usize;
-            if !local.store.queues.budgets.open_for_tenant(draws, tenant, most, now) {
-                return LimitAnswer::TenantFull;
-            }
+        let now = local.store.now;
+        if act != LimitAct::Get
+            && let Err(refusal) = open_budgets(&mut local.store, name, draws)
+        {
+            return refusal;
         }
         let allowance = allowance_of(local, name, draws, false);
         let terms = Terms { queue_id: QueueId::NONE, draws, share: allowance.share, now };
+        // GET must work on a full node, and creates no budget for the name of a customer who has none.
+        if act == LimitAct::Get && local.store.queues.budgets.bytes_to_open(draws) > 0 {
+            return LimitAnswer::Use(Box::new(report::use_of(&mut local.store, name, terms)));
+        }
         let paces = pace::resume(local, draws);
         let budgets = &mut local.store.queues.budgets;
         let answer = match act {
@@ -134,15 +151,16 @@ impl Delivery {
                 match budgets.ready_at(terms, call).max(allowance.from).since(now) {
                     wait if wait > within => LimitAnswer::RetryIn(wait),
                     wait => {
-                        budgets.grant(terms, call);
+                        budgets.reserve(terms, call);
                         LimitAnswer::Reserved(wait)
                     }
                 }
             }
             LimitAct::Charge { cost } => {
-                budgets.correct(terms, Amount { cost, ..Amount::default() });
+                budgets.charge_cost(terms, cost);
                 LimitAnswer::Charged
             }
+            LimitAct::Get => LimitAnswer::Use(Box::new(report::use_of(&mut local.store, name, terms))),
         };
         pace::record_changes(local, draws, paces, out);
         self.wake_queues(&mut local.store);
@@ -150,16 +168,40 @@ impl Delivery {
     }
 }
 
-/// Returns the coordinator of these budgets, unless it is this node.
-fn coordinator_of(local: &Local, draws: &Draws) -> Option<NodeIndex> {
-    local.coordinator_of_name(draws.root()?).filter(|node| *node != NodeIndex::MYSELF)
+/// Checks that there is memory for the budgets of a name, and creates those of a tenant.
+fn open_budgets(store: &mut Store, name: &[u8], draws: &Draws) -> Result<(), LimitAnswer> {
+    let bytes = store.queues.budgets.bytes_to_open(draws);
+    if bytes > 0 && store.check_node(Purpose::Settings, Cost::settings(bytes)).is_err() {
+        return Err(LimitAnswer::OutOfMemory);
+    }
+    let policy = store.queues.policies.policy_of(name);
+    let most = (policy.tenant_max_bytes.0 / TENANT_QUOTA_DIVISOR) as usize;
+    match policy.tenants.last().filter(|_| policy.tenant_max_bytes.0 > 0) {
+        Some(tenant) if !store.queues.budgets.open_for_tenant(draws, tenant, most, store.now) => {
+            Err(LimitAnswer::TenantFull)
+        }
+        _ => Ok(()),
+    }
 }
 
-fn reply_for(answer: LimitAnswer) -> Reply {
+fn draws_for(store: &Store, name: &[u8], act: LimitAct) -> Draws {
+    match act {
+        LimitAct::Take { .. } => store.queues.policies.draws_of_caller(name),
+        LimitAct::Charge { .. } | LimitAct::Get => store.queues.policies.draws_of(name),
+    }
+}
+
+/// Returns the coordinator of the budgets of `name`, unless it is this node.
+fn coordinator_of(local: &Local, name: &[u8], draws: &Draws) -> Option<NodeIndex> {
+    local.coordinator_of_name(draws.root().unwrap_or(name)).filter(|node| *node != NodeIndex::MYSELF)
+}
+
+fn reply_for(store: &Store, name: &[u8], answer: LimitAnswer) -> Reply {
     match answer {
         LimitAnswer::Reserved(wait) => Reply::Int(wait.0.min(i64::MAX.cast_unsigned()).cast_signed()),
         LimitAnswer::RetryIn(wait) => Reply::Refused(Refusal::Limited(wait)),
         LimitAnswer::Charged => Reply::Ok,
+        LimitAnswer::Use(usage) => report::details_of(store, name, *usage),
         LimitAnswer::TenantFull => Reply::Refused(Refusal::TenantOverheadFull),
         LimitAnswer::OutOfMemory => Reply::Refused(Refusal::OutOfMemory),
     }

@@ -3,7 +3,7 @@
 //! Say that a queue allows one job per hour, and that its coordinator grants a permit at 9:00. The pace is then 10:00.
 //! If the coordinator restarted or was replaced at 9:05 and forgot that, the next job would run 55 minutes early. So
 //! a *pace record* is stored like a job's outcome, on disk and on all nodes. That is done for each permit of a slow `rate`, and
-//! for any long debt. In all other cases, a new coordinator starts with an empty bucket.
+//! for any long debt, of a budget or of one customer. In all other cases, a new coordinator starts with an empty bucket.
 //!
 //! A permit that no worker has used is *refunded*, which sets the pace back. Nodes merge records by taking the later of
 //! each time, so a refund cannot lower the stored pace. The record therefore has two times, in extras that mean
@@ -57,45 +57,81 @@ fn record_id(draw: &Draw, meter: Meter, rate: Rate) -> JobId {
     JobId::with_key(&draw.name, &key, RECORD_NUMBER, true)
 }
 
+/// Returns the ID of the record that says until when the customer of these draws pays for a costly call.
+fn debtor_id(draws: &Draws) -> Option<JobId> {
+    let key = [b"debt", &draws.shared_cost_rate()?.1.show()[..]].concat();
+    Some(JobId::with_key(&draws.list[draws.customer].name, &key, RECORD_NUMBER, true))
+}
+
+/// The paces of a queue's rates, and that of its customer's debt.
+pub(super) struct Paces {
+    rates: Vec<UnixMillis>,
+    debtor: UnixMillis,
+}
+
 /// Has the buckets count what other coordinators have granted. Returns their paces, for [`record_changes`].
-pub(super) fn resume(local: &mut Local, draws: &Draws) -> Vec<UnixMillis> {
+pub(super) fn resume(local: &mut Local, draws: &Draws) -> Paces {
     let (now, is_alone) = (local.store.now, local.nodes.is_alone());
     let changed_at = local.coordinators.former_sides().last().map(|side| side.until);
+    // A node that has stalled learns only afterwards what the node that stood in for it has granted.
+    let thawed_at = local.rt.joined_at.filter(|at| now.since(*at) < local.rt.settings.node_timeout);
+    let may_have_missed = local.rt.is_joining || thawed_at.is_some();
+    let (outcomes, budgets) = (&local.store.outcomes, &mut local.store.queues.budgets);
+    let later_record = |id: JobId, pace| outcomes.get(&id).filter(|record| is_later_than(record, pace));
+    let mut has_new = false;
     let resume = |(draw, meter, rate): (&Draw, Meter, Rate)| {
-        let budget = local.store.queues.budgets.open(draw, now);
+        let budget = budgets.open(draw, now);
         let (is_new, bucket) = (!budget.has_granted, budget.bucket(meter));
         let burst = draw.limits.burst;
-        if let Some(at) = changed_at.filter(|_| is_new && !is_slow(draw, meter)) {
+        if let Some(at) = (if is_new { changed_at } else { thawed_at }).filter(|_| !is_slow(draw, meter)) {
             // Assume that the former coordinator used up all it could at its last moment, without a record.
             let last_grant = if meter == Meter::Rate { draw.limits.interval() } else { LONG_DEBT };
             let pace =
                 if is_alone { at + Millis(burst.0 - DEFAULT_BURST.0) } else { at + burst + last_grant };
             bucket.resume(pace, now);
         }
-        if (is_new || is_slow(draw, meter))
-            && let Some(record) = local.store.outcomes.get(&record_id(draw, meter, rate))
-            && is_later_than(record, bucket.pace())
+        if (is_new || may_have_missed || is_slow(draw, meter))
+            && let Some(record) = later_record(record_id(draw, meter, rate), bucket.pace())
         {
             bucket.resume(record.until, now);
         }
+        has_new |= is_new;
         bucket.pace()
     };
-    draws.rates().map(resume).collect()
+    let rates = draws.rates().map(resume).collect();
+    let is_new_customer =
+        draws.list.get(draws.customer).is_some_and(|draw| !budgets.open(draw, now).has_granted);
+    let debtor = budgets.debtor(draws, now).map_or_default(|debtor| {
+        if (has_new || is_new_customer || may_have_missed)
+            && let Some(record) = debtor_id(draws).and_then(|id| later_record(id, debtor.pace()))
+        {
+            debtor.resume(record.until, now);
+        }
+        debtor.pace()
+    });
+    Paces { rates, debtor }
 }
 
 /// Records the paces that have changed since [`resume`] returned them, as far as they need a record.
-pub(super) fn record_changes(local: &mut Local, draws: &Draws, paces: Vec<UnixMillis>, out: &mut Effects) {
+pub(super) fn record_changes(local: &mut Local, draws: &Draws, paces: Paces, out: &mut Effects) {
     let now = local.store.now;
-    for ((draw, meter, rate), before) in draws.rates().zip(paces) {
+    let mut record_change = |local: &mut Local, id: &dyn Fn() -> JobId, before, pace, free_until| {
+        if pace < before && before > free_until {
+            record_refund(local, id(), before, out);
+        }
+        if pace != before && pace > free_until {
+            record(local, id(), pace, out);
+        }
+    };
+    for ((draw, meter, rate), before) in draws.rates().zip(paces.rates) {
         let pace = local.store.queues.budgets.open(draw, now).bucket(meter).pace();
         let free_until = now
             + if is_slow(draw, meter) { DEFAULT_BURST } else { Millis(draw.limits.burst.0 + LONG_DEBT.0) };
-        if pace < before && before > free_until {
-            record_refund(local, record_id(draw, meter, rate), before, out);
-        }
-        if pace != before && pace > free_until {
-            record(local, record_id(draw, meter, rate), pace, out);
-        }
+        record_change(local, &|| record_id(draw, meter, rate), before, pace, free_until);
+    }
+    if let Some(pace) = local.store.queues.budgets.debtor(draws, now).map(|debtor| debtor.pace()) {
+        let id = || debtor_id(draws).expect("it has a debtor");
+        record_change(local, &id, paces.debtor, pace, now + LONG_DEBT);
     }
 }
 
@@ -135,16 +171,15 @@ fn is_later_than(record: &Outcome, pace: UnixMillis) -> bool {
 /// Which pace records to send again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Records {
-    OfSlowRates,
+    /// Those of slow rates, and that of the customer's debt.
+    Lasting,
     All,
 }
 
 /// Sends the pace records of these budgets to `nodes`. A node lacks them after it has joined, or has restarted without an AOF.
 pub(super) fn resend(local: &mut Local, draws: &Draws, records: Records, nodes: NodeSet, out: &mut Effects) {
-    for (draw, meter, rate) in
-        draws.rates().filter(|(draw, meter, _)| records == Records::All || is_slow(draw, *meter))
-    {
-        let id = record_id(draw, meter, rate);
+    let rates = draws.rates().filter(|(draw, meter, _)| records == Records::All || is_slow(draw, *meter));
+    for id in rates.map(|(draw, meter, rate)| record_id(draw, meter, rate)).chain(debtor_id(draws)) {
         if let Some(record) = local.store.outcomes.get(&id) {
             let left = record.until.since(local.store.now);
             local.nodes.send_if_supported(

@@ -1,33 +1,35 @@
-//! Requests permits from the coordinator of a limited queue, and receives them. `limits.rs` defines the terms.
-//!
-//! Each request also reports how many jobs this node's workers have, which the coordinator counts against `in-flight`.
+//! Tells a limited queue's requester (`store/queue/requester.rs`) what its workers need, sends its demands, and passes it the
+//! grants. `limits.rs` defines the terms.
 
 use std::sync::Arc;
 
-use super::pace::Records;
-use super::{grants, may_withdraw, pace};
-use crate::bus::{Matching, Message, PermitRequest};
+use super::pace::{self, Records};
+use crate::bus::{Demand, Grant, Urgency};
 use crate::engine::api::Effects;
+use crate::engine::api::policy::values::QueueOrder;
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::job_table::JobTable;
-use crate::engine::store::queue::allocator::{Ask, Given};
-use crate::engine::store::queue::limiter::{ASK_AGAIN, Load, Review};
+use crate::engine::store::queue::requester::Load;
 use crate::engine::store::queue::rules::cost_of;
 use crate::engine::store::{Phase, Queue, Store};
 use crate::types::ownership::Stage;
-use crate::types::{HeldBy, Meter, Millis, NodeId, NodeIndex, NodeSet, extras};
+use crate::types::{Meter, Millis, NodeIndex, NodeSet, UnixMillis};
 
 /// How often a node checks whether the leases that it has transferred to other nodes are still running.
 const LEASE_CHECK_INTERVAL: Millis = Millis(10);
+/// How often the coordinator is told at most that a waiting job has aged.
+const AGING_INTERVAL: Millis = Millis(1000);
 /// The most jobs whose costs are averaged to estimate the cost of a permit.
 const MAX_COST_SAMPLE: u32 = 64;
+/// The most jobs of the highest priority that are counted. More would only change the demand with each new job.
+const MAX_URGENT_JOBS: u32 = 64;
 
 impl Delivery {
-    /// Requests permits for the queue's blocked clients and for `extra_clients` more, and drops any permits beyond that.
-    /// Sends nothing if the coordinator already knows this node's usage and demand. Parks or wakes the queue.
+    /// Requests permits for the queue's waiting clients and for `extra_clients` more, and drops any permits beyond that.
+    /// Sends nothing if the coordinator already knows this node's demand. Parks or opens the queue.
     #[cold]
     pub(in crate::engine::delivery) fn ask_for_permits(
         &mut self,
@@ -36,167 +38,162 @@ impl Delivery {
         extra_clients: u32,
         out: &mut Effects,
     ) {
-        let (now, me) = (local.store.now, local.nodes.me());
-        let coordinator = local.coordinator(queue_id).unwrap_or(me);
-        let in_flight = local.store.queues.in_flight(queue_id);
-        let has_only_claims = |queue: &Queue| queue.claimed() > 0 && queue.line.len() + extra_clients == 0;
-        // The workers with claims can take other jobs instead, so their request may end with its refusal.
-        let may_try = coordinator != me
-            && local.store.queues.queue(queue_id).is_some_and(has_only_claims)
-            && may_withdraw(local, queue_id);
-        let jobs_per_blocked_call = self.jobs_per_call_in_line(&mut local.store, queue_id);
+        let (now, coordinator) = (local.store.now, coordinator_of(local, queue_id));
         let blocked = self.clients_needing_permits(&mut local.store, queue_id);
+        let jobs_per_blocked_call = self.jobs_per_call_in_line(&mut local.store, queue_id);
+        // A coordinator of 0.13.0 sends no invitation under a shared rate.
+        let gets_invitations = !local.nodes.runs_last_release(coordinator);
+        let may_try = gets_invitations && blocked == 0 && !is_better_standing(&local.store, queue_id);
+        let (leases, transferred) =
+            (local.store.queues.in_flight(queue_id), transferred_leases(local, queue_id));
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let Some(limiter) = queue.limiter_mut() else { return };
-        let jobs_per_call = jobs_per_blocked_call.unwrap_or(limiter.jobs_per_call.max(1));
-        limiter.jobs_per_call = jobs_per_call;
-        let expects_worker_until = limiter.expects_worker_until(now);
-        // How many jobs the clients would take now. A worker that is expected back counts if there is no other.
-        let wanted_jobs = (blocked + extra_clients)
-            .saturating_mul(jobs_per_call)
-            .saturating_add(queue.claimed())
-            .max(expects_worker_until.is_some().into());
-        let jobs = queue.obtainable_count();
-        let cost_per_job = estimate_cost(queue, wanted_jobs, &local.store.jobs);
-        let Some(limiter) = queue.limiter_mut() else { return };
-        let was_parked = limiter.is_parked();
-        // A transferred lease counts here until its new owner has had time to report it.
-        let transferred = limiter.transferred_leases(now, |id| {
-            let job = local.store.jobs.by_id(id);
-            job.is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
-                && !local.store.tombstones.removed.contains(id, now)
-        });
-        let load =
-            Load { jobs, clients: wanted_jobs, in_flight: in_flight + transferred, may_try, cost_per_job };
-        let Review { request, has_unused, wants_permits, rests_until } =
-            limiter.review(coordinator, load, now);
-        // A request to this node itself cannot be lost, so it is not repeated.
-        let repeat_at = limiter
-            .repeat_at(wants_permits)
-            .filter(|_| coordinator != me)
-            .map(|at| if at > now { at } else { now + ASK_AGAIN });
-        let lease_check_at = (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL);
-        if let Some(at) =
-            [rests_until, repeat_at, lease_check_at, expects_worker_until].into_iter().flatten().min()
-        {
+        let (claimed, jobs) = (queue.claimed(), queue.obtainable_count());
+        let Some(requester) = queue.requester_mut() else { return };
+        requester.jobs_per_call = jobs_per_blocked_call.unwrap_or(requester.jobs_per_call.max(1));
+        // A worker that is expected back counts if there is no other.
+        let expected = u32::from(requester.expects_worker_until(now).is_some());
+        let clients =
+            (blocked + extra_clients).saturating_mul(requester.jobs_per_call).saturating_add(claimed);
+        let has_rivals = gets_invitations && requester.draws.have_rivals();
+        let (urgency, ages_at) = urgency_of(queue, &local.store.jobs, now).unzip();
+        let load = Load {
+            jobs,
+            clients: clients.max(expected),
+            may_try,
+            has_rivals,
+            in_flight: leases + transferred,
+            cost_per_job: estimate_cost(queue, clients, &local.store.jobs),
+            urgency,
+        };
+        let Some(requester) = queue.requester_mut() else { return };
+        let was_parked = requester.is_parked();
+        let demand = requester.review(local.nodes.id(coordinator), load, now);
+        let is_parked = requester.is_parked();
+        let timers = [
+            requester.next_review(coordinator != NodeIndex::MYSELF, now),
+            (transferred > 0).then_some(now + LEASE_CHECK_INTERVAL),
+            ages_at.flatten().filter(|_| is_parked && has_rivals),
+        ];
+        if let Some(at) = timers.into_iter().flatten().min() {
             self.review_queue_by(&mut local.store, queue_id, at);
         }
-        if let Some(request) = request {
-            self.send_permit_request(local, coordinator, queue_id, request, out);
-        }
-        if has_unused {
-            report_unused_permit(local, coordinator, queue_id, out);
-        }
-        let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) else {
-            return;
-        };
-        if coordinator == me && limiter.refuse_unmet_request(me, now) {
-            limiter.note_refusal(None, limiter.held_by(now), now);
-        }
-        if limiter.is_parked() != was_parked {
+        if is_parked != was_parked {
             local.store.agenda.mark_ready(queue_id);
+        }
+        if let Some(demand) = demand {
+            self.send_demand(local, coordinator, queue_id, demand, out);
         }
     }
 
-    /// Sends ASKPERMITS, TRYPERMITS or ASKBUDGETS, or handles the request at once if this node is the coordinator.
-    fn send_permit_request(
+    /// Has a demand sent at the end of the step, or handles it at once if this node is the coordinator.
+    fn send_demand(
         &mut self,
         local: &mut Local,
-        coordinator: NodeId,
+        coordinator: NodeIndex,
         queue_id: QueueId,
-        request: Ask,
+        demand: Demand,
         out: &mut Effects,
     ) {
-        if coordinator == local.nodes.me() {
-            return self.on_permit_request(local, coordinator, queue_id, request, out);
+        if coordinator == NodeIndex::MYSELF {
+            return self.on_demand(local, coordinator, queue_id, demand, out);
         }
-        let recipient = local.nodes.find_member(&coordinator).map_or(NodeSet::EMPTY, NodeSet::only);
-        if request.wanted > 0
-            && let Some(limiter) = local.store.queues.queue(queue_id).and_then(Queue::limiter)
+        if demand.wanted > 0
+            && let Some(requester) = local.store.queues.queue(queue_id).and_then(Queue::requester)
         {
-            pace::resend(local, &Arc::clone(&limiter.draws), Records::OfSlowRates, recipient, out);
+            let draws = Arc::clone(&requester.draws);
+            pace::resend(local, &draws, Records::Lasting, NodeSet::only(coordinator), out);
         }
-        let Ask { round, received, used, wanted, is_try, spending } = request;
-        if is_try || spending.is_some() {
-            self.routing.totals.messages += 1;
-            let queue = local.store.queues.name(queue_id).to_vec().into();
-            let message = match spending {
-                Some(_) => Message::AskBudgets { queue, request: Box::new(PermitRequest::from(request)) },
-                None => Message::TryPermits { queue, round, received, used, wanted },
-            };
-            return local.nodes.send_if_supported(recipient, &message, out);
-        }
-        self.routing.send_match(
-            local,
-            coordinator,
-            queue_id,
-            Matching::AskPermits { round, received, used, wanted },
-            out,
-        );
+        self.permit_outbox.add_demand(coordinator, local.store.queues.name(queue_id), demand);
     }
 
-    /// Handles the coordinator's message that it can grant no more permits at the moment. `finished` is how many of this
-    /// node's permits the coordinator knew to be finished, which shows whether the refusal is out of date.
-    pub(super) fn permits_exhausted(
-        &mut self,
-        local: &mut Local,
-        sender: NodeIndex,
-        queue: &[u8],
-        finished: Option<u64>,
-        limit: Option<HeldBy>,
-    ) {
-        let Some(queue_id) = local.store.queues.find(queue) else { return };
-        // Only the member of the highest rank is sure to remember the request. A node that stands in for that member drops
-        // the request when it hears the member again.
-        let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
-        let ranks_first =
-            local.nodes.coordinator_of(RendezvousKey::of_queue(local.coordinated_name(queue_id)), all)
-                == Some(sender);
-        if let Some(limiter) = local.store.queues.queue_mut(queue_id).and_then(Queue::limiter_mut) {
-            if ranks_first {
-                limiter.confirm_request(local.nodes.id(sender));
-            }
-            limiter.note_refusal(finished, limit, local.store.now);
-            local.store.agenda.mark_ready(queue_id);
+    /// Handles a grant from a node, which may be this one. The queue's clients are served at the end of the step.
+    pub(super) fn on_grant(&mut self, local: &mut Local, sender: NodeIndex, queue_id: QueueId, grant: Grant) {
+        let is_lasting =
+            sender != NodeIndex::MYSELF && grant.shortage.is_some() && ranks_first(local, sender, queue_id);
+        let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
+        let Some(requester) = queue.requester_mut() else { return };
+        let was_parked = requester.is_parked();
+        requester.take(grant, local.store.now);
+        if is_lasting {
+            requester.confirm_demand(local.nodes.id(sender));
         }
+        self.asking.openings +=
+            u64::from(was_parked && !requester.is_parked() && requester.draws.have_rivals());
+        if requester.permits() > 0 {
+            queue.traffic.iter_mut().for_each(|traffic| traffic.suppliers.reconsider_held_jobs());
+        }
+        local.store.agenda.mark_ready(queue_id);
     }
+}
+
+/// Returns the coordinator of a queue. A node that is leaving and reaches no other asks itself.
+fn coordinator_of(local: &Local, queue_id: QueueId) -> NodeIndex {
+    local.coordinator(queue_id).and_then(|id| local.nodes.find_member(&id)).unwrap_or(NodeIndex::MYSELF)
+}
+
+/// Whether a node is sure to remember a demand. One that stands in for a member of a higher rank drops it when it hears that
+/// member again.
+fn ranks_first(local: &Local, node: NodeIndex, queue_id: QueueId) -> bool {
+    let all = local.nodes.members().union(NodeSet::only(NodeIndex::MYSELF));
+    local.nodes.coordinator_of(RendezvousKey::of_queue(local.coordinated_name(queue_id)), all) == Some(node)
+}
+
+/// Whether the requests for a queue stand even if their workers have other jobs to take. Those of a pattern do, since its workers
+/// block in no line, and take whichever of many queues gets a permit. But the queue's own slot is best left to the worker that
+/// frees it.
+fn is_better_standing(store: &Store, queue_id: QueueId) -> bool {
+    let queues = &store.queues;
+    queues.policy(queue_id).in_flight == 0 && queues.prefixes_of(queues.name(queue_id)).next().is_some()
+}
+
+/// Returns how many leases count here although they have gone to other nodes.
+fn transferred_leases(local: &mut Local, queue_id: QueueId) -> u32 {
+    let Store { queues, jobs, tombstones, now, .. } = &mut local.store;
+    let is_running = |id: &_| {
+        jobs.by_id(id).is_none_or(|job| job.phase == Phase::Standby && job.stage() == Stage::Leased)
+            && !tombstones.removed.contains(id, *now)
+    };
+    let requester = queues.queue_mut(queue_id).and_then(Queue::requester_mut);
+    requester.map_or(0, |requester| requester.leases.transferred(*now, is_running))
+}
+
+/// Returns the priorities of a queue's next jobs on any node, raised by their aging, and when they should be looked at again.
+fn urgency_of(queue: &Queue, jobs: &JobTable, now: UnixMillis) -> Option<(Urgency, Option<UnixMillis>)> {
+    let aging = if queue.policy().order == QueueOrder::Fifo { queue.policy().aging.millis().0 } else { 0 };
+    let levels_since = |since: UnixMillis| now.since(since).0.checked_div(aging);
+    let aged = |priority: i64, since| priority.saturating_add_unsigned(levels_since(since).unwrap_or(0));
+    let local = queue.likely_next(jobs).filter(|_| queue.candidate_count() > 0).map(|job| {
+        let (priority, since) = (queue.next_priority(jobs), jobs[job].ctime.millis() + jobs.first_delay(job));
+        (aged(priority, since), queue.candidates_from(priority, MAX_URGENT_JOBS, jobs), since)
+    });
+    let remote = queue.suppliers().iter().filter_map(|supplier| {
+        let (count, since) = (supplier.jobs(queue.acknowledged()), supplier.supply.next_created.millis());
+        (count > 0).then(|| (aged(supplier.supply.priority, since), count, since))
+    });
+    let heads = local.into_iter().chain(remote);
+    let (first, _, since) = heads.clone().max()?;
+    let lower = heads.clone().map(|(priority, ..)| priority).chain(queue.second_priority(jobs));
+    let urgency = match lower.filter(|priority| *priority < first).max() {
+        Some(rest) => {
+            let counts = heads.filter(|(priority, ..)| *priority == first).map(|(_, count, _)| count);
+            Urgency { first, jobs: counts.fold(0, u32::saturating_add).min(MAX_URGENT_JOBS), rest }
+        }
+        None => Urgency { first, jobs: 0, rest: first },
+    };
+    let next_level_at = levels_since(since).map(|levels| since + Millis((levels + 1) * aging));
+    Some((urgency, next_level_at.map(|at| at.max(now + AGING_INTERVAL))))
 }
 
 /// Returns the mean cost of the queue's next `wanted_jobs` jobs. It covers at least the jobs of one call, because a request
 /// may stand while no client waits. Returns `None` if the queue has no `cost-rate`, or no job on this node.
 fn estimate_cost(queue: &Queue, wanted_jobs: u32, jobs: &JobTable) -> Option<u32> {
-    let limiter = queue.limiter().filter(|limiter| limiter.draws.have(Meter::CostRate))?;
+    let requester = queue.requester().filter(|requester| requester.draws.have(Meter::CostRate))?;
     if queue.has_groups() {
         return queue.likely_next(jobs).map(|job| cost_of(jobs, job));
     }
-    let sample = queue.iter(jobs).take(wanted_jobs.max(limiter.jobs_per_call).min(MAX_COST_SAMPLE) as usize);
+    let sample =
+        queue.iter(jobs).take(wanted_jobs.max(requester.jobs_per_call).min(MAX_COST_SAMPLE) as usize);
     let (count, sum) =
         sample.fold((0, 0), |(count, sum), job| (count + 1, sum + u64::from(cost_of(jobs, job))));
     (count > 0).then(|| sum.div_ceil(count) as u32)
-}
-
-/// Takes the permits of a grant. The queue's blocked clients are served at the end of the step.
-pub(super) fn on_permits_received(store: &mut Store, queue_id: QueueId, grant: Given) {
-    let Some(queue) = store.queues.queue_mut(queue_id) else { return };
-    let Some(limiter) = queue.limiter_mut() else { return };
-    limiter.take(grant, store.now);
-    if limiter.permits() > 0 {
-        queue.traffic.iter_mut().for_each(|traffic| traffic.suppliers.reconsider_held_jobs());
-    }
-    store.agenda.mark_ready(queue_id);
-}
-
-/// Reports a dropped permit to the coordinator, so that it does not count against the rate.
-fn report_unused_permit(local: &mut Local, coordinator: NodeId, queue_id: QueueId, out: &mut Effects) {
-    let (me, queue) = (local.nodes.me(), local.store.queues.name(queue_id).to_vec());
-    match local.nodes.find_member(&coordinator).filter(|_| coordinator != me) {
-        Some(node) if queue.len() <= extras::MAX_ENDED_IN => local.nodes.send_if_supported(
-            NodeSet::only(node),
-            &Message::PermitUnused { queue: queue.into() },
-            out,
-        ),
-        // The name is too long for the message.
-        Some(_) => {}
-        None => grants::permit_unused(&mut local.store, me, &queue),
-    }
 }

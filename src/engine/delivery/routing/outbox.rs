@@ -6,13 +6,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::Routing;
+use crate::bus::Message;
 use crate::bus::routing::{Report, Request};
-use crate::bus::{Matching, Message};
 use crate::engine::api::{Effects, Outgoing};
 use crate::engine::delivery::Delivery;
 use crate::engine::local::Local;
-use crate::engine::runtime::QueueId;
-use crate::types::{NodeId, NodeIndex, NodeSet, UnixMillis};
+use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
 /// The most rows in one message.
 pub(super) const ROWS_PER_MESSAGE: usize = 1000;
@@ -185,20 +184,6 @@ impl Routing {
         local.nodes.send_if_supported(nodes, message, out);
     }
 
-    /// Sends a MATCH message about a queue to another node.
-    pub(in crate::engine::delivery) fn send_match(
-        &mut self,
-        local: &mut Local,
-        to: NodeId,
-        queue_id: QueueId,
-        word: Matching,
-        out: &mut Effects,
-    ) {
-        let nodes = local.nodes.find_member(&to).map_or(NodeSet::EMPTY, NodeSet::only);
-        let message = Message::Match { queue: local.store.queues.name(queue_id).to_vec().into(), word };
-        self.send(local, nodes, &message, out);
-    }
-
     /// Sends rows to a node. `message` gets each part of them, and whether it is the last.
     fn send_rows<Row>(
         &mut self,
@@ -261,12 +246,15 @@ impl Delivery {
     /// Whether this step has messages to send, or answers for the clients that ask.
     #[inline]
     pub(crate) fn has_messages(&self) -> bool {
-        !self.routing.outbox.is_empty() || self.asking.has_reports
+        !self.routing.outbox.is_empty() || !self.permit_outbox.is_empty() || self.asking.has_reports
     }
 
     /// Sends the requests and reports of this step.
     #[inline]
     pub(crate) fn send_messages(&mut self, local: &mut Local, out: &mut Effects) {
+        if !self.permit_outbox.is_empty() {
+            self.send_permit_messages(local, out);
+        }
         if !self.routing.outbox.is_empty() {
             self.routing.send_reports(local, out);
             self.routing.send_requests(local, out);

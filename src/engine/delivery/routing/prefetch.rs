@@ -9,7 +9,7 @@ use crate::bus::routing::Pull;
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::shares::divide;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::limiter::{Limiter, Prospect};
+use crate::engine::store::queue::requester::{Prospect, Requester};
 use crate::engine::store::queue::suppliers::Supplier;
 use crate::engine::store::{Queue, Store};
 
@@ -84,11 +84,12 @@ impl Routing {
         target: u32,
         peers: Peers,
     ) -> u32 {
-        let is_contested = |limiter: &Limiter| limiter.prospect(0, store.now) == Prospect::Contested;
-        let is_usable = |queue: &&Queue| !queue.limiter().is_some_and(is_contested);
+        let is_contested = |requester: &Requester| requester.prospect(0, store.now) == Prospect::Contested;
+        let is_usable = |queue: &&Queue| !queue.requester().is_some_and(is_contested);
         let Some(queue) = store.queues.queue(queue_id).filter(is_usable) else { return 0 };
         // The workers go on to other queues after one job of a slow rate.
-        let usable = if queue.limiter().is_some_and(Limiter::is_paced_alone) { 1 } else { u32::MAX };
+        let usable =
+            if queue.requester().is_some_and(|it| it.draws.are_paced_alone()) { 1 } else { u32::MAX };
         let (target, stock) = (target.min(usable), stock_of(queue).min(usable));
         // The next job of a queue is taken soon, so it may come even if the queue has no room to spare.
         let room =

@@ -29,6 +29,15 @@ pub(in crate::engine::delivery) struct Pulled {
 }
 
 impl Pulled {
+    /// Returns the earlier pulls that a fetch must wait for, because their fetches have claimed all permits of a queue under a shared
+    /// limit. Those may have been granted for the priority of the pulled jobs.
+    pub(in crate::engine::delivery) fn of_earlier_claims(queue: &Queue) -> Option<Pulled> {
+        let requester = queue.requester().filter(|requester| requester.draws.have_rivals())?;
+        let total = queue.traffic.as_ref()?.suppliers.pulled;
+        (queue.incoming() > 0 && (1..queue.claimed()).contains(&requester.permits()))
+            .then_some(Pulled { total, takes_any: false })
+    }
+
     /// Whether a fetch that wants so many jobs of the queue must still wait.
     pub(in crate::engine::delivery) fn is_awaited(self, queue: &Queue, jobs: u32) -> bool {
         let is_open = queue.traffic.as_ref().is_some_and(|traffic| traffic.suppliers.settled < self.total);

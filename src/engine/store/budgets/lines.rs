@@ -1,48 +1,69 @@
-//! The lines in which queues wait for a budget, ordered by weighted fair queuing.
+//! The lines in which queues wait for a budget, in the order of their places (`turns.rs`).
 //!
-//! The root of a queue's budgets has a virtual clock, which counts the cost that each waiting customer should have received.
-//! A queue draws a *ticket* with the virtual time up to which its customer was served, and keeps it until it gets a permit. So a
-//! customer with one job waits for at most one turn of each other.
+//! A queue waits in the line of the budget that holds it back, in one of three *stances*:
 //!
-//! Only the first queue of a line has a timer. It wakes the next one when it leaves.
+//! | Stance | Its workers | When its turn comes |
+//! | --- | --- | --- |
+//! | asking | wait for a permit | it is granted one |
+//! | waiting | were busy, and skip the queue | its nodes are *invited* to ask again |
+//! | invited | ask with their next fetch | it keeps its place until its *hold* ends |
+//!
+//! The last two are *busy*. Later queues may pass them, so that the budget is not wasted (`admission.rs`). A hold that ends unused
+//! makes the next one longer, so one will outlast the gap between two fetches, at whichever node those come.
+//!
+//! Only the first queues of a line have a timer. They wake the next ones when they leave.
 
 use std::collections::BTreeSet;
 
-use super::{Budgets, Terms};
+use super::admission::RESERVE;
+use super::turns::{NextPlace, Place, Turn};
+use super::{Budgets, Call, Terms};
 use crate::engine::runtime::QueueId;
-use crate::engine::store::queue::limits::{Amount, Draw};
-use crate::types::{Meter, Millis, UnixMillis};
+use crate::engine::store::queue::limits::Draw;
+use crate::types::{Amount, Millis, UnixMillis};
 
-/// The units of virtual time per unit of cost. They let the clock advance by a cost divided among many queues.
-const TICKS_PER_COST: u128 = 1 << 20;
-/// If a permit for a line that is longer than this returns unused, the line wakes no queue for [`WAKE_PAUSE`]. Otherwise, a
-/// moment in which all workers are busy would wake thousands of queues, and the next fetch would have to ask for each again.
-const LONG_LINE: usize = 32;
-const WAKE_PAUSE: Millis = Millis(20);
+/// The longest hold. It bounds for how long a slot can wait for workers that have left.
+const MAX_HOLD: Millis = Millis(300_000);
+/// The time between two invitations for one free slot of an `in-flight` limit.
+const SLOT_PAUSE: Millis = Millis(20);
+/// Each time that so many more invitations are unanswered, they follow each other once more as fast. So thousands of queues whose
+/// workers have left delay the next one by a few seconds at most.
+const UNANSWERED_PER_SPEEDUP: u64 = 8;
 
-/// What a queue asks of its budgets.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Stance {
+    #[default]
+    Asking,
+    Waiting,
+    Invited,
+}
+
+/// Which of a budget's lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Waiting {
-    /// A permit, when it is the queue's turn.
-    ForPermit,
-    /// A further permit in the turn that it has.
-    InTurn,
-    /// Only to learn when a permit is free. Such a queue delays no other.
-    Passively,
+pub(super) enum Kind {
+    Main,
+    /// For the calls that would open a debt while another is open (`debts.rs`).
+    Costly,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Ticket {
-    time: u128,
-    number: u64,
+impl Kind {
+    const ALL: [Kind; 2] = [Kind::Main, Kind::Costly];
+
+    /// Returns the bit of this line of a queue's draw in [`Seat::lines`].
+    pub(super) fn bit(self, draw: usize) -> u32 {
+        1 << (2 * draw + self as usize)
+    }
 }
 
-/// A queue's position in a line.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
-    wants_only_notice: bool,
-    ticket: Ticket,
-    queue_id: QueueId,
+/// What a queue is owed because a later one has passed it while it was busy (`admission.rs`). With a claim, it keeps its place even if
+/// its customer is served.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Claim {
+    #[default]
+    None,
+    Passed,
+    /// It has asked since, and another queue had taken what was left for it.
+    Overdue,
 }
 
 /// What one queue has in its budgets.
@@ -50,181 +71,237 @@ pub(super) struct Place {
 pub(crate) struct Seat {
     /// The jobs and calls that count against `in-flight`.
     pub(super) used: Amount,
-    ticket: Option<Ticket>,
-    /// The ticket of its last grant.
-    spent_ticket: Option<Ticket>,
-    wants_only_notice: bool,
-    /// A bit for each of its draws in whose line it waits.
-    lines: u32,
+    /// The priority of its next job.
+    pub(crate) priority: i64,
+    /// The lines that it is in, with this place and this stance.
+    pub(super) lines: u32,
+    pub(super) place: Option<Place>,
+    pub(super) stance: Stance,
+    pub(super) claim: Claim,
+    pub(super) last_turn: Option<Turn>,
+    pub(super) next_place: NextPlace,
+    /// The priority of its last call, and its virtual time after it.
+    pub(super) served: (i64, i128),
+    /// When it was invited, unless it has asked since.
+    invited_at: Option<UnixMillis>,
+    hold: Millis,
 }
 
 impl Seat {
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub(crate) fn is_in_line(&self) -> bool {
         self.lines != 0
     }
 
     pub(crate) fn is_vacant(&self) -> bool {
-        !self.is_waiting() && self.used == Amount::default()
+        self.lines == 0 && self.used == Amount::default()
     }
 
-    fn place(&self, queue_id: QueueId) -> Option<Place> {
-        Some(Place { wants_only_notice: self.wants_only_notice, ticket: self.ticket?, queue_id })
+    /// Returns when its hold ends, if it is invited.
+    pub(crate) fn invited_until(&self) -> Option<UnixMillis> {
+        self.invited_at.filter(|_| self.lines != 0 && self.stance == Stance::Invited).map(|at| at + self.hold)
+    }
+
+    pub(super) fn served_at(&self, priority: i64) -> i128 {
+        if self.served.0 == priority { self.served.1 } else { 0 }
     }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Line {
-    places: BTreeSet<Place>,
-    wakes_none_until: UnixMillis,
-    /// In a root: the virtual time.
-    clock: u128,
-    /// In the budget of a customer: the virtual time up to which it was served.
-    served_until: u128,
-}
-
-/// When a line lets a queue have a permit.
-pub(super) struct Turn {
-    is_first: bool,
-    pub(super) not_before: Option<UnixMillis>,
-}
-
-impl Turn {
-    pub(super) fn is_now(&self) -> bool {
-        self.is_first && self.not_before.is_none()
-    }
+    /// By stance.
+    places: [BTreeSet<Place>; 3],
+    /// The latest place from which a call has passed a busy queue, and the last such call.
+    pub(super) last_pass: Option<(Place, Amount)>,
+    /// The first of the invited queues that were overdue.
+    pub(super) overdue: Option<Place>,
+    /// Until this time no further queue is invited. If all were, the order of a fetch's sources would decide.
+    pub(super) invites_from: UnixMillis,
+    unanswered: u64,
+    /// Until this time no queue passes under `in-flight`, because an invited one is about to ask.
+    pub(super) passes_from: UnixMillis,
+    /// For `in-flight 1`: since when the slot is idle for a busy queue, and from when it may be again.
+    pub(super) idle_since: Option<UnixMillis>,
+    pub(super) may_idle_from: UnixMillis,
 }
 
 impl Line {
-    pub(super) fn is_empty(&self) -> bool {
-        self.places.is_empty()
+    /// Whether another queue with this stance comes before a place.
+    pub(super) fn has_before(&self, stance: Stance, place: Place) -> bool {
+        let mut others = self.places[stance as usize].iter().filter(|other| other.queue_id != place.queue_id);
+        others.next().is_some_and(|other| *other < place)
     }
 
-    fn first(&self) -> Option<QueueId> {
-        self.places.first().map(|place| place.queue_id)
+    pub(super) fn has_busy_before(&self, place: Place) -> bool {
+        self.has_before(Stance::Waiting, place) || self.has_before(Stance::Invited, place)
     }
 
-    /// Returns the turn of a queue that has this place, or would get it. While the line wakes none, a queue that has not waited
-    /// goes first, since its worker is known to be free.
-    pub(super) fn turn_of(&self, place: Place, has_waited: bool, now: UnixMillis) -> Turn {
-        let pause = Some(self.wakes_none_until).filter(|until| *until > now);
-        let mut others = self.places.iter().filter(|other| other.queue_id != place.queue_id);
-        let is_first = (pause.is_some() && !has_waited) || others.next().is_none_or(|other| *other > place);
-        Turn { is_first, not_before: pause.filter(|_| has_waited) }
+    pub(super) fn len(&self) -> u64 {
+        self.places.iter().map(|places| places.len() as u64).sum()
+    }
+
+    /// Returns the first queue that waits, and the first that asks.
+    fn heads(&self) -> [Option<Place>; 2] {
+        [Stance::Waiting, Stance::Asking].map(|stance| self.places[stance as usize].first().copied())
+    }
+
+    /// Ends the idle time of the only slot. It then works for as long, so that it is idle for at most half of the time.
+    pub(super) fn end_idle_time(&mut self, now: UnixMillis) {
+        self.may_idle_from =
+            self.idle_since.take().map_or(self.may_idle_from, |since| now + now.since(since));
+    }
+
+    /// Moves a queue. Returns whether the first ones may be able to go on.
+    fn replace(
+        &mut self,
+        old: Option<(Stance, Place)>,
+        new: Option<(Stance, Place)>,
+        now: UnixMillis,
+    ) -> bool {
+        let was_first = old.is_some_and(|(stance, place)| {
+            let places = &mut self.places[stance as usize];
+            let was_first = places.first() == Some(&place);
+            places.remove(&place);
+            if places.is_empty() {
+                // An emptied tree keeps a node.
+                *places = BTreeSet::new();
+            }
+            was_first
+        });
+        new.into_iter().for_each(|(stance, place)| _ = self.places[stance as usize].insert(place));
+        let was_invited = matches!(old, Some((Stance::Invited, _)));
+        if was_invited {
+            (self.invites_from, self.passes_from) = (now, now);
+            self.overdue.take_if(|overdue| old == Some((Stance::Invited, *overdue)));
+        }
+        if was_invited && new.is_none() {
+            self.end_idle_time(now);
+        }
+        if self.places[Stance::Waiting as usize].is_empty() {
+            self.unanswered = 0;
+        }
+        was_first || was_invited
     }
 }
 
 impl Budgets {
-    /// Returns the place that a queue has in any line that it joins now.
-    pub(super) fn place_for(&mut self, terms: Terms<'_>, seat: &mut Seat, waiting: Waiting) -> Place {
-        let ticket = *seat.ticket.get_or_insert_with(|| {
-            self.last_ticket += 1;
-            let served_until = self.customer(terms).map_or(0, |line| line.served_until);
-            Ticket {
-                time: served_until.max(self.root(terms).map_or(0, |line| line.clock)),
-                number: self.last_ticket,
+    /// Invites a queue whose turn has come, and pauses the invitations for a moment.
+    pub(crate) fn invite(&mut self, terms: Terms<'_>, seat: &mut Seat, call: Call, min_hold: Millis) {
+        self.keep_place(terms, seat, min_hold);
+        let (is_overdue, is_prompt) = (seat.claim == Claim::Overdue, seat.hold <= min_hold);
+        for draw in terms.draws.list.iter().filter(|draw| draw.limits.exist()) {
+            let budget = self.open(draw, terms.now);
+            let slots =
+                draw.limits.in_flight.map(|limit| (i64::from(limit) - budget.used).max(1).cast_unsigned());
+            let pause = terms
+                .time_of(draw, call.amount())
+                .min(RESERVE)
+                .0
+                .max(slots.map_or(0, |free| SLOT_PAUSE.0 / free));
+            if let Some(line) = budget.line(Kind::Main) {
+                let speedup = 1 + line.unanswered / UNANSWERED_PER_SPEEDUP;
+                line.invites_from = terms.now + Millis(pause / speedup);
+                if is_prompt {
+                    line.passes_from = terms.now + Millis(RESERVE.0 / speedup);
+                }
+                line.unanswered += 1;
+                line.overdue = line.overdue.into_iter().chain(seat.place.filter(|_| is_overdue)).min();
             }
-        });
-        Place { wants_only_notice: waiting == Waiting::Passively, ticket, queue_id: terms.queue_id }
+        }
     }
 
-    /// Has a queue wait for the budget at this position of its draws. Returns whether another queue is first there.
-    ///
-    /// A queue that waits for the root stays in its other lines. The queues behind it need the root too, and would otherwise
-    /// all move from line to line whenever another budget is the scarce one.
-    pub(super) fn wait_in_line(
+    /// Lets a queue whose nodes will ask with their next fetch keep its place, for a hold of at least `min_hold`.
+    pub(crate) fn keep_place(&mut self, terms: Terms<'_>, seat: &mut Seat, min_hold: Millis) {
+        let limited = terms.draws.list.iter().enumerate().filter(|(_, draw)| draw.limits.exist());
+        let (lines, place) = (limited.map(|(at, _)| Kind::Main.bit(at)).sum(), self.place_for(terms, seat));
+        self.set_lines(terms, seat, lines, Some((Stance::Invited, place)));
+        (seat.invited_at, seat.hold) = (Some(terms.now), seat.hold.max(min_hold));
+    }
+
+    /// Records that a worker of a queue has fetched. If it has missed its hold, the next one is twice as long as it has taken.
+    pub(super) fn note_fetch(&mut self, terms: Terms<'_>, seat: &mut Seat) {
+        let Some(taken) = seat.invited_at.take().map(|at| terms.now.since(at)) else { return };
+        if taken >= seat.hold {
+            seat.hold = Millis(2 * taken.0).min(MAX_HOLD);
+        }
+        for draw in &terms.draws.list {
+            if let Some(line) = self.open(draw, terms.now).line(Kind::Main) {
+                line.unanswered = line.unanswered.saturating_sub(1);
+            }
+        }
+    }
+
+    /// Records whether a later queue has passed this one.
+    pub(super) fn note_passing(&mut self, terms: Terms<'_>, seat: &mut Seat) {
+        let is_busy = seat.stance != Stance::Asking && matches!(seat.next_place, NextPlace::Current);
+        let Some(place) = seat.place.filter(|_| is_busy) else { return };
+        if self.main_lines(terms).any(|line| line.last_pass.is_some_and(|(passer, _)| place < passer)) {
+            seat.claim = seat.claim.max(Claim::Passed);
+        }
+    }
+
+    fn main_lines(&self, terms: Terms<'_>) -> impl Iterator<Item = &Line> {
+        let budgets = terms.draws.list.iter().filter_map(|draw| self.table.get(&draw.name));
+        budgets.filter_map(|budget| budget.lines[Kind::Main as usize].as_deref())
+    }
+
+    /// Whether other queues are in the lines of a queue's budgets.
+    pub(crate) fn is_contended(&self, terms: Terms<'_>) -> bool {
+        let mut places =
+            self.main_lines(terms).flat_map(|line| line.places[..Stance::Invited as usize].iter().flatten());
+        places.any(|place| place.queue_id != terms.queue_id)
+    }
+
+    /// Takes a queue out of all lines.
+    pub(crate) fn leave_lines(&mut self, terms: Terms<'_>, seat: &mut Seat) {
+        self.set_lines(terms, seat, 0, None);
+    }
+
+    /// Takes a queue without jobs out of all lines. Its next jobs may have other workers.
+    pub(crate) fn give_up_place(&mut self, terms: Terms<'_>, seat: &mut Seat) {
+        self.note_fetch(terms, seat);
+        self.leave_lines(terms, seat);
+        seat.hold = Millis(0);
+    }
+
+    /// Puts a queue into exactly these lines.
+    pub(super) fn set_lines(
         &mut self,
         terms: Terms<'_>,
         seat: &mut Seat,
-        at: usize,
-        place: Place,
-    ) -> bool {
-        let kept = if at + 1 == terms.draws.list.len() { seat.lines } else { 0 };
-        self.set_lines(terms, seat, kept | 1 << at, place.wants_only_notice);
-        self.open(&terms.draws.list[at], terms.now).line.first() != Some(terms.queue_id)
-    }
-
-    /// Takes a queue out of all lines. It keeps its ticket.
-    pub(crate) fn leave_lines(&mut self, terms: Terms<'_>, seat: &mut Seat) {
-        self.set_lines(terms, seat, 0, false);
-    }
-
-    fn set_lines(&mut self, terms: Terms<'_>, seat: &mut Seat, lines: u32, wants_only_notice: bool) {
-        let (old_lines, old_place) = (seat.lines, seat.place(terms.queue_id));
-        (seat.lines, seat.wants_only_notice) = (lines, wants_only_notice);
-        let Some((old_place, place)) = old_place.zip(seat.place(terms.queue_id)) else { return };
-        for (at, draw) in
-            terms.draws.list.iter().enumerate().filter(|(at, _)| (old_lines | lines) >> at & 1 != 0)
-        {
-            let line = &mut self.open(draw, terms.now).line;
-            let was_first = line.first() == Some(terms.queue_id);
-            line.places.remove(&old_place);
-            line.places.extend((lines >> at & 1 != 0).then_some(place));
-            if line.places.is_empty() {
-                // An emptied tree keeps a node.
-                line.places = BTreeSet::new();
-                self.watch_idle(draw, terms.now);
-            } else if was_first {
-                self.wake_first(draw, terms.queue_id);
+        lines: u32,
+        new: Option<(Stance, Place)>,
+    ) {
+        let (old_lines, old) = (seat.lines, seat.place.map(|place| (seat.stance, place)));
+        (seat.lines, seat.place) = (lines, new.map(|(_, place)| place));
+        seat.next_place = NextPlace::Current;
+        seat.stance = new.map_or(seat.stance, |(stance, _)| stance);
+        seat.claim = new.map_or(Claim::None, |_| seat.claim);
+        for (at, draw) in terms.draws.list.iter().enumerate() {
+            for kind in Kind::ALL {
+                let entry =
+                    |lines: u32, entry: Option<(Stance, Place)>| entry.filter(|_| lines & kind.bit(at) != 0);
+                let (old, new) = (entry(old_lines, old), entry(lines, new));
+                if old == new {
+                    continue;
+                }
+                let slot = &mut self.open(draw, terms.now).lines[kind as usize];
+                let may_go_on = slot.get_or_insert_default().replace(old, new, terms.now);
+                if slot.take_if(|line| line.len() == 0).is_some() {
+                    self.watch_idle(draw, terms.now);
+                } else if may_go_on {
+                    self.wake_first(draw, terms.queue_id);
+                }
             }
         }
     }
 
-    /// Has the first queue in a budget's line reviewed, unless it is the one that is being reviewed.
+    /// Has the first queues in a budget's lines reviewed, except the one that is being reviewed.
     pub(super) fn wake_first(&mut self, draw: &Draw, reviewed: QueueId) {
-        let first = self.table.get(&draw.name).and_then(|budget| budget.line.first());
-        self.woken.extend(first.filter(|first| *first != reviewed));
-    }
-
-    /// Uses up a queue's ticket for a call, and advances the virtual times.
-    pub(crate) fn take_turn(&mut self, terms: Terms<'_>, seat: &mut Seat, call: Amount) {
-        self.leave_lines(terms, seat);
-        let Some(ticket) = seat.ticket.take() else { return };
-        seat.spent_ticket = Some(ticket);
-        let ticks = u128::from(weight_of(terms, call).unsigned_abs().max(1)) * TICKS_PER_COST;
-        if let Some(customer) = self.customer(terms) {
-            customer.served_until = customer.served_until.max(ticket.time) + ticks;
-        }
-        let waiting: u128 =
-            terms.draws.list.iter().map(|draw| self.open(draw, terms.now).line.places.len() as u128).sum();
-        if let Some(root) = self.root(terms) {
-            root.clock = (root.clock + ticks / (waiting + 1)).max(ticket.time);
+        let lines = self.table.get(&draw.name).into_iter().flat_map(|budget| budget.lines.iter().flatten());
+        for [waiting, asking] in lines.map(|line| line.heads()) {
+            let waiting = waiting.filter(|waiting| asking.is_none_or(|asking| *waiting < asking));
+            let heads = waiting.into_iter().chain(asking).map(|place| place.queue_id);
+            self.woken.extend(heads.filter(|queue_id| *queue_id != reviewed));
         }
     }
-
-    /// Counts a correction as cost that the queue's customer has received.
-    pub(super) fn correct_turns(&mut self, terms: Terms<'_>, amount: Amount) {
-        let ticks = i128::from(weight_of(terms, amount)) * TICKS_PER_COST.cast_signed();
-        if let Some(customer) = self.customer(terms) {
-            customer.served_until = customer.served_until.saturating_add_signed(ticks);
-        }
-    }
-
-    /// Records that a node had no worker for the permits that it was granted. The queue gets its ticket back, since it was not served.
-    pub(crate) fn note_unused_grant(&mut self, terms: Terms<'_>, seat: &mut Seat) {
-        if let Some(ticket) = seat.spent_ticket.take() {
-            let (lines, wants_only_notice) = (seat.lines, seat.wants_only_notice);
-            self.leave_lines(terms, seat);
-            seat.ticket = Some(ticket);
-            self.set_lines(terms, seat, lines, wants_only_notice);
-        }
-        for draw in &terms.draws.list {
-            let line = &mut self.open(draw, terms.now).line;
-            if line.places.len() > LONG_LINE {
-                line.wakes_none_until = terms.now + WAKE_PAUSE;
-            }
-        }
-    }
-
-    fn customer(&mut self, terms: Terms<'_>) -> Option<&mut Line> {
-        Some(&mut self.open(terms.draws.list.get(terms.draws.customer)?, terms.now).line)
-    }
-
-    fn root(&mut self, terms: Terms<'_>) -> Option<&mut Line> {
-        Some(&mut self.open(terms.draws.list.last()?, terms.now).line)
-    }
-}
-
-/// Returns what counts as received: the cost if that is limited, and otherwise the calls.
-fn weight_of(terms: Terms<'_>, amount: Amount) -> i64 {
-    if terms.draws.have(Meter::CostRate) { amount.cost } else { amount.calls }
 }

@@ -1,25 +1,39 @@
 //! The budgets that this node grants from as a coordinator (`queue/limits.rs` defines the terms).
 //!
-//! A call needs all budgets of its queue at once. A queue that one of them holds back waits in that budget's line (`lines.rs`).
-//! `bucket.rs` counts the rates.
+//! A call needs all budgets of its queue at once. Read the files in this order:
+//!
+//! 1. `bucket.rs` counts one rate.
+//! 2. `turns.rs` gives each queue a place, by priority and by what its customer has received.
+//! 3. `lines.rs` keeps the queues that a budget holds back, and invites those whose workers are busy.
+//! 4. `admission.rs` decides whether a call may go now.
+//! 5. `debts.rs` charges it, and `takes.rs` does so for the command LIMIT.
 //!
 //! Invariants: a budget's `used` is the sum over the seats of its queues; a budget that nothing uses has an idle check.
 
+mod admission;
 pub(crate) mod bucket;
+mod debts;
 mod lines;
 mod table;
+mod takes;
+mod turns;
+pub(crate) mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::fast::FixedState;
 
-use super::queue::limits::{Amount, Draw, Draws, Share, Unit};
+use super::queue::limits::{Draw, Draws, Share};
+use crate::engine::api::policy::values::Rate;
 use crate::engine::runtime::QueueId;
-use crate::types::{Meter, Millis, UnixMillis};
-use bucket::{Bucket, Flow};
-use lines::Line;
-pub(crate) use lines::{Seat, Waiting};
+use crate::types::{Amount, LimitUse, Meter, Millis, UnixMillis};
+pub(crate) use admission::{Call, Hold};
+use bucket::{Bucket, Flow, Pace};
+use lines::{Kind, Line};
+pub(crate) use lines::{Seat, Stance};
 use table::Table;
+use turns::Clocks;
+use usage::Usage;
 
 /// How long a budget stays after its last use, at least.
 const IDLE_TIME: Millis = Millis(60_000);
@@ -33,7 +47,12 @@ pub(crate) struct Budget {
     buckets: [Bucket; 2],
     /// What counts against `in-flight`.
     used: i64,
-    line: Line,
+    /// By kind. An empty line is dropped.
+    lines: [Option<Box<Line>>; 2],
+    clocks: Clocks,
+    /// In a customer: until when it pays for a very costly call, and under which rate (`debts.rs`).
+    debtor: (Pace, Rate),
+    usage: Usage,
     /// Whether this node has granted from it since it became the coordinator.
     pub(crate) has_granted: bool,
     has_idle_check: bool,
@@ -47,7 +66,11 @@ impl Budget {
     }
 
     fn is_unused(&self) -> bool {
-        self.used == 0 && self.line.is_empty()
+        self.used == 0 && self.lines.iter().all(Option::is_none)
+    }
+
+    fn line(&mut self, kind: Kind) -> Option<&mut Line> {
+        self.lines[kind as usize].as_deref_mut()
     }
 }
 
@@ -61,10 +84,28 @@ pub(crate) struct Terms<'a> {
     pub(crate) now: UnixMillis,
 }
 
-impl Terms<'_> {
+impl<'a> Terms<'a> {
     fn flow(self, draw: &Draw, meter: Meter) -> Option<Flow> {
         let rate = draw.limits.rate_of(meter)?;
         Some(Flow { rate, burst: draw.limits.burst, share: self.share, now: self.now })
+    }
+
+    /// Returns each `rate` and `cost-rate`, with its budget and the position of that.
+    fn flows(self) -> impl Iterator<Item = (usize, &'a Draw, Meter, Flow)> {
+        self.draws.list.iter().enumerate().flat_map(move |(at, draw)| {
+            Meter::ALL.into_iter().filter_map(move |meter| Some((at, draw, meter, self.flow(draw, meter)?)))
+        })
+    }
+
+    /// Returns for how long a call uses up one rate of a budget.
+    fn time_under(self, draw: &Draw, meter: Meter, call: Amount) -> Millis {
+        self.flow(draw, meter)
+            .map_or(Millis(0), |flow| flow.time_of(draw.part_of(call, meter).unsigned_abs()))
+    }
+
+    /// Returns for how long a call uses up the slower rate of a budget.
+    fn time_of(self, draw: &Draw, call: Amount) -> Millis {
+        self.time_under(draw, Meter::Rate, call).max(self.time_under(draw, Meter::CostRate, call))
     }
 
     /// Returns the cost to assume for each of `jobs` jobs that no node has estimated. They empty the smallest bucket, so that no
@@ -78,25 +119,6 @@ impl Terms<'_> {
     }
 }
 
-/// A call that a node wants to make.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
-    pub(crate) jobs: u32,
-    pub(crate) cost_per_job: u32,
-}
-
-/// Why a call cannot be granted now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Hold {
-    /// The position of the budget among the queue's draws, and its limit.
-    pub(crate) draw: usize,
-    pub(crate) meter: Meter,
-    /// When the rate allows the call. `None` if it waits for a lease to end, or only for its turn.
-    pub(crate) until: Option<UnixMillis>,
-    /// Whether another queue is first in the budget's line, which wakes this one.
-    pub(crate) is_behind: bool,
-}
-
 /// All budgets, by name. The table is never iterated.
 #[derive(Debug)]
 pub(crate) struct Budgets {
@@ -104,7 +126,7 @@ pub(crate) struct Budgets {
     idle_checks: BTreeSet<(UnixMillis, Vec<u8>)>,
     /// The queues that are first in a line whose budget may now allow their call.
     woken: Vec<QueueId>,
-    last_ticket: u64,
+    last_number: u64,
     bytes: usize,
     /// The part of those bytes that each tenant has caused by LIMIT.
     bytes_by_tenant: BTreeMap<Box<[u8]>, usize>,
@@ -113,7 +135,7 @@ pub(crate) struct Budgets {
 impl Budgets {
     pub(crate) fn new(hasher: FixedState) -> Budgets {
         let (idle_checks, woken, bytes_by_tenant) = Default::default();
-        Budgets { table: Table::new(hasher), idle_checks, woken, last_ticket: 0, bytes: 0, bytes_by_tenant }
+        Budgets { table: Table::new(hasher), idle_checks, woken, last_number: 0, bytes: 0, bytes_by_tenant }
     }
 
     pub(crate) fn clear(&mut self) {
@@ -167,72 +189,20 @@ impl Budgets {
         budget
     }
 
-    /// Returns how many jobs of a call all budgets allow now. Otherwise puts the queue into the line of the first that does not.
-    pub(crate) fn check(
-        &mut self,
-        terms: Terms<'_>,
-        seat: &mut Seat,
-        call: Call,
-        waiting: Waiting,
-    ) -> Result<u32, Hold> {
-        let place = self.place_for(terms, seat, waiting);
-        let mut jobs = call.jobs;
-        // A notice does not concern the rates that other queues draw on. If one of those then refuses, the request stands.
-        let matters = |(at, draw): &(usize, &Draw)| {
-            waiting != Waiting::Passively || *at == 0 || draw.limits.in_flight.is_some()
-        };
-        for (at, draw) in terms.draws.list.iter().enumerate().filter(matters) {
-            let budget = self.open(draw, terms.now);
-            let turn = budget.line.turn_of(place, seat.is_waiting(), terms.now);
-            let (meter, until) = match allowed_jobs(budget, draw, terms, Call { jobs, ..call }) {
-                Ok(allowed) if waiting == Waiting::InTurn || turn.is_now() => {
-                    jobs = allowed;
-                    continue;
-                }
-                Ok(_) => (draw.limits.meters().next().unwrap_or(Meter::Rate), turn.not_before),
-                Err(limit) => limit,
-            };
-            let is_behind = self.wait_in_line(terms, seat, at, place);
-            return Err(Hold { draw: at, meter, until, is_behind });
+    /// Returns the levels and the recent use of the budget of a draw.
+    pub(crate) fn usage(&self, terms: Terms<'_>, draw: &Draw) -> LimitUse {
+        let (unused, budget) = (Budget::default(), self.table.get(&draw.name));
+        let Budget { buckets, usage, debtor, .. } = budget.unwrap_or(&unused);
+        let level =
+            |meter: Meter| terms.flow(draw, meter).map_or(0, |flow| buckets[meter as usize].level(flow));
+        let mut levels = [Meter::Rate, Meter::CostRate].map(level);
+        // A customer may also owe the `cost-rate` that it shares.
+        let shared = terms.draws.shared_cost_rate().filter(|(_, rate)| *rate == debtor.1);
+        if let Some((at, _)) = shared.filter(|_| debtor.0.pace() > terms.now) {
+            let owed = terms.draws.held_for(at, Meter::CostRate, debtor.0.pace().since(terms.now));
+            levels[1] = levels[1].min(owed.level());
         }
-        Ok(jobs)
-    }
-
-    /// Counts a call against the rates.
-    pub(crate) fn grant(&mut self, terms: Terms<'_>, call: Amount) {
-        for (draw, meter, _) in terms.draws.rates() {
-            let flow = terms.flow(draw, meter).expect("the draw has this rate");
-            let amount = draw.part_of(call, meter).unsigned_abs();
-            // A cost is one piece, but the units of a `rate` are granted one after another.
-            let saved = if meter == Meter::Rate { amount.saturating_sub(1) } else { 0 };
-            let budget = self.open(draw, terms.now);
-            budget.has_granted = true;
-            budget.bucket(meter).grant(flow, saved, amount - saved);
-        }
-    }
-
-    /// Returns when the rates allow a call of one job.
-    pub(crate) fn ready_at(&mut self, terms: Terms<'_>, call: Amount) -> UnixMillis {
-        let ready = terms.draws.rates().filter_map(|(draw, meter, _)| {
-            let amount = draw.part_of(call, meter).unsigned_abs();
-            Some(self.open(draw, terms.now).bucket(meter).ready_at(terms.flow(draw, meter)?, 0, amount))
-        });
-        ready.max().unwrap_or_default()
-    }
-
-    /// Counts what was used beyond the grants, or with a negative amount what was not used of them.
-    pub(crate) fn correct(&mut self, terms: Terms<'_>, amount: Amount) {
-        for (draw, meter, _) in terms.draws.rates() {
-            let (flow, part) =
-                (terms.flow(draw, meter).expect("the draw has this rate"), draw.part_of(amount, meter));
-            if part != 0 {
-                self.open(draw, terms.now).bucket(meter).correct(flow, part);
-            }
-            if part < 0 {
-                self.wake_first(draw, terms.queue_id);
-            }
-        }
-        self.correct_turns(terms, amount);
+        LimitUse { levels, recent: usage.recent(terms.now), ..LimitUse::default() }
     }
 
     /// Sets how many jobs and calls of a queue count against `in-flight`.
@@ -289,7 +259,8 @@ impl Budgets {
             }
             let (_, name) = self.idle_checks.pop_first().expect("it is due");
             let budget = self.table.get_mut(&name).expect("only its check removes a budget");
-            let removable_at = budget.buckets[0].full_at().max(budget.buckets[1].full_at()) + IDLE_TIME;
+            let removable_at =
+                budget.buckets.iter().map(Bucket::full_at).fold(budget.debtor.0.pace(), Ord::max) + IDLE_TIME;
             budget.has_idle_check = budget.is_unused();
             if budget.is_unused() && removable_at > now {
                 self.idle_checks.insert((removable_at, name));
@@ -310,32 +281,4 @@ impl Budgets {
 
 fn bytes_of(name: &[u8]) -> usize {
     BUDGET_BYTES + 2 * name.len()
-}
-
-/// Returns how many jobs of a call one budget allows now, or else the limit that allows none, and until when.
-fn allowed_jobs(
-    budget: &mut Budget,
-    draw: &Draw,
-    terms: Terms<'_>,
-    call: Call,
-) -> Result<u32, (Meter, Option<UnixMillis>)> {
-    let wanted = if draw.unit == Unit::Jobs { u64::from(call.jobs) } else { 1 };
-    let mut units = wanted;
-    if let Some(limit) = draw.limits.in_flight {
-        let room = i64::from(terms.share.in_flight(limit)) - budget.used;
-        units = units.min(u64::try_from(room).ok().filter(|room| *room > 0).ok_or((Meter::InFlight, None))?);
-    }
-    let reach = |at: UnixMillis, meter| if at <= terms.now { Ok(()) } else { Err((meter, Some(at))) };
-    if let Some(flow) = terms.flow(draw, Meter::Rate) {
-        // A chunk waits until the bucket has saved up for it. Otherwise it would get each permit as soon as that is due.
-        let bucket = budget.bucket(Meter::Rate);
-        reach(bucket.ready_at(flow, units.min(flow.savings()) - 1, 1), Meter::Rate)?;
-        units = units.min(bucket.available(flow));
-    }
-    let jobs = if draw.unit == Unit::Jobs { units as u32 } else { call.jobs };
-    if let Some(flow) = terms.flow(draw, Meter::CostRate) {
-        let cost = u64::from(jobs) * u64::from(call.cost_per_job);
-        reach(budget.bucket(Meter::CostRate).ready_at(flow, 0, cost), Meter::CostRate)?;
-    }
-    Ok(jobs)
 }

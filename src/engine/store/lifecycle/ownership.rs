@@ -354,7 +354,7 @@ impl Store {
             && stage == Stage::Leased
             && let Some(limiter) = self.queues.queue_mut(job.queue).and_then(Queue::limiter_mut)
         {
-            limiter.note_transferred_lease(job.id, now);
+            limiter.requester.leases.note_transfer(job.id, now);
         }
         if stage != Stage::Prepared && self.jobs[index].phase.is_uncommitted() {
             self.commit(index);

@@ -271,6 +271,13 @@ impl Discipline {
             + if has_groups { self.groups.transferable_count(self.rules) + self.groups.asked() } else { 0 }
     }
 
+    /// Returns the highest priority of a job that is below this one. All grouped jobs count like the first of them.
+    pub(super) fn priority_below(&self, priority: i64, jobs: &JobTable) -> Option<i64> {
+        let of_groups =
+            self.first_of_groups(jobs).map(|job| priority_of(jobs, job)).filter(|it| *it < priority);
+        self.lanes.range(..priority).next_back().map(|(below, _)| *below).max(of_groups)
+    }
+
     /// How many jobs wait for their turn in their groups.
     pub(super) fn behind_groups(&self) -> usize {
         self.groups.by_age.len() - self.groups.transferable_count(self.rules)
@@ -278,7 +285,7 @@ impl Discipline {
 
     /// Whether the limits allow `taker` to take a job. Transfers between nodes need no permit.
     fn is_permitted(&self, taker: Taker) -> bool {
-        taker == Taker::Node || self.limiter.as_ref().is_none_or(|limiter| limiter.has_permit())
+        taker == Taker::Node || self.limiter.as_ref().is_none_or(|limiter| limiter.requester.permits() > 0)
     }
 
     /// Whether the queue is over its capacity, so that some jobs must be dropped.
@@ -436,7 +443,7 @@ impl Discipline {
         if taker == Taker::Worker
             && let Some(limiter) = &mut self.limiter
         {
-            limiter.use_permit(cost_of(jobs, job), now);
+            limiter.requester.use_permit(cost_of(jobs, job), now);
         }
         Some(job)
     }

@@ -4,11 +4,9 @@
 //! `embed/acme` draws on the budgets `embed/acme`, `llm/acme`, `embed` and `llm`, as far as they have limits. A *call* is a
 //! job, or all jobs of a `GETJOB … CHUNK`.
 
-use std::ops::{Add, Sub};
-
 use crate::engine::api::Policy;
-use crate::engine::api::policy::values::{DEFAULT_BURST, Rate};
-use crate::types::{Meter, Millis};
+use crate::engine::api::policy::values::Rate;
+use crate::types::{Amount, HeldBy, Meter, Millis};
 
 /// The limits of one budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +16,8 @@ pub(crate) struct Limits {
     pub(crate) in_flight: Option<u32>,
     /// How much earlier than its evenly spaced time a permit may be granted.
     pub(crate) burst: Millis,
+    /// Its part of the budgets around it, relative to the others that draw on them.
+    pub(crate) weight: u16,
 }
 
 impl Default for Limits {
@@ -33,6 +33,7 @@ impl Limits {
             cost_rate: Some(policy.cost_rate).filter(|rate| rate.jobs > 0),
             in_flight: Some(policy.in_flight).filter(|jobs| *jobs > 0),
             burst: policy.burst.millis(),
+            weight: policy.weight,
         }
     }
 
@@ -110,9 +111,39 @@ impl Draws {
         self.list.iter().any(|draw| draw.limits.meters().any(|known| known == meter))
     }
 
-    /// Whether other queues count against one of its `in-flight` limits.
-    pub(crate) fn share_in_flight(&self) -> bool {
-        self.list.iter().skip(1).any(|draw| draw.limits.in_flight.is_some())
+    /// Whether it has a budget that other queues draw on too.
+    pub(crate) fn have_rivals(&self) -> bool {
+        self.list.len() > 1
+    }
+
+    /// Returns the position and the value of the outermost `cost-rate` that other customers draw on too.
+    pub(crate) fn shared_cost_rate(&self) -> Option<(usize, Rate)> {
+        let mut shared = self.list.iter().enumerate().skip(self.customer + 1).rev();
+        shared.find_map(|(at, draw)| Some((at, draw.limits.cost_rate?)))
+    }
+
+    pub(crate) fn customer_weight(&self) -> u16 {
+        self.list.get(self.customer).map_or(1, |draw| draw.limits.weight)
+    }
+
+    /// Returns how many more jobs `in-flight` allows at most, beside so many `leases`.
+    pub(crate) fn room(&self, leases: u32) -> u32 {
+        let limits =
+            self.list.iter().filter(|draw| draw.unit == Unit::Jobs).filter_map(|it| it.limits.in_flight);
+        limits.min().map_or(u32::MAX, |limit| limit.saturating_sub(leases))
+    }
+
+    /// Whether the only limit is a rate that allows one job at a time. A permit that waits then keeps no other queue back.
+    pub(crate) fn are_paced_alone(&self) -> bool {
+        !self.have_rivals() && self.own.interval() > self.own.burst && self.own.meters().count() == 1
+    }
+
+    /// Describes a limit of the budget at position `draw`, which allows nothing for so much `time`.
+    pub(crate) fn held_for(&self, draw: usize, meter: Meter, time: Millis) -> HeldBy {
+        let rate = self.list.get(draw).and_then(|draw| draw.limits.rate_of(meter));
+        let debt =
+            rate.map_or(0, |it| time.0.saturating_mul(it.jobs.into()).div_ceil(u64::from(it.per) * 1000));
+        HeldBy { debt, draw: draw as u8, meter }
     }
 
     pub(crate) fn count_calls(&self) -> bool {
@@ -125,56 +156,11 @@ impl Draws {
         self.list.iter().map(rest).zip(0..).max()
     }
 
-    /// Whether the coordinator must know more than the number of permits.
-    pub(crate) fn need_spending(&self) -> bool {
-        self.count_calls()
-            || self.have(Meter::CostRate)
-            || self.list.iter().any(|draw| draw.limits.burst != DEFAULT_BURST)
-    }
-
     /// Returns each `rate` and `cost-rate`, with its budget.
     pub(crate) fn rates(&self) -> impl Iterator<Item = (&Draw, Meter, Rate)> {
         self.list.iter().flat_map(|draw| {
             Meter::ALL.into_iter().filter_map(move |meter| Some((draw, meter, draw.limits.rate_of(meter)?)))
         })
-    }
-}
-
-/// How many jobs and calls there are, and what they cost. A negative amount is a refund.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Amount {
-    pub(crate) jobs: i64,
-    pub(crate) calls: i64,
-    pub(crate) cost: i64,
-}
-
-impl Amount {
-    pub(crate) fn call(jobs: u32, cost_per_job: u32) -> Amount {
-        Amount { jobs: jobs.into(), calls: 1, cost: i64::from(jobs).saturating_mul(cost_per_job.into()) }
-    }
-
-    fn combine(self, other: Amount, by: fn(i64, i64) -> i64) -> Amount {
-        Amount {
-            jobs: by(self.jobs, other.jobs),
-            calls: by(self.calls, other.calls),
-            cost: by(self.cost, other.cost),
-        }
-    }
-}
-
-impl Add for Amount {
-    type Output = Amount;
-
-    fn add(self, other: Amount) -> Amount {
-        self.combine(other, i64::saturating_add)
-    }
-}
-
-impl Sub for Amount {
-    type Output = Amount;
-
-    fn sub(self, other: Amount) -> Amount {
-        self.combine(other, i64::saturating_sub)
     }
 }
 

@@ -13,7 +13,7 @@
 //! A job that waits behind an earlier job of its group is in none of them.
 
 use super::Queue;
-use super::limiter::Limiter;
+use super::requester::Requester;
 use super::rules::priority_of;
 use super::suppliers::{MAX_LEAD, Supplier};
 use crate::bus::routing::{Availability, Supply};
@@ -46,7 +46,7 @@ impl Queue {
 
     /// How many jobs a worker could get now.
     pub(crate) fn deliverable_count(&self) -> u32 {
-        self.voted_count().min(self.limiter().map_or(u32::MAX, |limiter| limiter.permits()))
+        self.voted_count().min(self.requester().map_or(u32::MAX, Requester::permits))
     }
 
     /// How many jobs the fetches that wait for other nodes will take. Those clients are not in the line.
@@ -91,7 +91,7 @@ impl Queue {
     /// Returns what this node has for the workers of other nodes. Unless `ignores_limits`, the jobs are held if no
     /// node could get a permit for them.
     pub(crate) fn supply(&self, jobs: &JobTable, ignores_limits: bool) -> Supply {
-        let is_kept = !ignores_limits && self.limiter().is_some_and(Limiter::keeps_jobs);
+        let is_kept = !ignores_limits && self.requester().is_some_and(Requester::keeps_jobs);
         let (availability, spare) = match self.spare_count() {
             _ if self.policy.pause.output || self.is_empty() => return Supply::default(),
             spare @ 1.. if !is_kept => (Availability::Ready, spare),
@@ -118,6 +118,11 @@ impl Queue {
     pub(crate) fn next_priority(&self, jobs: &JobTable) -> i64 {
         let next = self.discipline.as_ref().and_then(|discipline| discipline.likely_next(jobs));
         next.map_or(0, |job| priority_of(jobs, job))
+    }
+
+    /// Returns the highest priority of a job that is below that of the next one.
+    pub(crate) fn second_priority(&self, jobs: &JobTable) -> Option<i64> {
+        self.discipline.as_ref()?.priority_below(self.next_priority(jobs), jobs)
     }
 
     /// Whether the jobs of one priority are delivered oldest first.

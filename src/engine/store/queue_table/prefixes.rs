@@ -2,7 +2,7 @@
 //! job.
 //!
 //! A queue's *age* is the creation time of its oldest job on any node, as far as this node knows, so a lower value is older. If
-//! the queues take turns, a later turn replaces that time. A parked queue (`queue/parking.rs`) counts as having no job.
+//! the queues take turns, a later turn replaces that time. A parked queue (`queue/requester.rs`) counts as having no job.
 //!
 //! An index exists only while its prefix is in use, and is built in bounded batches. Each job that one of its queues gets
 //! schedules a call of [`QueueTable::update_prefixes`]. Deliveries do not, so an entry may be too old. It is corrected when a

@@ -106,6 +106,7 @@ fn unit(field: PolicyField) -> &'static str {
         MaxBytes | TenantMaxBytes => "bytes, or a size such as 64kb, 500mb or 2gb",
         Rate | TenantRate => "jobs per second, minute or hour, such as 100/s",
         CostRate => "cost per second, minute or hour, such as 600000/m",
+        Weight => "a number from 1 to 1000",
         Limit => "the name of a shared limit, or none",
         DeadExpired | Fair | KeepBody => "yes or no",
         DeadQueue => "the name of a queue",

@@ -225,6 +225,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         }
         Request::Queue(QueueRequest::Cron(request)) => cron(request),
         Request::Queue(QueueRequest::Limit(request)) => limit(request),
+        Request::Queue(QueueRequest::ListLimits) => {
+            let mut words = Words::new("LIMIT");
+            words.add("LIST");
+            words
+        }
         Request::GetJob(get) => getjob(get),
         Request::AckJob { ids, result } => {
             let mut words = on_ids("ACKJOB", ids);
@@ -604,7 +609,11 @@ fn getjob(get: &GetJob<'_>) -> Words {
 
 fn limit(request: &LimitRequest<'_>) -> Words {
     let mut words = Words::new("LIMIT");
-    words.add(if matches!(request.act, LimitAct::Take { .. }) { "TAKE" } else { "CHARGE" });
+    words.add(match request.act {
+        LimitAct::Take { .. } => "TAKE",
+        LimitAct::Charge { .. } => "CHARGE",
+        LimitAct::Get => "GET",
+    });
     words.bytes(request.name);
     match request.act {
         LimitAct::Take { cost, within } => {
@@ -612,6 +621,7 @@ fn limit(request: &LimitRequest<'_>) -> Words {
             words.option("WITHIN", Some(format!("{}ms", within.0)));
         }
         LimitAct::Charge { cost } => words.add(cost),
+        LimitAct::Get => {}
     }
     words
 }

@@ -112,7 +112,17 @@ impl PolicyMap {
                 foreign.iter().rfind(|found| found.entry.value(related.name().as_bytes()).is_some())?;
             Some(Lifted { field: related, name: source.name() })
         });
-        loosened.or_else(|| self.foreign_shared_limit(name, user).filter(|_| wanted.limit != current.limit))
+        loosened
+            .or_else(|| self.foreign_shared_limit(name, user).filter(|_| wanted.limit != current.limit))
+            .or_else(|| self.foreign_root(name, user).filter(|_| wanted.weight > current.weight))
+    }
+
+    /// Returns the outermost budget of a name, if it is foreign. A higher weight would take from its other customers.
+    fn foreign_root(&self, name: &[u8], user: Permissions<'_>) -> Option<Lifted> {
+        let task = parents_of(name).next().unwrap_or(split(name).0);
+        let root = self.policy_of(task).limit.0.as_deref().unwrap_or(task).to_vec();
+        (root != split(name).0 && !(user.may_manage)(&root))
+            .then_some(Lifted { field: PolicyField::Weight, name: root })
     }
 }
 

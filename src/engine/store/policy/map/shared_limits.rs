@@ -12,8 +12,8 @@ use super::resolve::Match;
 use super::{Name, PolicyMap, split};
 use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::{Policy, PolicyField};
-use crate::engine::store::queue::limiter::REPORT_TIME;
 use crate::engine::store::queue::limits::{Draw, Draws, Limits, Unit};
+use crate::engine::store::queue::series::REPORT_TIME;
 use crate::types::{PolicyRow, UnixMillis};
 
 #[derive(Debug, Default)]
@@ -50,6 +50,17 @@ impl PolicyMap {
             true => Draws { list: list.into(), customer, own },
             false => Draws::default(),
         }
+    }
+
+    /// Returns the budgets that LIMIT TAKE draws on. The callers that name only a shared limit are one more of its customers.
+    pub(crate) fn draws_of_caller(&self, name: &[u8]) -> Draws {
+        let draws = self.draws_of(name);
+        if draws.list.len() != 1 || self.names_with_limit(name).next().is_none() {
+            return draws;
+        }
+        let callers =
+            Draw { name: [name, b"/"].concat().into(), limits: Limits::default(), unit: Unit::Calls };
+        Draws { list: [callers].into_iter().chain(draws.list).collect(), ..draws }
     }
 
     /// Returns the name under which a queue draws on its shared limit: `llm` for `embed`, and `llm/acme` for `embed/acme`.

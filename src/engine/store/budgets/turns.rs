@@ -1,0 +1,187 @@
+//! Decides whose turn it is, by start-time fair queuing.
+//!
+//! A queue's *place* in line is its priority, then its customer's virtual time, and then its own. A virtual time counts the cost
+//! that was received, divided by the `weight`, so whoever has received the least is next.
+//!
+//! Nobody saves up while idle: a place is never earlier than the *floor*, which follows the grants at a distance of one call. So a
+//! new customer is in front of all that wait.
+//!
+//! Each priority has its own times. Urgent jobs therefore cost their customer none of its other turns.
+
+use std::cmp::Reverse;
+
+use super::lines::Claim;
+use super::{Budgets, Seat, Terms};
+use crate::engine::runtime::QueueId;
+use crate::types::{Amount, Meter};
+
+/// The units of virtual time per unit of cost. They allow dividing a cost by a weight, and among many queues.
+const TICKS_PER_COST: i128 = 1 << 20;
+/// For how many priorities a budget remembers the times. With aging, there is no end of them.
+const MAX_PRIORITIES: usize = 8;
+
+/// A queue's position in a line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Place {
+    priority: Reverse<i64>,
+    customer_time: i128,
+    queue_time: i128,
+    /// The order of arrival.
+    number: u64,
+    pub(super) queue_id: QueueId,
+}
+
+/// The place and the claim with which a queue was granted its last call.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Turn {
+    place: Place,
+    claim: Claim,
+}
+
+/// Which place a queue gets next.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) enum NextPlace {
+    /// The one that it has, if any.
+    #[default]
+    Current,
+    /// It was granted a call.
+    New,
+    /// That call was not made.
+    Returned(Place),
+}
+
+/// The virtual times of one budget at one priority.
+#[derive(Clone, Copy, Debug, Default)]
+struct Times {
+    priority: i64,
+    /// In a root: the floor of its customers.
+    floor: i128,
+    /// In a customer: whether it was granted a call, its time, and the floor of its queues.
+    is_known: bool,
+    served: i128,
+    queue_floor: i128,
+}
+
+/// The virtual times of one budget.
+#[derive(Debug, Default)]
+pub(super) struct Clocks {
+    /// The last used first.
+    by_priority: Vec<Times>,
+    /// In a root: the latest time of any customer. The floor of a priority starts here, so that forgotten times do not count.
+    latest: i128,
+}
+
+impl Clocks {
+    fn at(&mut self, priority: i64) -> &mut Times {
+        let times = &mut self.by_priority;
+        let position = times.iter().position(|times| times.priority == priority).unwrap_or_else(|| {
+            times.truncate(MAX_PRIORITIES - 1);
+            times.reserve_exact(1);
+            times.push(Times { priority, floor: self.latest, ..Times::default() });
+            times.len() - 1
+        });
+        times[..=position].rotate_right(1);
+        &mut times[0]
+    }
+}
+
+impl Budgets {
+    /// Returns a queue's place. One that it already has moves back when its customer is served, and forward after a refund.
+    pub(super) fn place_for(&mut self, terms: Terms<'_>, seat: &Seat) -> Place {
+        let priority = seat.priority;
+        let floor = self.root(terms).map_or(0, |root| root.at(priority).floor);
+        let customer = self.customer(terms).map_or_default(|customer| *customer.at(priority));
+        let kept = match seat.next_place {
+            NextPlace::Current => seat.place,
+            NextPlace::New => None,
+            NextPlace::Returned(place) => Some(place),
+        };
+        let kept = kept.filter(|place| place.priority.0 == priority);
+        if let Some(place) = kept.filter(|_| seat.claim != Claim::None) {
+            return place;
+        }
+        self.last_number += 1;
+        let earliest =
+            |floor: i128, time: fn(Place) -> i128| kept.map_or(floor, |place| floor.min(time(place)));
+        Place {
+            priority: Reverse(priority),
+            customer_time: customer.served.max(earliest(floor, |place| place.customer_time)),
+            queue_time: seat
+                .served_at(priority)
+                .max(earliest(customer.queue_floor, |place| place.queue_time)),
+            number: kept.map_or(self.last_number, |place| place.number),
+            queue_id: terms.queue_id,
+        }
+    }
+
+    /// Advances the virtual times for a call from this place, beside so many `rivals`.
+    pub(super) fn take_turn(
+        &mut self,
+        terms: Terms<'_>,
+        seat: &mut Seat,
+        place: Place,
+        call: Amount,
+        rivals: u64,
+    ) {
+        let (priority, cost) = (place.priority.0, cost_of(terms, call).max(1));
+        let ticks = ticks_of(cost, terms.draws.customer_weight());
+        seat.served = (priority, place.queue_time + ticks_of(cost, terms.draws.own.weight));
+        seat.last_turn = Some(Turn { place, claim: std::mem::take(&mut seat.claim) });
+        seat.next_place = NextPlace::New;
+        let mut is_new = false;
+        if let Some(customer) = self.customer(terms).map(|customer| customer.at(priority)) {
+            is_new = !std::mem::replace(&mut customer.is_known, true);
+            customer.served = customer.served.max(place.customer_time) + ticks;
+            customer.queue_floor = customer.queue_floor.max(place.queue_time);
+        }
+        let Some(root) = self.root(terms) else { return };
+        let floor = &mut root.at(priority).floor;
+        *floor = (*floor).max(place.customer_time - ticks);
+        if is_new && rivals > 0 {
+            // Otherwise a stream of new customers would stay in front for ever.
+            *floor += ticks / i128::from(rivals + 1);
+        }
+        root.latest = root.latest.max(place.customer_time + ticks);
+    }
+
+    /// Counts a correction as cost that a queue and its customer have received. A call that was not made returns its place.
+    pub(crate) fn correct_turns(&mut self, terms: Terms<'_>, seat: &mut Seat, amount: Amount) {
+        if let Some(Turn { place, claim }) = seat.last_turn.take_if(|_| amount.calls < 0) {
+            (seat.next_place, seat.claim) = (NextPlace::Returned(place), claim);
+        }
+        seat.served.1 += ticks_of(cost_of(terms, amount), terms.draws.own.weight);
+        self.add_to_customer(terms, seat.served.0, amount);
+    }
+
+    /// Counts an amount as cost that a customer has received without a job, at the priority of the last place in line.
+    pub(super) fn charge_customer(&mut self, terms: Terms<'_>, amount: Amount) {
+        let last = self.root(terms).and_then(|root| root.by_priority.first().copied()).unwrap_or_default();
+        if let Some(customer) = self.customer(terms).map(|customer| customer.at(last.priority)) {
+            customer.served = customer.served.max(last.floor);
+        }
+        self.add_to_customer(terms, last.priority, amount);
+    }
+
+    fn add_to_customer(&mut self, terms: Terms<'_>, priority: i64, amount: Amount) {
+        if let Some(customer) = self.customer(terms) {
+            customer.at(priority).served += ticks_of(cost_of(terms, amount), terms.draws.customer_weight());
+        }
+    }
+
+    fn customer(&mut self, terms: Terms<'_>) -> Option<&mut Clocks> {
+        Some(&mut self.open(terms.draws.list.get(terms.draws.customer)?, terms.now).clocks)
+    }
+
+    fn root(&mut self, terms: Terms<'_>) -> Option<&mut Clocks> {
+        Some(&mut self.open(terms.draws.list.last()?, terms.now).clocks)
+    }
+}
+
+/// Returns what counts as received: the cost if that is limited, and otherwise the calls.
+fn cost_of(terms: Terms<'_>, amount: Amount) -> i64 {
+    if terms.draws.have(Meter::CostRate) { amount.cost } else { amount.calls }
+}
+
+fn ticks_of(cost: i64, weight: u16) -> i128 {
+    i128::from(cost) * TICKS_PER_COST / i128::from(weight.max(1))
+}
