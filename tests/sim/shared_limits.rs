@@ -2,6 +2,7 @@
 
 use testkit::budget::{seeds, sized};
 
+use crate::simulator::fair_shares;
 use crate::simulator::shared_limits::check;
 
 #[test]
@@ -9,5 +10,12 @@ fn tasks_that_share_a_limit_stay_within_it_and_reach_it() {
     // In 286, the jobs of most chunks are at another node, where the limit holds them.
     let seeds = seeds("DISQUE_LIMIT_SEEDS", sized(6, 300)).chain([286]);
     let failures = Vec::from_iter(seeds.filter_map(|seed| check(seed).err()));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn each_queue_gets_its_weighted_share_and_waits_only_for_the_turns_of_others() {
+    let seeds = seeds("DISQUE_LIMIT_SEEDS", sized(8, 300));
+    let failures = Vec::from_iter(seeds.filter_map(|seed| fair_shares::check(seed, None).err()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

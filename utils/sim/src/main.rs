@@ -8,6 +8,7 @@
 //! disque-sim --plant DIRECTORY FILE…  plants mutants of `tests/sim/planted` in a copy of the tree
 //! disque-sim --strict ...            bounded faults and a reference model; prints its own usage
 //! disque-sim --turns ...             busy workers in a healthy cluster and on one node; prints its own usage
+//! disque-sim --shares ...            how a shared limit is divided; prints its own usage
 //!
 //! --threads N       instead of one per core
 //! --nodes N         at most so many nodes
@@ -19,6 +20,8 @@
 //! Progress goes to standard error; the last line on standard output is one line of JSON with the totals. Seeds that
 //! fail are shown with their last events, and make the exit status 1.
 
+mod seeds;
+mod shares;
 mod strict;
 mod turns;
 
@@ -34,7 +37,7 @@ use testkit::{planting, simulator};
 
 const USAGE: &str = "usage: disque-sim [--threads N] [--nodes N] [--brief] [--until-failure] FROM..TO\n       \
                      disque-sim [--nodes N] --replay SEED [--from MILLIS]\n       disque-sim [--nodes N] --shrink SEED\n       \
-                     disque-sim --strict ...\n       disque-sim --turns ...";
+                     disque-sim --strict ...\n       disque-sim --turns ...\n       disque-sim --shares ...";
 /// How many failing seeds are shown in full.
 const SHOW_FAILURES: usize = 3;
 
@@ -68,6 +71,9 @@ fn main() -> ExitCode {
     }
     if args.iter().any(|arg| arg == "--strict") {
         return strict::main(args.into_iter());
+    }
+    if args.iter().any(|arg| arg == "--shares") {
+        return shares::main(&args);
     }
     if args.iter().any(|arg| arg == "--turns") {
         return turns::main(&args);

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use crate::seeds::{on_all_cores, run_mode};
 use crate::simulator::turns::{Record, Workload, compare};
 
 const USAGE: &str = "\
@@ -14,24 +14,7 @@ usage: disque-sim --turns FROM..TO                       run these seeds, and li
        disque-sim --turns --replay SEED [--trace MILLIS]   print the workload and its results, and the messages from that time on";
 
 pub fn main(args: &[String]) -> ExitCode {
-    let number = |text: &str| text.parse::<u64>().ok();
-    let has_passed = match Vec::from_iter(args.iter().map(String::as_str))[..] {
-        ["--turns", seeds] => {
-            seeds.split_once("..").and_then(|(from, to)| Some(range(number(from)?..number(to)?)))
-        }
-        ["--turns", "--replay", seed] => number(seed).map(|seed| replay(seed, None)),
-        ["--turns", "--replay", seed, "--trace", from] => {
-            number(seed).zip(number(from)).map(|(seed, from)| replay(seed, Some(from.saturating_mul(1000))))
-        }
-        _ => None,
-    };
-    ExitCode::from(has_passed.map_or_else(
-        || {
-            eprintln!("{USAGE}");
-            2
-        },
-        |has_passed| u8::from(!has_passed),
-    ))
+    run_mode(&args[1..], USAGE, range, replay)
 }
 
 fn replay(seed: u64, trace_from: Option<u64>) -> bool {
@@ -53,24 +36,19 @@ struct Totals {
 }
 
 fn range(seeds: Range<u64>) -> bool {
-    let (started, next, totals) =
-        (Instant::now(), AtomicU64::new(seeds.start), Mutex::new(Totals::default()));
-    let work = || {
-        while let Some(seed) = Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < seeds.end) {
-            let comparison = compare(Workload::draw(seed), None);
-            let mut totals = totals.lock().expect("no thread panicked");
-            let mut violations = comparison.violations();
-            violations.dedup_by_key(|violation| violation.kind);
-            for violation in violations {
-                println!("seed {seed}: {}: {}", violation.kind, violation.text);
-                *totals.failed.entry(violation.kind).or_default() += 1;
-            }
-            totals.jobs += comparison.cluster.delivered();
-            totals.messages += comparison.cluster.messages;
+    let (started, totals) = (Instant::now(), Mutex::new(Totals::default()));
+    on_all_cores(seeds.clone(), |seed| {
+        let comparison = compare(Workload::draw(seed), None);
+        let mut totals = totals.lock().expect("no thread panicked");
+        let mut violations = comparison.violations();
+        violations.dedup_by_key(|violation| violation.kind);
+        for violation in violations {
+            println!("seed {seed}: {}: {}", violation.kind, violation.text);
+            *totals.failed.entry(violation.kind).or_default() += 1;
         }
-    };
-    let threads = std::thread::available_parallelism().map_or(1, usize::from);
-    std::thread::scope(|scope| (0..threads).for_each(|_| drop(scope.spawn(work))));
+        totals.jobs += comparison.cluster.delivered();
+        totals.messages += comparison.cluster.messages;
+    });
     let Totals { failed, jobs, messages } = totals.into_inner().expect("no thread panicked");
     println!("failed: {failed:?}; {jobs} jobs, {messages} messages");
     println!("seeds {seeds:?} at commit {}, {:.0} s", crate::commit(), started.elapsed().as_secs_f64());

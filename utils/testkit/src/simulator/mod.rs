@@ -27,6 +27,7 @@
 //! | `shrink.rs` | the smallest schedule that still fails |
 //! | `strict/` | the strict mode: bounded faults, all features together, and a reference model |
 //! | `shared_limits` | a shared limit with costs, with and without faults |
+//! | `fair_shares/` | how a shared limit is divided, against absolute bounds |
 //! | `statuses` | `SHOW … GLOBAL` in a healthy cluster |
 //! | `turns/` | a healthy cluster with busy workers, compared with one node |
 
@@ -37,6 +38,7 @@ mod client;
 mod client_driver;
 mod clock;
 pub mod coverage;
+pub mod fair_shares;
 mod faults;
 mod healthy;
 pub mod history;
