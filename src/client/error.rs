@@ -93,6 +93,14 @@ impl Error {
         }
     }
 
+    /// Returns the time until a call that [`Client::take_limit`](super::Client::take_limit) has refused with `LIMITED`
+    /// may succeed, and `None` for all other errors.
+    pub fn retry_after(&self) -> Option<Duration> {
+        let Error::Refused { text, .. } = self else { return None };
+        let millis = text.strip_prefix("LIMITED retry in ")?.strip_suffix(" ms")?;
+        millis.parse().ok().map(Duration::from_millis)
+    }
+
     /// Whether the error is transient: the same call may succeed later, with the same arguments and configuration.
     pub fn is_passing(&self) -> bool {
         match self {
@@ -100,7 +108,15 @@ impl Error {
             Error::Refused { code, .. } => {
                 matches!(
                     &**code,
-                    "LEAVING" | "LOADING" | "NOREPL" | "OOM" | "PAUSED" | "MAXLEN" | "FULL" | "MISCONF"
+                    "LEAVING"
+                        | "LOADING"
+                        | "NOREPL"
+                        | "OOM"
+                        | "PAUSED"
+                        | "MAXLEN"
+                        | "FULL"
+                        | "MISCONF"
+                        | "LIMITED"
                 )
             }
             _ => false,

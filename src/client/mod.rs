@@ -27,8 +27,8 @@
 //!   number of rounds with exponential backoff.
 //! * No call waits for ever: [`Config`] bounds connecting, replies and whole calls.
 //! * A command whose reply was lost is sent again only if it is idempotent, or at worst causes a duplicate
-//!   delivery. ADDJOB without a key, NACK and anything sent with [`Client::command`] are not resent: the call fails
-//!   with [`Error::Lost`].
+//!   delivery. ADDJOB without a key, NACK, [`Client::take_limit`], [`Client::charge_limit`] and anything sent with
+//!   [`Client::command`] are not resent: the call fails with [`Error::Lost`].
 
 mod config;
 pub(crate) mod connection;
@@ -40,6 +40,7 @@ mod global;
 mod history;
 mod jobs;
 mod lease;
+mod limits;
 mod nodes;
 mod options;
 mod panics;
@@ -86,6 +87,7 @@ pub use error::Error;
 pub use failure::Failure;
 pub use history::FailedAttempt;
 pub use jobs::{End, Fields, Job};
+pub use limits::{Limit, LimitQueue};
 pub use nodes::Node;
 pub use options::{AddOptions, GetOptions};
 pub use policy::{PauseDirection, Policy};

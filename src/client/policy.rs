@@ -63,6 +63,12 @@ impl Policy {
         self.set("limit", name)
     }
 
+    /// The size of a customer's or a task's part of a limit, beside those of the others.
+    #[must_use]
+    pub fn weight(self, weight: u32) -> Policy {
+        self.set("weight", weight)
+    }
+
     /// How many jobs may wait on each node; 0 is no limit.
     #[must_use]
     pub fn max_length(self, jobs: u64) -> Policy {
