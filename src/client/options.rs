@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::types::JobId;
 
-/// Options of ADDJOB. What is not set is left to the server.
+/// Options of ADDJOB. What is not set is left to the server, and what is set twice has the later value.
 #[derive(Clone, Debug, Default)]
 pub struct AddOptions {
     pub(super) timeout: Duration,
@@ -84,9 +84,8 @@ impl AddOptions {
     /// Sets a deduplication key. Until the job ends, adding another job with this key to its queue returns the
     /// first job's ID, so the client can safely resend the job after a lost connection.
     #[must_use]
-    pub fn key(mut self, key: impl Into<Vec<u8>>) -> AddOptions {
-        self.words.extend([b"DEDUP".to_vec(), key.into()]);
-        AddOptions { has_key: true, ..self }
+    pub fn key(self, key: impl Into<Vec<u8>>) -> AddOptions {
+        AddOptions { has_key: true, ..self }.with_values("DEDUP", vec![key.into()])
     }
 
     /// Sets how long the key stays reserved, counted from the job's creation, even if the job ends earlier. Choose
@@ -130,18 +129,16 @@ impl AddOptions {
 
     /// Sets a cost for each job of [`Client::add_many`](super::Client::add_many), in the order of their bodies.
     #[must_use]
-    pub fn costs(mut self, costs: &[u32]) -> AddOptions {
+    pub fn costs(self, costs: &[u32]) -> AddOptions {
         let numbers = [costs.len().to_string()].into_iter().chain(costs.iter().map(u32::to_string));
-        self.words.extend([b"COSTS".to_vec()].into_iter().chain(numbers.map(String::into_bytes)));
-        self
+        self.with_values("COSTS", numbers.map(String::into_bytes).collect())
     }
 
     /// Puts the job in an ordered group, whose jobs are processed one at a time in the order in which they were
     /// added.
     #[must_use]
-    pub fn group(mut self, group: impl Into<Vec<u8>>) -> AddOptions {
-        self.words.extend([b"GROUP".to_vec(), group.into()]);
-        self
+    pub fn group(self, group: impl Into<Vec<u8>>) -> AddOptions {
+        self.with_values("GROUP", vec![group.into()])
     }
 
     /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended.
@@ -182,8 +179,23 @@ impl AddOptions {
         self
     }
 
-    pub(super) fn option(mut self, name: &str, value: String) -> AddOptions {
-        self.words.extend([name.into(), value.into()]);
+    pub(super) fn option(self, name: &str, value: String) -> AddOptions {
+        self.with_values(name, vec![value.into_bytes()])
+    }
+
+    /// Sets an option in place of an earlier one with this name, because the server refuses a repeated option.
+    fn with_values(mut self, name: &str, values: Vec<Vec<u8>>) -> AddOptions {
+        let mut start = 0_usize;
+        let earlier = self.entries().find_map(|entry| {
+            let range = start..start + entry.len();
+            start = range.end;
+            (entry[0] == name.as_bytes()).then_some(range)
+        });
+        if let Some(earlier) = earlier {
+            self.words.drain(earlier);
+        }
+        self.words.push(name.as_bytes().to_vec());
+        self.words.extend(values);
         self
     }
 

@@ -20,9 +20,14 @@ impl Policy {
         Policy::default()
     }
 
-    /// Sets any field of QCONF, as in `set("overflow", "drop-oldest")`.
+    /// Sets any field of QCONF, as in `set("overflow", "drop-oldest")`. It replaces an earlier value of that field.
     #[must_use]
     pub fn set(mut self, field: &str, value: impl Display) -> Policy {
+        let earlier =
+            self.words.iter().step_by(2).position(|name| name.eq_ignore_ascii_case(field.as_bytes()));
+        if let Some(pair) = earlier {
+            self.words.drain(2 * pair..2 * pair + 2);
+        }
         self.words.extend([field.into(), value.to_string().into()]);
         self
     }

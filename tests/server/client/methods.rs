@@ -78,6 +78,23 @@ fn a_policy_is_set_read_and_deleted() -> Result<(), Error> {
 }
 
 #[test]
+fn an_option_that_is_set_twice_has_the_later_value() -> Result<(), Error> {
+    let server = Server::start(&[]);
+    let mut client = client(&server);
+    client.set_policy("p", &Policy::new().in_flight(1).max_length(7).in_flight(2))?;
+    let values = client.policy("p")?;
+    assert_eq!((&*values["in-flight"], &*values["max-length"]), ("2", "7"));
+    let first = AddOptions::new().attribute("PRIORITY", "COST").priority(1).key("a").cost(3);
+    let id = client.add_job_with("q", "x", &first.key("b").priority(2).cost(4))?;
+    assert_eq!(client.add_job_with("q", "y", &AddOptions::new().key("b"))?, id);
+    let shown = client.show(&id)?.expect("it was added");
+    assert_eq!((shown.number("priority"), shown.number("cost")), (Some(2), Some(4)));
+    let grouped = AddOptions::new().group("a").costs(&[1]).group("b").costs(&[5, 6]);
+    assert_eq!(client.add_many("r", &["x", "y"], &grouped)?.len(), 2);
+    Ok(())
+}
+
+#[test]
 fn a_timed_pause_stops_its_direction_and_ends() -> Result<(), Error> {
     let server = Server::start(&[]);
     let (mut client, hour) = (client(&server), Duration::from_secs(3600));
