@@ -16,6 +16,7 @@ from .errors import (
     DisqueError,
     JobFailed,
     Leaving,
+    Limited,
     Loading,
     NoResult,
     NoSuchJob,
@@ -35,7 +36,7 @@ from .errors import (
 )
 from .handles import BatchProgress, TaskHandle, TaskStatus
 from .jobs import End, Job
-from .records import Binding, DeadLetter, FailedAttempt, PauseDirection, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Limit, LimitQueue, PauseDirection, Policy, Schedule
 from .tasks import Task, current_batch
 from ._tasks._chunked_task import ChunkedTask
 from .worker import GiveUp, Snooze, TryAgain, Worker
@@ -60,6 +61,9 @@ __all__ = [
     "JobAborted",
     "JobFailed",
     "Leaving",
+    "Limit",
+    "LimitQueue",
+    "Limited",
     "Loading",
     "NeedsNewerWorker",
     "NoResult",

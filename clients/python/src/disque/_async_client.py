@@ -7,7 +7,7 @@ from typing import Any, Unpack
 
 from . import _results
 from ._async_wire import AsyncWire
-from ._client import _captured, _features
+from ._client import _captured, _features, _limits
 from ._client._options import AddOptions, Duration
 from ._connection._protocol import Word, to_text
 from ._core import ROUNDS, Core
@@ -15,7 +15,7 @@ from ._loops import LoopCores
 from ._nodes import Tls, Topology, addresses, with_tls
 from ._results import Then
 from .jobs import End, Job
-from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Limit, Missed, PauseDirection, Policy, Schedule
 
 
 class Disque:
@@ -225,6 +225,21 @@ class Disque:
     async def pause_for(self, queue: str, duration: Duration, *, direction: PauseDirection = "out") -> None:
         """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays, and 0 does nothing."""
         await self._run(_features.pause_for(self._core, queue, duration, direction))
+
+    async def take_limit(self, name: str, *, cost: int = 1, within: Duration = 0) -> float:
+        """LIMIT TAKE: reserves a call outside a job, and returns the seconds to wait before it.
+
+        If that is longer than `within`, it reserves nothing and raises `Limited`. It is not resent after `ReplyLost`.
+        """
+        return await self._run(_limits.take(self._core, name, cost, within))
+
+    async def charge_limit(self, name: str, amount: int) -> None:
+        """LIMIT CHARGE: adds to the cost that was used, or refunds if negative. It is not resent after `ReplyLost`."""
+        await self._run(_limits.charge(self._core, name, amount))
+
+    async def limit(self, name: str) -> Limit | None:
+        """LIMIT GET: a limit's values and use. None for a name without a limit."""
+        return await self._run(_limits.get(self._core, name))
 
     async def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
         """QBIND: `queue` gets each job that is added to `topic` and that matches `where`."""

@@ -119,7 +119,7 @@ class Core:
     ) -> Call[Request]:
         """Sends a command once, and returns the finished request. `command` explains the options."""
         pool, deadline, is_wait = self.pool, _deadline.current.get(), words[0] == "WAITJOB"
-        limit, blocks = pool.reply_timeout + patience, patience if is_wait or words[0] == "SHOW" else 0.0
+        limit, blocks = pool.reply_timeout + patience, patience if is_wait or words[0] in ("SHOW", "LIMIT") else 0.0
         request = Request(words, limit, deadline, is_repeatable=repeatable, blocks=blocks)
         if exclusive or node or refresh:
             yield from pool.exchange([request], node, refresh=refresh)

@@ -6,7 +6,7 @@ from types import TracebackType
 from typing import Any, Unpack
 
 from . import _results
-from ._client import _captured, _features
+from ._client import _captured, _features, _limits
 from ._core import ROUNDS, Core
 from ._client._options import AddOptions, Duration
 from ._nodes import Tls, Topology, addresses, with_tls
@@ -15,7 +15,7 @@ from ._connection._protocol import Word, to_text
 from ._results import Then
 from ._wire import BlockingWire
 from .jobs import End, Job
-from .records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Policy, Schedule
+from .records import Binding, DeadLetter, FailedAttempt, Limit, Missed, PauseDirection, Policy, Schedule
 
 
 class Disque:
@@ -253,6 +253,21 @@ class Disque:
     def pause_for(self, queue: str, duration: Duration, *, direction: PauseDirection = "out") -> None:
         """PAUSE … FOR: stops deliveries on all nodes for so long. A pause that ends later stays, and 0 does nothing."""
         self._run(_features.pause_for(self._core, queue, duration, direction))
+
+    def take_limit(self, name: str, *, cost: int = 1, within: Duration = 0) -> float:
+        """LIMIT TAKE: reserves a call outside a job, and returns the seconds to wait before it.
+
+        If that is longer than `within`, it reserves nothing and raises `Limited`. It is not resent after `ReplyLost`.
+        """
+        return self._run(_limits.take(self._core, name, cost, within))
+
+    def charge_limit(self, name: str, amount: int) -> None:
+        """LIMIT CHARGE: adds to the cost that was used, or refunds if negative. It is not resent after `ReplyLost`."""
+        self._run(_limits.charge(self._core, name, amount))
+
+    def limit(self, name: str) -> Limit | None:
+        """LIMIT GET: a limit's values and use. None for a name without a limit."""
+        return self._run(_limits.get(self._core, name))
 
     def bind(self, topic: str, queue: str, *, where: str | None = None) -> None:
         """QBIND: `queue` gets each job that is added to `topic` and that matches `where`."""

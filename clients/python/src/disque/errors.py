@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
 
@@ -59,6 +60,18 @@ class QueuePaused(Refused):
     """Somebody has paused the queue for new jobs."""
 
     code = "PAUSED"
+
+
+class Limited(Refused):
+    """`take_limit` would have to wait longer than its `within`, and has reserved nothing."""
+
+    code = "LIMITED"
+
+    @property
+    def retry_after(self) -> float:
+        """The seconds until the call may succeed."""
+        found = re.search(r"retry in (\d+) ms", str(self))
+        return int(found[1]) / 1000 if found else 0.0
 
 
 class BadJobId(Refused):
@@ -174,6 +187,7 @@ _BY_CODE: Mapping[str, type[Refused]] = {
         OutOfMemory,
         QueueFull,
         QueuePaused,
+        Limited,
         BadJobId,
         NoSuchJob,
         TooLate,

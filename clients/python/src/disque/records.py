@@ -1,4 +1,4 @@
-"""Schedules, bindings, dead letters and queue policy."""
+"""Schedules, bindings, dead letters, limits and queue policy."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -57,6 +57,48 @@ class FailedAttempt:
     reason: str | None
 
 
+@dataclass(frozen=True)
+class LimitQueue:
+    """One queue's use of a `Limit`."""
+
+    name: str
+    running: int
+    calls: int
+    cost: int
+    #: Whether a worker has asked for its jobs in vain.
+    waiting: bool
+
+
+@dataclass(frozen=True)
+class Limit:
+    """A limit's own values and its use."""
+
+    name: str
+    #: Such as `"5/30s"`, or None if unlimited.
+    rate: str | None
+    cost_rate: str | None
+    #: 0 if unlimited.
+    in_flight: int
+    #: In seconds.
+    burst: float
+    weight: int
+    #: The names whose `limit` it is.
+    tasks: tuple[str, ...]
+    #: What each rate has saved up, or owes if negative.
+    rate_level: int
+    cost_level: int
+    #: The calls that workers are running.
+    running: int
+    #: About what jobs and `take_limit` have used in the last minute.
+    calls: int
+    cost: int
+    #: How many queues run calls, have done so in that minute, or wait.
+    active_queues: int
+    waiting_queues: int
+    #: The 100 active queues that have used the most.
+    queues: tuple[LimitQueue, ...]
+
+
 class Policy(TypedDict, total=False):
     """The fields of QCONF. A duration is seconds, or text with a unit such as `10m`."""
 
@@ -75,7 +117,7 @@ class Policy(TypedDict, total=False):
     keep_body: bool
     order: Literal["fifo", "lifo"]
     aging: float | str
-    #: Such as `"100/s"`.
+    #: Such as `"100/s"` or `"5/30s"`.
     rate: str
     #: The same for the costs of the jobs.
     cost_rate: str
@@ -83,6 +125,8 @@ class Policy(TypedDict, total=False):
     burst: float | str
     #: The name of a shared limit.
     limit: str
+    #: The size of a customer's or a task's part of a limit, beside those of the others.
+    weight: int
     in_flight: int
     group_in_flight: int
     group_order: Literal["soft", "strict"]
