@@ -17,6 +17,7 @@ const { findHistory } = require('./history.js');
 const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
 const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
+const { chargeLimit, readLimit, takeLimit } = require('./limit-commands.js');
 const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown } = require('./options.js');
@@ -445,6 +446,18 @@ class Disque {
     const { direction = 'out' } = checked(options, ['direction']);
     // The server refuses a pause of 0, which an API asks for with `Retry-After: 0`. A capture ignores pauses.
     if (duration(ms) !== '0' && !CAPTURE.current) await this.#administer('PAUSE', queue, direction, 'BCAST', 'FOR', duration(ms));
+  }
+
+  takeLimit(name, options) {
+    return takeLimit(this.#cluster, name, options);
+  }
+
+  chargeLimit(name, amount) {
+    return chargeLimit(this.#cluster, name, amount);
+  }
+
+  limit(name) {
+    return readLimit(this.#cluster, name);
   }
 
   async bind(topic, queue, options) {

@@ -21,6 +21,7 @@ class Refused extends DisqueError {
     const code = text.split(' ', 1)[0];
     super(code === 'NOAUTH' ? `${text} Put the login into the URL, as in disque://user:password@host` : text);
     this.code = /^[A-Z]+$/.test(code) ? code : 'ERR';
+    if (code === 'LIMITED') this.retryAfter = Number(/retry in (\d+) ms/.exec(text)?.[1] ?? 0);
   }
 }
 

@@ -1,10 +1,14 @@
 import { EventEmitter } from 'node:events';
 import type { ConnectionOptions } from 'node:tls';
 
+import type { Limit, TakeOptions } from './limits.js';
 import type { OutboxAdapter, OutboxCall, OutboxClient, OutboxOptions, OutboxPool } from './outbox.js';
+import type { Policy } from './policy.js';
 import type { ChunkOptions, ChunkOutcomes, ChunkResult, JsonTask, PartitionedOption, PartitionedTask, PeriodicOptions, QueueTask, Replaceable, Schema, Task, TaskJob, TaskOptions } from './tasks.js';
 
+export * from './limits.js';
 export * from './outbox.js';
+export * from './policy.js';
 export * from './tasks.js';
 
 /** PEM text, or the path of a PEM file. Files are read again for each new connection. */
@@ -120,44 +124,6 @@ export interface Schedule {
   lastJob: string | null;
   /** The job options, with the names and units of `CRON GET`. */
   options: Record<string, unknown>;
-}
-
-/** The fields of QCONF. A duration is milliseconds, or text with a unit such as `10s`. */
-export interface Policy {
-  pause?: 'none' | 'in' | 'out' | 'all';
-  retry?: number | string;
-  ttl?: number | string;
-  replicate?: number | 'default';
-  backoff?: Backoff;
-  maxDeliveries?: number;
-  deadQueue?: string;
-  deadTtl?: number | string;
-  deadExpired?: boolean;
-  workingLimit?: number | string;
-  keep?: number | string;
-  keepBody?: boolean;
-  order?: 'fifo' | 'lifo';
-  aging?: number | string;
-  /** Such as `100/s`. */
-  rate?: string;
-  /** The rate of the jobs' costs, such as `600000/m`. */
-  costRate?: string;
-  /** For how long an idle queue may save up its rates. */
-  burst?: number | string;
-  /** The name of a shared limit, whose policy this queue draws on too. */
-  limit?: string;
-  inFlight?: number;
-  groupInFlight?: number;
-  groupOrder?: 'soft' | 'strict';
-  fair?: boolean;
-  maxLength?: number;
-  maxBytes?: number | string;
-  overflow?: 'reject' | 'drop-oldest' | 'drop-newest' | 'drop-expiring' | 'dead';
-  idleDelete?: number | string;
-  tenantMaxJobs?: number;
-  tenantMaxBytes?: number | string;
-  tenantRate?: string;
-  tenantMaxConnections?: number;
 }
 
 export interface Binding {
@@ -356,6 +322,12 @@ export class Disque {
   deletePolicy(queue: string, ...fields: (keyof Policy)[]): Promise<number>;
   /** PAUSE … FOR: pauses a queue and its partitions on all nodes for so many milliseconds, by default its deliveries. A pause that ends later stays, and 0 does nothing. */
   pauseFor(queue: string, ms: number, options?: { direction?: PauseDirection }): Promise<void>;
+  /** LIMIT TAKE: reserves a call outside a job, and resolves to the milliseconds to wait before it. If that is longer than `within`, it reserves nothing and rejects with the code `LIMITED`. It is not resent after `ReplyLost`. */
+  takeLimit(name: string, options?: TakeOptions): Promise<number>;
+  /** LIMIT CHARGE: adds to the cost that was used, or refunds if negative. It is not resent after `ReplyLost`. */
+  chargeLimit(name: string, amount: number): Promise<void>;
+  /** LIMIT GET: a limit's values and use, or null for a name without a limit. */
+  limit(name: string): Promise<Limit | null>;
   /** QBIND: `queue` gets each job that is added to `topic` and that matches `where`. */
   bind(topic: string, queue: string, options?: { where?: string }): Promise<void>;
   /** Resolves to whether the binding existed. */
@@ -528,6 +500,8 @@ export class ReplyLost extends DisqueError {}
 /** The server refused a command; `code` is the first word of its reply, as NOREPL, OOM, MAXLEN, PAUSED, NOAUTH, BADID. */
 export class Refused extends DisqueError {
   readonly code: string;
+  /** With the code `LIMITED`: the milliseconds until `takeLimit` may succeed. */
+  readonly retryAfter?: number;
 }
 /** A node of the cluster is too old for this. */
 export class Unsupported extends DisqueError {}

@@ -53,3 +53,9 @@ new Worker().handle('a', handler).handle('b', (job) => {
   job.progress(1);
   return job satisfies { signal: AbortSignal };
 });
+
+export async function limits(disque: Disque): Promise<[number, boolean | undefined]> {
+  await disque.setPolicy('llm/gold', { rate: '5/30s', weight: 3 });
+  await disque.chargeLimit('llm', -300);
+  return [await disque.takeLimit('llm', { cost: 900, within: 2000 }), (await disque.limit('llm'))?.queues[0].waiting];
+}
