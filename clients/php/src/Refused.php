@@ -17,6 +17,12 @@ final class Refused extends RuntimeException
         return preg_match(self::TEMPORARY, $this->getMessage()) === 1;
     }
 
+    /** Returns the seconds until a call that `Limits::take` has refused with LIMITED may succeed, or else null. */
+    public function retryAfter(): ?float
+    {
+        return preg_match('/^LIMITED retry in (\d+) ms/', $this->getMessage(), $found) ? (int) $found[1] / 1000 : null;
+    }
+
     public function startsWith(string $text): bool
     {
         return str_starts_with($this->getMessage(), $text);
