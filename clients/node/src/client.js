@@ -13,8 +13,9 @@ const { listDeadLetters, newest } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
+const { GroupOrder } = require('./group-order.js');
 const { findHistory } = require('./history.js');
-const { CALL, CAPTURE, CLUSTER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
 const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
 const { chargeLimit, readLimit, takeLimit } = require('./limit-commands.js');
@@ -147,6 +148,7 @@ class Disque {
   #policies;
   #sharedWaits;
   #after = new AfterSupport();
+  #groupOrder = new GroupOrder();
 
   constructor(nodes, options) {
     this.#cluster = new Cluster(nodes ?? 'localhost:7711', checkedForConnection(options, CLIENT_OPTIONS));
@@ -156,6 +158,10 @@ class Disque {
 
   get [POLICIES]() {
     return this.#policies;
+  }
+
+  get [GROUP_ORDER]() {
+    return this.#groupOrder;
   }
 
   get [CLUSTER]() {
@@ -188,7 +194,13 @@ class Disque {
       const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, rerun, window, withState, isSentOnce, deadline };
       return (rerun ? addForRerun : addJob)(this.#cluster, adding);
     };
-    return this.#after.add({ queue, options, attributes }, send);
+    return this.#addInOrder({ queue, options, attributes }, deadline, send);
+  }
+
+  /** A task has waited for its turn already. */
+  #addInOrder(jobs, deadline, send) {
+    const { group, [CALL]: call } = jobs.options;
+    return this.#groupOrder.run({ queue: jobs.queue, group: call?.hasTurn ? undefined : group, deadline }, () => this.#after.add(jobs, send));
   }
 
   /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
@@ -214,7 +226,7 @@ class Disque {
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;
-    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#after.add({ queue, count, options, attributes }, send));
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#addInOrder({ queue, count, options, attributes }, deadline, send));
   }
 
   task(queue, options) {

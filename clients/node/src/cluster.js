@@ -89,6 +89,10 @@ class Cluster {
     return this.#settings.replyTimeout;
   }
 
+  get settings() {
+    return this.#settings;
+  }
+
   get isPersistent() {
     return this.#router.isPersistent;
   }
@@ -333,6 +337,11 @@ class Cluster {
   /** @param {Address} [first] */
   nodes(first) {
     return this.#router.nodes(first);
+  }
+
+  /** Like `nodes`, and then the seeds. */
+  addresses() {
+    return this.#router.known(this.nodes());
   }
 
   /** Like `nodes`, after asking the cluster. */

@@ -1,4 +1,5 @@
-// One pipelined connection, with a deadline for the handshake and for each reply.
+// One pipelined connection, with a deadline for the handshake and for each reply. It keeps the process alive only while
+// a reply is due.
 
 'use strict';
 
@@ -162,6 +163,7 @@ class Connection {
    */
   #send(words, timeout) {
     if (this.failure) return Promise.reject(this.failure);
+    if (!this.#oldest) this.#wire.holdProcess(true);
     this.#wire.send(words);
     return this.#expect(timeout);
   }
@@ -192,7 +194,10 @@ class Connection {
     this.#oldest = request.next;
     // A request that has reached the old generation would keep all later replies in memory until a full garbage collection.
     request.next = undefined;
-    if (!this.#oldest) this.#newest = undefined;
+    if (!this.#oldest) {
+      this.#newest = undefined;
+      this.#wire.holdProcess(false);
+    }
     this.load--;
     return request;
   }

@@ -21,6 +21,21 @@ function refuseGenerator(value) {
   return value;
 }
 
+/** @type {(value: unknown) => value is Error} */
+const isError = (value) => value instanceof Error || Error.isError(value);
+
+/**
+ * Returns what a task or a handler has returned, if that can be a success. An error counts as thrown.
+ *
+ * @template T
+ * @param {T} value
+ * @returns {T}
+ */
+function checkReturned(value) {
+  if (isError(value)) throw value;
+  return refuseGenerator(value);
+}
+
 /**
  * Calls the code of one job. Its `AsyncLocalStorage.enterWith` would otherwise reach the caller, and so later jobs.
  *
@@ -29,4 +44,4 @@ function refuseGenerator(value) {
  */
 const inOwnContext = (call) => new AsyncResource('DisqueJob').runInAsyncScope(call);
 
-module.exports = { inOwnContext, refuseGenerator };
+module.exports = { checkReturned, inOwnContext, isError, refuseGenerator };

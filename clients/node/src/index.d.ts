@@ -344,6 +344,7 @@ export class Disque {
   redrive(queue: string, options?: { find?: string }): Promise<number>;
   /** Sends any command, once. Texts in the reply are buffers. */
   command(...words: (string | number | Uint8Array)[]): Promise<unknown>;
+  /** Closes the connections. A process ends without this too, once its calls have. */
   close(): void;
 }
 

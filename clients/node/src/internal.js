@@ -6,6 +6,8 @@
 const CLUSTER = Symbol('cluster');
 /** The `PolicyCache` of a client. */
 const POLICIES = Symbol('policies');
+/** The `GroupOrder` of a client. */
+const GROUP_ORDER = Symbol('groupOrder');
 /** In options: the defaults of a task's job, which the queue's policy overrides. */
 const DEFAULTS = Symbol('defaults');
 /** What a job shares with its delivery. */
@@ -48,6 +50,7 @@ module.exports = {
   CLUSTER,
   DEFAULTS,
   POLICIES,
+  GROUP_ORDER,
   STATE,
   ROUTE,
   CALL,

@@ -71,4 +71,4 @@ class JobTable {
   }
 }
 
-module.exports = { ROWS, JobTable, sharedNow };
+module.exports = { ROWS, ID_BYTES, MAX_CREDIT, JobTable, sharedNow };

@@ -7,21 +7,14 @@ const { parentPort, workerData } = require('node:worker_threads');
 
 const { CLUSTER } = require('./internal.js');
 const { JobTable, sharedNow } = require('./job-table.js');
-const { BEAT, IDLE_BEAT } = require('./lease-keeper.js');
+const { RULES } = require('./lease-keeper.js');
 const { findLeasedJobs } = require('./leased-jobs.js');
 const { connect } = require('./portable.js');
 const { killOwnGroup } = require('./processes/descendants.js');
 const { KEEPER_FD } = require('./processes/protocol.js');
 const { sleep } = require('./timing.js');
 
-/** The event loop counts as blocked when it has missed so many beats. */
-const BLOCKED = 2;
-/** The longest time between renewals. */
-const RENEWAL = 1000;
-/** A job without a time limit may block for this long. An endless loop must not hold jobs forever. */
-const LONGEST_BLOCK = 300_000;
-/** The supervisor kills a process that has been blocked for this long, and is so far beyond the time limit. */
-const OVERDUE = 3000;
+const { BEAT, IDLE_BEAT, BLOCKED, RENEWAL, LONGEST_BLOCK, OVERDUE } = RULES;
 /** After this time the keeper searches once for jobs that were delivered to the process and not read. */
 const SEARCH_AFTER = 5000;
 

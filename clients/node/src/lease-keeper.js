@@ -3,11 +3,13 @@
 
 'use strict';
 
+const { existsSync } = require('node:fs');
 const { performance } = require('node:perf_hooks');
 const { promiseHooks } = require('node:v8');
 const { Worker: Thread } = require('node:worker_threads');
 
 const { JobTable, ROWS, sharedNow } = require('./job-table.js');
+const { startBundledThread } = require('./lease-keeper-bundled.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { warnOnce } = require('./options.js');
 const { knownNodes } = require('./portable.js');
@@ -18,6 +20,16 @@ const BEAT = 250;
 /** The same while the worker has no jobs, which is after so many beats without one. */
 const IDLE_BEAT = 2000;
 const QUIET_BEATS = 4;
+/** The event loop counts as blocked when it has missed so many beats. */
+const BLOCKED = 2;
+/** The longest time between renewals. */
+const RENEWAL = 1000;
+/** A job without a time limit may block for this long. An endless loop must not hold jobs forever. */
+const LONGEST_BLOCK = 300_000;
+/** The supervisor kills a process that has been blocked for this long, and is so far beyond the time limit. */
+const OVERDUE = 3000;
+/** What the thread goes by. */
+const RULES = { BEAT, IDLE_BEAT, BLOCKED, RENEWAL, LONGEST_BLOCK, OVERDUE };
 /** The most rows for the jobs of chunks. */
 const MAX_CHUNK_ROWS = 65_536;
 const MAX_SERIAL = 2 ** 31 - 1;
@@ -202,7 +214,7 @@ class LeaseKeeper {
     this.#thread?.postMessage(undefined);
   }
 
-  /** Returns the thread. A worker is useful without it, as in a bundle that lacks the thread's file. */
+  /** Returns the thread. A worker is useful without it. */
   #start() {
     /** @param {unknown} why */
     const warn = (why) =>
@@ -212,20 +224,29 @@ class LeaseKeeper {
       );
     if (!this.#connection) warn('the tls options contain a function or a secure context');
     try {
-      const [connection, supervision, { memory }] = [this.#connection, this.#supervision, this.#table];
-      const workerData = { connection, supervision, memory, name: CONNECTION_NAME, known: knownNodes(this.#cluster) };
-      // The application's loaders and instrumentation are not for this thread.
-      const options = { workerData, execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
-      const thread = new Thread(supervision?.threadFile ?? `${__dirname}/lease-keeper-thread.js`, options).on(
-        'error',
-        warn,
-      );
+      const thread = this.#newThread().on('error', warn);
       thread.unref();
       return thread;
     } catch (error) {
       return void warn(error);
     }
   }
+
+  #newThread() {
+    const [connection, supervision, table, name] = [this.#connection, this.#supervision, this.#table, CONNECTION_NAME];
+    // The application's loaders and instrumentation are not for this thread.
+    const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
+    const file = supervision?.threadFile ?? ownThreadFile();
+    if (!file) return startBundledThread(connection && this.#cluster, { table, rules: RULES, name }, options);
+    const workerData = { connection, supervision, memory: table.memory, name, known: knownNodes(this.#cluster) };
+    return new Thread(file, { ...options, workerData });
+  }
 }
 
-module.exports = { BEAT, IDLE_BEAT, LeaseKeeper };
+/** A bundle lacks the file, and one that is an ES module also lacks `__dirname`. */
+function ownThreadFile() {
+  const file = typeof __dirname === 'string' ? `${__dirname}/lease-keeper-thread.js` : undefined;
+  return file && existsSync(file) ? file : undefined;
+}
+
+module.exports = { RULES, LeaseKeeper };

@@ -28,7 +28,7 @@ function given(options) {
  *
  * @template {object} T
  * @param {T} options It is changed, and so must not be an object of the application.
- * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean, isSentOnce?: boolean, successors?: Map<string, string> }} call
+ * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean, isSentOnce?: boolean, hasTurn?: boolean, successors?: Map<string, string> }} call
  */
 function withCall(options, call) {
   /** @type {Record<symbol, unknown>} */ (options)[CALL] = call;

@@ -131,4 +131,4 @@ class Semaphore {
   }
 }
 
-module.exports = { startTimer, stopTimer, sleep, abortable, atMost, settlesWithin, Semaphore };
+module.exports = { MAX_DELAY, startTimer, stopTimer, sleep, abortable, atMost, settlesWithin, Semaphore };

@@ -75,15 +75,28 @@ function validateTls(options) {
  */
 function tlsOptions(host, options, seedHosts) {
   const check = options.checkServerIdentity ?? checkServerIdentity;
-  const fallbacks = isIP(host) && !options.servername ? seedHosts.filter((seed) => !isIP(seed)) : [];
+  const { options: loaded, aliases } = portableTlsOptions(host, options, seedHosts);
   return {
-    ...load(options),
-    servername: options.servername ?? (isIP(host) ? undefined : host),
+    ...loaded,
     checkServerIdentity(name, certificate) {
       const error = check(name, certificate);
-      return error && fallbacks.some((seed) => !check(seed, certificate)) ? undefined : error;
+      return error && aliases.some((seed) => !check(seed, certificate)) ? undefined : error;
     },
   };
 }
 
-module.exports = { validateTls, tlsOptions };
+/**
+ * The part of `tlsOptions` that is data. `aliases` are the other names that the node's certificate may have.
+ *
+ * @param {string} host
+ * @param {TlsOptions} options
+ * @param {string[]} seedHosts
+ */
+function portableTlsOptions(host, options, seedHosts) {
+  return {
+    options: { ...load(options), servername: options.servername ?? (isIP(host) ? undefined : host) },
+    aliases: isIP(host) && !options.servername ? seedHosts.filter((seed) => !isIP(seed)) : [],
+  };
+}
+
+module.exports = { validateTls, tlsOptions, portableTlsOptions };

@@ -84,6 +84,12 @@ class Wire {
     socket.uncork();
   };
 
+  /** @param {boolean} isNeeded Whether the socket is to keep the process alive, as it does at first. */
+  holdProcess(isNeeded) {
+    if (isNeeded) this.#socket.ref();
+    else this.#socket.unref();
+  }
+
   close() {
     this.#socket.destroy();
   }

@@ -17,7 +17,7 @@ const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { logText } = require('./failure-text.js');
 const { Fetcher } = require('./fetcher.js');
 const { Gatherer, mostParked } = require('./gathering.js');
-const { refuseGenerator } = require('./handlers.js');
+const { checkReturned, refuseGenerator } = require('./handlers.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, DECLARATION, REPORT, RUN_HERE, SERVICES, STATE, SUPERVISOR } = require('./internal.js');
 const { Isolation } = require('./isolation.js');
@@ -40,7 +40,7 @@ const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
 const { TaskRunner } = require('./tasks/runner.js');
 const { Task } = require('./tasks/task.js');
 const { CLEANUP } = require('./time-limit.js');
-const { abortable, atMost, sleep } = require('./timing.js');
+const { MAX_DELAY, abortable, atMost, sleep } = require('./timing.js');
 const { tracing } = require('./tracing.js');
 const { queueName } = require('./words.js');
 
@@ -242,6 +242,8 @@ class Worker extends EventEmitter {
       onLoss: (error, job) => this.#onLoss(error, job),
       onDeadLetter: (error, job) => this.#onDeadLetter(error, job),
     });
+    // Idle connections do not keep the process alive, and a handler or a hook may wait for something else that does not.
+    const keepAlive = setInterval(() => {}, MAX_DELAY);
     try {
       if (!(await this.#runStartHooks(hurry.signal))) return;
       this.#startKeeper();
@@ -250,6 +252,7 @@ class Worker extends EventEmitter {
       await this.#serve(hurry.signal).finally(stopServices);
       for (const hook of this.#stopHooks) await this.#callers.run(hook).catch((error) => this.#tell(error));
     } finally {
+      clearInterval(keepAlive);
       leaveSignals();
       signal?.removeEventListener('abort', stop);
       this.#closing.abort(new Unreachable('the worker stopped before a node answered; the job will be delivered again'));
@@ -590,12 +593,12 @@ class Worker extends EventEmitter {
   }
 
   #call(handler, job) {
-    return this.#around.length === 0 ? this.#callers.run(() => handler(job), refuseGenerator) : this.#callInHooks(handler, job);
+    return this.#around.length === 0 ? this.#callers.run(() => handler(job), checkReturned) : this.#callInHooks(handler, job);
   }
 
   async #callInHooks(handler, job) {
     let result;
-    const innermost = async () => (result = refuseGenerator(await handler(job)));
+    const innermost = async () => (result = checkReturned(await handler(job)));
     await this.#callers.run(this.#around.reduceRight((next, hook) => () => callHook(hook, job, next), innermost));
     return result;
   }

@@ -5,6 +5,7 @@
 const { types } = require('node:util');
 
 const { GiveUp } = require('../errors.js');
+const { isError } = require('../handlers.js');
 const { Then } = require('../then.js');
 
 /** @typedef {import('./chunks.js').Ending} Ending */
@@ -47,9 +48,6 @@ function inDoubt(task, count, what) {
   const text = `the task ${task} must return nothing, or ${count} outcomes, not ${what}, so this job may be done or not`;
   return Array.from({ length: count }, () => ({ failed: true, error: new GiveUp(text) }));
 }
-
-/** @type {(value: unknown) => value is Error} */
-const isError = (value) => value instanceof Error || Error.isError(value);
 
 /**
  * Whether it is an element of what `Promise.allSettled` resolves to.

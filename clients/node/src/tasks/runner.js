@@ -5,7 +5,7 @@
 const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze, TryAgain } = require('../errors.js');
 const { headline, headlineWithCause, membersOf } = require('../failure-text.js');
-const { inOwnContext, refuseGenerator } = require('../handlers.js');
+const { checkReturned, inOwnContext, refuseGenerator } = require('../handlers.js');
 const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
 const { stringifyExactly } = require('../integers.js');
 const { POLICIES, PREPARE, STATE } = require('../internal.js');
@@ -171,7 +171,7 @@ class TaskRunner {
     let returned;
     try {
       const run = this.#run;
-      returned = refuseGenerator(await inOwnContext(() => run(data, job)));
+      returned = checkReturned(await inOwnContext(() => run(data, job)));
     } catch (error) {
       job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.

@@ -5,7 +5,7 @@
 const { keysFor, resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
-const { CAPTURE, DECLARATION, PREPARE, SERIALIZE } = require('../internal.js');
+const { CAPTURE, DECLARATION, GROUP_ORDER, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson, isPureJson } = require('../json.js');
 const { TYPED } = require('../markers.js');
 const { given, withCall } = require('../options.js');
@@ -102,10 +102,12 @@ class Task {
     const request = this.#call([data], options);
     request.isResent = true;
     if (request.options.rerun) checkRerun(request.options, request.batch !== undefined);
-    const { bodies, options: adding } = await this.#prepare(request);
-    const { queue } = request;
-    if (CAPTURE.current) return this.#handleOf(request, (await CAPTURE.current.add(queue, bodies, adding))[0]);
-    return this.#handleOf(request, await this.#disque.add(queue, bodies[0], adding));
+    return await this.#inOrder(request, async () => {
+      const { bodies, options: adding } = await this.#prepare(request);
+      const { queue } = request;
+      if (CAPTURE.current) return this.#handleOf(request, (await CAPTURE.current.add(queue, bodies, adding))[0]);
+      return this.#handleOf(request, await this.#disque.add(queue, bodies[0], adding));
+    });
   }
 
   /**
@@ -118,12 +120,25 @@ class Task {
     const request = this.#call([...items], options, ['keys']);
     refuseRerun(request.options);
     const keys = keysFor(request.jsons, options?.keys);
-    const { bodies, options: prepared } = await this.#prepare(request);
-    const adding = keys ? { ...prepared, keys } : prepared;
     /** @type {string[]} */
-    const ids = await (CAPTURE.current?.add(request.queue, bodies, adding) ??
-      this.#disque.addMany(request.queue, bodies, adding));
+    const ids = await this.#inOrder(request, async () => {
+      const { bodies, options: prepared } = await this.#prepare(request);
+      const adding = keys ? { ...prepared, keys } : prepared;
+      return CAPTURE.current?.add(request.queue, bodies, adding) ?? this.#disque.addMany(request.queue, bodies, adding);
+    });
     return ids.map((id) => this.#handleOf(request, id));
+  }
+
+  /**
+   * Takes the call's place in its group before the schema runs, which may take longer for some data. An eager capture runs the
+   * job within the call, so a job that enqueued into its own group would wait for itself there.
+   *
+   * @template T
+   * @param {Request} request
+   * @param {() => Promise<T>} add
+   */
+  #inOrder({ queue, options: { group }, deadline }, add) {
+    return CAPTURE.current ? add() : this.#disque[GROUP_ORDER].run({ queue, group, deadline }, add);
   }
 
   /**
@@ -230,7 +245,7 @@ class Task {
     const window = resendWindow(options);
     const isSentOnce = options.key != null && !options.window && !options.replace;
     const memberIds = batch?.members.map(([, id]) => id);
-    const adding = withCall(withDefaults(options), { deadline, window, isSentOnce, memberIds });
+    const adding = withCall(withDefaults(options), { deadline, window, isSentOnce, memberIds, hasTurn: true });
     const marker = this.#schema && !(isResent && window) ? TYPED : '';
     return { bodies: jsons.map((json) => encodeBody(json + marker, batch)), options: adding };
   }
