@@ -39,6 +39,7 @@ from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Limit, LimitQueue, PauseDirection, Policy, Schedule
 from .tasks import Task, current_batch
 from ._tasks._chunked_task import ChunkedTask
+from ._tasks._remote_task import RemoteTask
 from .worker import GiveUp, Snooze, TryAgain, Worker
 
 __version__ = "0.14.0"
@@ -76,6 +77,7 @@ __all__ = [
     "QueueFull",
     "QueuePaused",
     "Refused",
+    "RemoteTask",
     "ReplyLost",
     "ResultExpired",
     "Schedule",

@@ -166,6 +166,10 @@ class Channel(virtual.Channel):
             queues = self._route(exchange, routing_key, 0)
         if not queues and self.deadletter_queue:
             queues = {self.deadletter_queue: []}
+        # A broadcast is for the workers that are running, which may be none.
+        if not queues and kind != "fanout" and _celery_messages.is_celery_task(message):
+            remedy = "name a queue, or declare one with this binding in task_queues"
+            raise Refused(f"NOROUTE no queue is bound to exchange {exchange!r} for routing key {routing_key!r}: {remedy}", "NOROUTE")
         if not queues and "task" in (headers := message.get("headers") or {}):
             text = "task %s[%s] is dropped: no queue is bound to exchange %r for routing key %r"
             log.warning(text, headers["task"], headers.get("id"), exchange, routing_key)

@@ -61,6 +61,12 @@ def is_task(message: Message) -> bool:
     return "task" in (message.get("headers") or {}) or "task" in outgoing_payload(message)
 
 
+def is_celery_task(message: Message) -> bool:
+    """Unlike `is_task`, this excludes an application's own message that merely has a field named `task`."""
+    headers = message.get("headers") or {}
+    return {"task", "id"} <= headers.keys() or {"task", "id", "args"} <= outgoing_payload(message).keys()
+
+
 def seconds_until_eta(message: Message) -> float | None:
     if not (eta := (message.get("headers") or {}).get("eta")):
         return None

@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from typing import Any, NoReturn, TypedDict
 
 from .._connection._protocol import Word
+from ._option_names import refuse_unknown
 
 #: How long the replication of a new job may take by default.
 ADD_TIMEOUT = 5.0
@@ -99,8 +100,7 @@ def option_words(
     **unknown: object,
 ) -> list[Word]:
     """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
-    if unknown:
-        raise TypeError(f"a job has no option {min(unknown)!r}")
+    refuse_unknown("a job", unknown, AddOptions.__optional_keys__)
     if rerun:
         refuse_rerun()
     words: list[Word] = ["DEDUP", key] if key is not None else []

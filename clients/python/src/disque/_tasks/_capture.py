@@ -290,6 +290,7 @@ class Capture:
             has_found = False
             for entry in self.enqueued:
                 is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
+                is_due &= not getattr(entry._task, "_is_remote", False)
                 # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
                 if is_due and not (self._is_starting or self._follows_running_job(entry)):
                     yield entry

@@ -5,6 +5,7 @@ import logging
 from collections.abc import Mapping
 from typing import Any, cast
 
+from .._client._option_names import refuse_unknown
 from .._client._options import (
     CommonOptions,
     Default,
@@ -53,12 +54,24 @@ class UsingOptions(TaskOptions, total=False):
     cost: int | None
 
 
+_JOB_OPTIONS = {*UsingOptions.__optional_keys__, "max_deliveries"}
+#: The options of `@worker.task` that no single job has.
+_RUN_OPTIONS = {"queue", "time_limit", "concurrency", "retry_on", "give_up_on", "on_final_failure"}
+_RUN_OPTIONS |= {"partitioned", "chunk", "chunk_wait", "chunk_cost"}
+
+
+def refuse_unknown_in_declaration(queue: str, options: Mapping[str, Any]) -> None:
+    """`normalize` has better advice for `timeout` and `retry`."""
+    refuse_unknown(f"the task {queue}", options.keys() - {"timeout", "retry"}, {*_JOB_OPTIONS, *_RUN_OPTIONS})
+
+
 def normalize(queue: str, options: Mapping[str, Any]) -> JobOptions:
     """Check the options that a user has given, and return them under the names of `Disque.add`."""
     if "timeout" in options:
         advice = "use time_limit to limit an attempt, or enqueue_timeout to limit enqueueing"
         raise TypeError(f"the task {queue} has no option timeout: {advice}")
     refuse_retry(f"the task {queue}", options, "max_attempts")
+    refuse_unknown(f"the task {queue}", options, _JOB_OPTIONS, _RUN_OPTIONS)
     for clear, name in _ALIASES.items():
         if clear in options and name in options:
             raise TypeError(f"{clear} and {name} are the same option")

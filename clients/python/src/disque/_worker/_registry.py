@@ -17,7 +17,7 @@ from .._tasks._periodic import Periodic, Timing
 from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._rules import TaskRules
-from .._tasks._task_options import TaskOptions, check_concurrency
+from .._tasks._task_options import TaskOptions, check_concurrency, refuse_unknown_in_declaration
 from .._work import CLEANUP, log
 from ..cancellation import Cancellation
 from ..jobs import Job
@@ -199,6 +199,7 @@ class Functions[F: Callable[[Job], Any]]:
                 raise TypeError("a task must be a function; name its queue with queue=")
             _handlers.check(function)
             name = self._queue_prefix + (queue or function.__name__)
+            refuse_unknown_in_declaration(name, options)
             self._refuse_second(name, function)
             if partitioned:
                 _partitions.check_task(name, map(str, self.by_queue))
