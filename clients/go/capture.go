@@ -13,8 +13,9 @@ var errNoServer = errors.New("disque: the client of a Capture has no server; run
 
 // A Capture records the jobs that a test enqueues, instead of sending them. [Task.Captured] returns them.
 //
-// It checks options and data, and runs the middlewares of [WrapEnqueue]. It runs no job, and records a job even if its
-// [Key] is taken. A job's status is [Waiting], [Delayed] or [Cancelled]. Calls that need a server fail.
+// It checks data, runs the middlewares of [WrapEnqueue], and then refuses the options that a server would. It runs no
+// job, and records a job even if its [Key] is taken. A job's status is [Waiting], [Delayed] or [Cancelled].
+// Calls that need a server fail.
 type Capture struct {
 	client *Client
 
@@ -83,6 +84,9 @@ func (t *Task[Data, Result]) Captured(capture *Capture) (jobs []CapturedJob[Data
 
 func (c *Capture) record(ctx context.Context, add *addition) (ids []string, err error) {
 	if err := c.check(ctx); err != nil {
+		return nil, err
+	}
+	if err := add.refusal(); err != nil {
 		return nil, err
 	}
 	c.mutex.Lock()

@@ -1,0 +1,54 @@
+package disque
+
+// This file has the server's rules for the options of a job, for jobs that reach no server when they are enqueued.
+// refusals_test.go compares them with a server.
+
+import (
+	"fmt"
+	"math"
+	"slices"
+)
+
+const (
+	maxAttributes, maxAttributeBytes = 16, 4096
+	// maxNameBytes is the limit of a key and of a group's name.
+	maxNameBytes = 1024
+)
+
+// refusal returns the error with which any server would answer these options, or nil.
+func (s *settings) refusal() error {
+	isTooLong := func(name string) bool { return len(name) > maxNameBytes }
+	var reason string
+	switch {
+	case !attributesFit(s.attributes):
+		reason = "a job has at most 16 attributes with 4096 bytes of names and values in all; put the rest into its body"
+	case isTooLong(s.key) || slices.ContainsFunc(s.keys, isTooLong):
+		reason = "the key of DEDUP has 1 to 1024 bytes; take a hash of a longer one"
+	case isTooLong(s.group):
+		reason = "GROUP takes a name of 1 to 1024 bytes"
+	case s.replicas > math.MaxUint16:
+		reason = "REPLICATE must be between 1 and 65535"
+	case s.maxAttempts != nil && int64(*s.maxAttempts) > math.MaxUint32:
+		reason = fmt.Sprintf("max-deliveries must be a whole number, not '%d'", *s.maxAttempts)
+	case s.runsAtMostOnce() && s.replicas > 1:
+		reason = "With RETRY set to 0 please explicitly set  REPLICATE to 1 (at-most-once delivery)"
+	case s.runsAtMostOnce() && s.group != "":
+		reason = "GROUP keeps its order by confirmations and leases; leave ASYNC and RETRY 0 away"
+	default:
+		return nil
+	}
+	return &ServerError{"ERR", "ERR " + reason}
+}
+
+// attributesFit checks after each pair, as the server does. A later pair replaces an earlier one with its name.
+func attributesFit(pairs []string) bool {
+	sizes, total := map[string]int{}, 0
+	for pair := range slices.Chunk(pairs, 2) {
+		size := len(pair[0]) + len(pair[1])
+		total += size - sizes[pair[0]]
+		if sizes[pair[0]] = size; len(sizes) > maxAttributes || total > maxAttributeBytes {
+			return false
+		}
+	}
+	return true
+}
