@@ -30,7 +30,7 @@ async function startBlockedJob(t, disque, address, options = {}) {
     worker.run();`;
   const child = spawn(process.execPath, ['--eval', program], { cwd: folder, stdio: 'inherit' });
   t.after(() => (child.kill('SIGKILL'), rmSync(folder, { recursive: true })));
-  const handle = await disque.task('q').enqueue(null, { lease: 4000 });
+  const handle = await disque.task('q').enqueue(null, { lease: 10_000 });
   await eventually(() => existsSync(join(folder, 'blocked')), 'the task blocks');
   return { handle, release: () => writeFileSync(join(folder, 'released'), '') };
 }
@@ -38,7 +38,8 @@ async function startBlockedJob(t, disque, address, options = {}) {
 /** The renewals are a second apart, so these outlast the lease. */
 async function assertKeepsLease(disque, { handle, release }) {
   const before = await renewals(disque);
-  await eventually(async () => (await renewals(disque)) >= before + 6, 'the lease is renewed');
+  for (let count = 1; count <= 12; count++)
+    await eventually(async () => (await renewals(disque)) >= before + count, 'the lease is renewed');
   assert.deepEqual(await disque.fetch('q', { timeout: 0 }), []);
   release();
   assert.equal(await handle.result({ timeout: 60_000 }), 0);
