@@ -19,7 +19,7 @@ const (
 	cancelTime = 500 * time.Millisecond
 )
 
-// An addition is one call of Enqueue or EnqueueMany.
+// An addition is one call of Enqueue, EnqueueMany or EnqueueTx.
 type addition struct {
 	settings
 	client *Client
@@ -30,10 +30,15 @@ type addition struct {
 	isBatch bool
 	// isCancellable says that the context of the caller can end.
 	isCancellable bool
+	// store, if set, puts the job into an outbox instead.
+	store func(context.Context, *addition) error
 }
 
 // send adds the jobs, and returns their IDs.
 func (a *addition) send(ctx context.Context) (ids []string, err error) {
+	if a.store != nil {
+		return nil, a.store(ctx, a)
+	}
 	if capture := a.client.capture; capture != nil {
 		return capture.record(ctx, a)
 	}

@@ -25,7 +25,7 @@ const earlierAttempts = 5
 // defaultBackoff lets a job with the default attempts outlast an outage of two hours.
 var defaultBackoff = [2]time.Duration{time.Second, time.Hour}
 
-// An Option configures a client, a worker, a task, a job or a schedule.
+// An Option configures a client, a worker, a task, a job, a schedule or an outbox.
 // A task takes the options of jobs too, as their defaults.
 // An option that you give wins over the queue's policy, and the policy over the defaults named here.
 //
@@ -47,13 +47,14 @@ const (
 	forJob
 	forRaw
 	forSchedule
+	forOutbox
 
 	forJobs = forTask | forJob
 )
 
 var placeNames = map[place]string{
 	forClient: "a client", forWorker: "a worker", forTask: "a task", forJob: "one job", forRaw: "a plain queue",
-	forSchedule: "a schedule",
+	forSchedule: "a schedule", forOutbox: "an outbox",
 }
 
 // settings holds the options. A nil pointer leaves a value to the queue's policy or to the default.
@@ -86,6 +87,9 @@ type settings struct {
 	costs    []int
 	// attributes has names and values in turn.
 	attributes []string
+
+	poll   time.Duration
+	schema string
 
 	timing *timing
 	// defaults is set while a task's job is sent.

@@ -21,6 +21,7 @@ type Worker struct {
 	queues     []*queue
 	middleware []Middleware
 	schedules  []*schedule
+	outboxes   []*Outbox
 	// finalHooks has the hooks of OnFinalFailure, by the name of the queue.
 	finalHooks map[string]finalHook
 	// err collects the mistakes in the setup, which Run returns.
@@ -151,6 +152,7 @@ func (w *Worker) Run(ctx context.Context) error {
 	s := newSession(ctx, w)
 	defer s.end()
 	s.update(func() {})
+	defer w.sendOutboxes(s.fetching)()
 	s.keepSchedules(newReconcilers(w))
 	<-s.fetching.Done()
 	s.update(func() {})
@@ -177,6 +179,11 @@ func (w *Worker) begin() error {
 	defer w.mutex.Unlock()
 	if err := w.checkSetup(); err != nil {
 		return err
+	}
+	for _, outbox := range w.outboxes {
+		if err := outbox.checkSender(); err != nil {
+			return err
+		}
 	}
 	if w.isRunning {
 		return errors.New("disque: the worker is running already")

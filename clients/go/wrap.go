@@ -7,18 +7,19 @@ import (
 	"slices"
 )
 
-// An EnqueueMiddleware wraps [Task.Enqueue] and [Task.EnqueueMany], and sends the jobs by calling next. It refuses
-// them by returning an error instead. It should return the error of next, and cannot turn that into a success.
+// An EnqueueMiddleware wraps [Task.Enqueue], [Task.EnqueueMany] and [Task.EnqueueTx], and sends the jobs by calling
+// next. It refuses them by returning an error instead.
+// It should return the error of next, and cannot turn that into a success.
 type EnqueueMiddleware func(ctx context.Context, call *EnqueueCall, next func(context.Context) error) error
 
-// An EnqueueCall describes one call of [Task.Enqueue] or [Task.EnqueueMany] to a middleware.
+// An EnqueueCall describes one such call to a middleware.
 type EnqueueCall struct {
 	Queue string
 	// Count is the number of jobs.
 	Count int
 	// Attributes goes to each job, with the changes that a middleware makes before it calls next. It is never nil.
 	Attributes map[string]string
-	// IDs has those of the jobs once next has succeeded.
+	// IDs has those of the jobs once next has succeeded. It stays empty for [Task.EnqueueTx].
 	IDs []string
 }
 

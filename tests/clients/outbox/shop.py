@@ -1,4 +1,4 @@
-"""Runs fastapi_app.py or express_app.mjs as a web server and under `disque-worker`, and reads what they do."""
+"""Runs fastapi_app.py, express_app.mjs or ../go/outbox as a web server and as workers, and reads what they do."""
 
 import contextlib
 import http.client
@@ -11,7 +11,7 @@ import sys
 
 import sqlalchemy
 from disque import Disque
-from installations import ENVIRONMENT, NODE_PACKAGE
+from installations import ENVIRONMENT, GO_PROGRAMS, NODE_PACKAGE
 from processes import PATIENCE, kill_programs, wait_until
 from servers import free_port
 
@@ -20,6 +20,8 @@ DRIVERS = {
     "threads": "postgresql+psycopg",
     "asyncio": "postgresql+asyncpg",
     "node": "postgresql",
+    "go": "postgresql",
+    "go-pq": "postgresql",
     "asyncio-psycopg2": "postgresql+psycopg2",
     "threads-sqlite": "sqlite",
     "asyncio-sqlite": "sqlite+aiosqlite",
@@ -46,6 +48,7 @@ class Shop:
         """`environment` is for all its processes."""
         self.environment = environment
         self.kind, self.url, self.nodes, self.folder, self.port = kind, url, nodes, folder, free_port()
+        self.is_go = kind.startswith("go")
         self.engine = sqlalchemy.create_engine(url.replace("postgresql:", "postgresql+psycopg:"), pool_pre_ping=True)
         self.disque = cleanup.enter_context(Disque(nodes[0].address))
         cleanup.callback(self.engine.dispose)
@@ -55,13 +58,15 @@ class Shop:
     def start_web(self):
         uvicorn = [sys.executable, "-m", "uvicorn", "fastapi_app:app", "--no-access-log", "--port"]
         command = ["node", "express_app.mjs", "serve"] if self.kind == "node" else uvicorn
+        command = [GO_PROGRAMS / "outbox", "serve"] if self.is_go else command
         self.web = self._start("web", [*command, str(self.port)])
         wait_until(self._has_migrated, "the web server is up")
 
     def start_workers(self, processes, *arguments, **environment):
         node = ["node", f"{NODE_PACKAGE}/src/processes/cli.js", "express_app.mjs"]
         python = [pathlib.Path(sys.executable).with_name("disque-worker"), "fastapi_app:worker"]
-        command = [*(node if self.kind == "node" else python), "--processes", str(processes), *arguments]
+        program = [GO_PROGRAMS / "outbox"] if self.is_go else node if self.kind == "node" else python
+        command = [*program, "--processes", str(processes), *arguments]
         count = len(self.lines("started")) + processes
         supervisor = self._start("worker", command, **environment)
         wait_until(lambda: len(self.lines("started")) >= count, "the workers have started")

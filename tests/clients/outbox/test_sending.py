@@ -9,7 +9,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from processes import wait_until
-from shop import DRIVERS, call, frozen
+from shop import DRIVERS, Shop, call, frozen
 
 DAY = 86_400
 #: A row of version 1, which every later release must send. Do not change it.
@@ -31,6 +31,12 @@ def shop(shared_shop):
     for table in ("orders", "disque_outbox"):
         shared_shop.sql(f"DELETE FROM {table}")
     return shared_shop
+
+
+@pytest.fixture
+def writer(shop, tmp_path, cleanup):
+    """A producer that has `rerun` and callbacks. Go lacks them, and must still send such rows."""
+    return Shop("node", shop.url, shop.nodes, tmp_path, cleanup) if shop.is_go else shop
 
 
 @pytest.fixture
@@ -86,12 +92,16 @@ def test_a_stored_row_of_version_1_is_sent(shop, queue):
     assert 500 < job["delay"] <= 600 and 1300 < job["ttl"] <= 1500 and "keep" not in job
 
 
-def test_both_languages_write_the_same_options(shop, queue):
+def test_all_languages_write_the_same_options(shop, queue):
     times = {"delay": 600, "lease": 7, "ttl": 900, "keep": None, "backoff": [1, 2]}
     numbers = {"replicate": 2, "max_len": 9, "priority": -3, "max_attempts": 2}
+    expected = json.loads(STORED)
+    if shop.is_go:  # It can state neither of these, and writes all durations in milliseconds.
+        del times["keep"], numbers["max_len"], expected["options"]["keep"], expected["options"]["max_len"]
+        expected["options"]["backoff"] = "1000ms..2000ms"
     shop.order(call("a", queue, **times, **numbers, sync=True, group="g", attributes={"priority": "x"}))
     written = json.loads(shop.rows()[0].job)
-    assert written == json.loads(STORED) | {"token": written["token"], "body": '{"name":"a"}'}
+    assert written == expected | {"token": written["token"], "body": '{"name":"a"}'}
 
 
 def test_defaults_yield_to_the_policy_and_stated_options_do_not(shop, queue):
@@ -157,15 +167,15 @@ def test_rows_with_one_key_go_in_order_also_across_groups(shop, queue):
     assert shop.take(queue, 1) == ["29"]
 
 
-def test_rerun_keeps_the_first_and_the_last_job_ahead_of_their_group(shop, queue):
-    shop.order(*(call(n, queue, key="k", rerun=True) for n in range(10)), call("next", queue, group="k"))
+def test_rerun_keeps_the_first_and_the_last_job_ahead_of_their_group(shop, writer, queue):
+    writer.order(*(call(n, queue, key="k", rerun=True) for n in range(10)), call("next", queue, group="k"))
     shop.flush()
     assert shop.take(queue, 3) == ["0", "9", "next"]
 
 
-def test_a_callback_waits_for_its_members(shop, queue):
+def test_a_callback_waits_for_its_members(shop, writer, queue):
     member = shop.disque.add(queue, "{}")
-    shop.order(call("a", queue, after=[member]))
+    writer.order(call("a", queue, after=[member]))
     shop.flush()
     [callback] = [job for job in shop.jobs(queue) if job["id"] != member.encode()]
     assert callback["after"] == [member.encode()] and callback["body"].endswith(b"} only-if-succeeded")

@@ -10,7 +10,9 @@ import pytest
 from processes import start_cluster, wait_until
 from shop import Shop, call
 
-pytestmark = pytest.mark.parametrize("worker", ["threads", "asyncio", "asyncio-psycopg2", "node"])
+KINDS = ["threads", "asyncio", "asyncio-psycopg2", "node"]
+every_kind = pytest.mark.parametrize("worker", [*KINDS, "go", "go-pq"])
+with_metrics = pytest.mark.parametrize("worker", KINDS)
 OTHERS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 DATABASE_ERRORS, SEND_ERRORS = (f'errors_total{{reason="{reason}"}}' for reason in ("database", "send"))
 HEALTH_PORT = ("--health-port", "127.0.0.1:0")
@@ -37,13 +39,19 @@ def alter_database(shop, setting):
     shop.sql(f"ALTER DATABASE {name} {setting}")
 
 
+def health_port(shop):
+    """Go's package serves no metrics."""
+    return () if shop.is_go else HEALTH_PORT
+
+
 def has_logged(shop, text):
     return text in "".join(shop.lines("worker.log"))
 
 
+@every_kind
 def test_the_sender_works_behind_pgbouncer(new_shop, url, cleanup):
     shop = new_shop(DATABASE_URL=cleanup.enter_context(pgbouncer.started(url)), POOLER="yes")
-    shop.start_workers(2, *HEALTH_PORT)
+    shop.start_workers(2, *health_port(shop))
     shop.order(call("rolled back"), end="rollback")
     for number in range(30):
         shop.order(call(number, group="g"))
@@ -52,6 +60,7 @@ def test_the_sender_works_behind_pgbouncer(new_shop, url, cleanup):
     assert shop.shipped() == list(map(str, range(30)))
 
 
+@every_kind
 def test_the_sender_leaves_a_connection_that_has_become_read_only(shop):
     shop.order(call("a"))
     alter_database(shop, "SET default_transaction_read_only = on")
@@ -62,17 +71,19 @@ def test_the_sender_leaves_a_connection_that_has_become_read_only(shop):
     assert shop.shipped() == ["a"]
 
 
+@every_kind
 def test_polls_take_no_part_in_serializable_transactions(shop, url):
     alter_database(shop, "SET default_transaction_isolation = serializable")
     with psycopg.connect(url) as application:
         # PostgreSQL keeps the predicate locks of each serializable transaction that overlaps this one.
         application.execute("SELECT * FROM orders")
-        shop.start_workers(1, *HEALTH_PORT)
+        shop.start_workers(1, *health_port(shop))
         shop.order(call("a"))
         assert shop.shipped() == ["a"]
         assert not shop.sql("SELECT 1 FROM pg_locks WHERE mode = 'SIReadLock' AND relation = 'disque_outbox'::regclass")
 
 
+@every_kind
 def test_workers_take_over_from_a_sender_that_froze_while_it_took_the_lock(shop, url):
     shop.order(call("a"))
     with psycopg.connect(url) as blocker:
@@ -87,6 +98,7 @@ def test_workers_take_over_from_a_sender_that_froze_while_it_took_the_lock(shop,
     assert shop.shipped() == ["a", "b"]
 
 
+@every_kind
 def test_the_grants_of_the_guide_suffice(shop, new_shop, url):
     producer, sender = (f"{role}_{shop.port}" for role in ("producer", "worker"))
     grants = guide.example("sql\nGRANT").replace("producer", producer).replace("worker", sender)
@@ -95,12 +107,14 @@ def test_the_grants_of_the_guide_suffice(shop, new_shop, url):
     )
     restricted = new_shop(DATABASE_URL=url.replace("postgres@", f"{producer}@"), MIGRATED="yes")
     restricted.order(call("refused", replicate=9), call("a"))
-    shop.start_workers(1, *HEALTH_PORT, DATABASE_URL=url.replace("postgres@", f"{sender}@"))
+    shop.start_workers(1, *health_port(shop), DATABASE_URL=url.replace("postgres@", f"{sender}@"))
     wait_until(lambda: [bool(row.error) for row in shop.rows()] == [True], "only the refused row is left")
     wait_until(lambda: shop.lines("shipped") == ["a"], "the other has run")
-    assert shop.metrics()[DATABASE_ERRORS] == 0
+    assert not has_logged(shop, "the table cannot")
+    assert shop.is_go or shop.metrics()[DATABASE_ERRORS] == 0
 
 
+@with_metrics
 def test_metrics_show_a_missing_table_and_an_unsent_row(shop):
     shop.sql("ALTER TABLE disque_outbox RENAME TO hidden")
     shop.start_workers(2, *HEALTH_PORT)
@@ -117,6 +131,7 @@ def test_metrics_show_a_missing_table_and_an_unsent_row(shop):
     wait_until(lambda: shop.metrics()["oldest_row_age_seconds"] == 0, "the table is empty again")
 
 
+@with_metrics
 def test_metrics_show_a_sender_that_hangs(shop, url):
     with psycopg.connect(url) as blocker:
         blocker.execute("LOCK disque_outbox")
@@ -125,6 +140,7 @@ def test_metrics_show_a_sender_that_hangs(shop, url):
     wait_until(lambda: shop.metrics()["last_check_age_seconds"] < 3, "checks succeed")
 
 
+@with_metrics
 def test_a_worker_without_an_outbox_has_no_such_metrics(shop):
     shop.start_workers(1, *HEALTH_PORT, WITHOUT_OUTBOX="yes")
     shop.disque.call("ship", '{"name":"direct"}')

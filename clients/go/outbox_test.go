@@ -1,0 +1,85 @@
+package disque
+
+// tests/clients/outbox tests the outbox with PostgreSQL.
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+)
+
+// A recordingTx keeps the arguments of each statement.
+type recordingTx struct {
+	arguments [][]any
+	err       error
+}
+
+func (tx *recordingTx) ExecContext(_ context.Context, _ string, arguments ...any) (sql.Result, error) {
+	tx.arguments = append(tx.arguments, arguments)
+	return nil, tx.err
+}
+
+func (tx *recordingTx) Rollback() error { return nil }
+
+func offlineOutbox(t *testing.T, options ...Option) (*Worker, *Outbox) {
+	client := must(Open("unused.invalid", options...))
+	t.Cleanup(func() { client.Close() })
+	worker := NewWorker(client)
+	return worker, must(NewOutbox(worker, nil))
+}
+
+func TestARowHasThePrefixThePartitionTheCostAndAMiddlewaresAttributes(t *testing.T) {
+	_, outbox := offlineOutbox(t, QueuePrefix("shop:"), WrapEnqueue(func(ctx context.Context, call *EnqueueCall, next func(context.Context) error) error {
+		call.Attributes["trace"] = "1"
+		return next(ctx)
+	}))
+	task, tx := NewTask[string, int]("mail", Partitioned(), CostFunc(func(text string) int { return len(text) })), &recordingTx{}
+	check(t, "error", task.EnqueueTx(t.Context(), outbox, tx, "abc", Partition("acme"), Key("k"), Window(time.Minute)), nil)
+	job := must(decodeRow(tx.arguments[0][1].(string)))
+	check(t, "queue", tx.arguments[0][0], "shop:mail/acme")
+	check(t, "body", *job.Body, `"abc"`+typedMark)
+	check(t, "options", string(job.Stated), `{"window":60000,"cost":3,"key":"k","attributes":{"trace":"1"}}`)
+}
+
+func TestEnqueueTxRefusesAJobThatCouldNeverBeSent(t *testing.T) {
+	_, outbox := offlineOutbox(t)
+	tx := &recordingTx{}
+	for want, options := range map[string][]Option{
+		"a Lease of 0": {Lease(0)}, "use Key": {Keys("k")}, "need a Key": {Replace()}, "must be UTF-8": {Key("\xff")},
+		"at most 16 attributes": {Attribute("a", strings.Repeat("x", 5000))}, "Poll is no option": {Poll(time.Second)},
+		"less than 68 years": {Delay(70 * 365 * day), TTL(time.Hour)},
+	} {
+		checkContains(t, echo.EnqueueTx(t.Context(), outbox, tx, "a", options...), want)
+	}
+	checkContains(t, NewTask[int, int]("a\x00").EnqueueTx(t.Context(), outbox, tx, 1), "NUL")
+	checkContains(t, echo.EnqueueTx(t.Context(), outbox, nil, "a"), "the transaction is nil")
+	check(t, "statements", len(tx.arguments), 0)
+	tx.err = sql.ErrTxDone
+	check(t, "the database's error", errors.Is(echo.EnqueueTx(t.Context(), outbox, tx, "a"), sql.ErrTxDone), true)
+}
+
+func TestAnOutboxWithoutADatabaseSendsNothing(t *testing.T) {
+	worker, outbox := offlineOutbox(t)
+	echo.Handle(worker, repeat)
+	checkContains(t, worker.Run(t.Context()), "needs a database")
+	checkContains(t, outbox.Flush(t.Context()), "needs a database")
+	_, err := NewOutbox(worker, nil, Poll(0))
+	checkContains(t, err, "Poll: it must be above 0")
+}
+
+func TestACaptureRecordsTheJobsOfAnOutbox(t *testing.T) {
+	capture := must(NewCapture())
+	worker := NewWorker(capture.Client())
+	outbox := must(NewOutbox(worker, nil))
+	echo.Handle(worker, repeat)
+	check(t, "error", echo.EnqueueTx(t.Context(), outbox, nil, "a", Group("g")), nil)
+	checkContains(t, echo.EnqueueTx(t.Context(), outbox, nil, "b", Lease(0)), "a Lease of 0")
+	jobs := must(echo.Captured(capture))
+	check(t, "jobs", fmt.Sprint(len(jobs), jobs[0].Data, jobs[0].Group), "1ag")
+	_, err := echo.Perform(t.Context(), worker, jobs[0].Data, nil)
+	check(t, "Perform", err, nil)
+}
