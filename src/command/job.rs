@@ -150,7 +150,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.replicate = Some(replicas.and_then(NonZeroU16::new).ok_or(CommandError::ReplicateRange)?);
             Ok(())
         },
-    ).as_in_rc1(),
+    ).replaceable(),
     OptionRow::<AddJobOptions>::value(
         "TTL",
         "duration",
@@ -161,7 +161,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.ttl = Some(ttl);
             if ttl > Millis(0) { Ok(()) } else { Err(CommandError::TtlNotPositive) }
         },
-    ).as_in_rc1(),
+    ).replaceable(),
     OptionRow::<AddJobOptions>::value(
         "RETRY",
         "duration",
@@ -171,7 +171,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.retry = Some(Span32::new(arguments::duration(value, CommandError::RetryNotADuration)?));
             Ok(())
         },
-    ).as_in_rc1(),
+    ).replaceable(),
     OptionRow::<AddJobOptions>::value(
         "DELAY",
         "duration",
@@ -181,7 +181,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.delay = Span32::new(arguments::duration(value, CommandError::DelayNotADuration)?);
             Ok(())
         },
-    ).as_in_rc1(),
+    ).replaceable(),
     OptionRow::value(
         "AT",
         "time",
@@ -202,7 +202,7 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             options.maxlen = Some(count.and_then(NonZeroU64::new).ok_or(CommandError::MaxlenNotPositive)?);
             Ok(())
         },
-    ).as_in_rc1(),
+    ).replaceable(),
     OptionRow::flag("ASYNC", "async", "reply without waiting for replication", |options| {
         options.is_async = true;
     }),

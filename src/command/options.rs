@@ -138,7 +138,7 @@ impl<T> OptionRow<T> {
     }
 
     /// Lets the last value count if the option is repeated, as in Disque 1.0-rc1.
-    pub(super) const fn as_in_rc1(self) -> OptionRow<T> {
+    pub(super) const fn replaceable(self) -> OptionRow<T> {
         OptionRow { is_replaceable: true, ..self }
     }
 
@@ -288,7 +288,7 @@ fn check_repeat<T>(row: &OptionRow<T>, args: &Args<'_>, first: usize, at: usize)
         args.at(earlier).eq_ignore_ascii_case(args.at(at)) && args.get(earlier + 1) == args.get(at + 1)
     };
     match row.takes {
-        Takes::Value(_) | Takes::Index(_) if (first..at).any(is_same) || at + 1 == args.len() => Ok(()),
+        Takes::Value(_) | Takes::Index(_) if (first..at).rev().any(is_same) || at + 1 == args.len() => Ok(()),
         Takes::Value(_) | Takes::Index(_) | Takes::Counted(_) if is_replaced => {
             Err(CommandError::RepeatedOption(args.at(at).to_vec()))
         }

@@ -201,7 +201,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::<GetJobOptions>::value(
         "COUNT",
         "count",
@@ -213,7 +213,7 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::flag(
         "WITHCOUNTERS",
         "withcounters",

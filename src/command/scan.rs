@@ -85,7 +85,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
     OptionRow::<QScanOptions>::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
         options.paging.set_count(value)
     })
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
     OptionRow::<QScanOptions>::value(
         "MINLEN",
@@ -97,7 +97,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::<QScanOptions>::value(
         "MAXLEN",
         "length",
@@ -108,7 +108,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::<QScanOptions>::value(
         "IMPORTRATE",
         "rate",
@@ -119,7 +119,7 @@ static QSCAN_OPTIONS: [OptionRow<QScanOptions>; 6] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::flag(
         "GLOBAL",
         "global",
@@ -178,12 +178,12 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
     OptionRow::<JScanOptions>::value("COUNT", "count", ArgType::Integer, COUNT_HELP, |options, value| {
         options.paging.set_count(value)
     })
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::flag("BUSYLOOP", "busyloop", BUSYLOOP_HELP, |options| options.paging.busy_loop = true),
     OptionRow::<JScanOptions>::index("QUEUE", "queue", "only jobs of this queue", |options, at| {
         options.queue = Some(at)
     })
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::value(
         "STATE",
         "wait-repl|active|queued|acked|done|delayed|retrying|working",
@@ -210,7 +210,7 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
             Ok(())
         },
     )
-    .as_in_rc1(),
+    .replaceable(),
     OptionRow::value(
         "WHERE",
         "filter",

@@ -390,6 +390,12 @@ impl Cluster {
         self.members().filter(|node| self.table[node].pong_received >= Some(time))
     }
 
+    /// Returns the members that have answered a ping which was sent after `time`.
+    pub(in crate::engine) fn answered_ping_after(&self, time: UnixMillis) -> NodeSet {
+        let sent_at = |node| Some(self.table[node].pong_received? - self.table[node].lag.round_trips[0]);
+        self.members().filter(|node| sent_at(node) > Some(time))
+    }
+
     /// Returns the members that have pinged this node since `time`.
     pub(in crate::engine) fn pinged_since(&self, time: UnixMillis) -> NodeSet {
         self.members().filter(|node| self.table[node].ping_received >= Some(time))

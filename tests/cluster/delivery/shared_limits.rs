@@ -5,7 +5,7 @@ use disque::types::Millis;
 use crate::budget::sized;
 use crate::crew::Crew;
 use crate::net::{Net, NodeNumber};
-use crate::support::{assert_error, each, values};
+use crate::support::{assert_error, each, pairs, values};
 
 const PATTERN: &str = "GETJOB TIMEOUT 500 FROM PATTERN embed/*";
 
@@ -136,6 +136,30 @@ fn a_backlog_on_another_node_comes_in_full_chunks() {
             }
         },
     );
+}
+
+#[test]
+fn small_backlogs_that_are_spread_over_the_nodes_come_in_full_chunks() {
+    let named = String::from_iter((0..10).map(|key| format!(" QUEUE embed/{key} CHUNK 32")));
+    each(pairs(&[" PATTERN embed/* CHUNK 32", &named], &["TIMEOUT 500", "NOHANG"]), |(sources, wait)| {
+        let mut net = cluster("rate 20/s");
+        for (key, (place, jobs)) in pairs(&Vec::from_iter(0..10), &[(0, 22), (1, 21), (2, 21)]) {
+            add(&mut net, place, &format!("embed/{key}"), jobs);
+        }
+        let (mut sizes, mut fetches) = (Vec::new(), [None; 2]);
+        for _ in 0..3000 {
+            for (place, fetch) in fetches.iter_mut().enumerate() {
+                let client =
+                    *fetch.get_or_insert_with(|| net.send(place, &format!("GETJOB {wait}{sources}")));
+                if let Some(reply) = net.answer(place, client) {
+                    sizes.extend(Some(reply.matches(" D-").count()).filter(|jobs| *jobs > 0));
+                    *fetch = None;
+                }
+            }
+            net.run(Millis(1));
+        }
+        assert!(sizes.iter().sum::<usize>() == 640 && sizes.len() <= 22, "{sizes:?}");
+    });
 }
 
 #[test]

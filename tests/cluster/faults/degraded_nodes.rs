@@ -5,6 +5,7 @@ use disque::engine::{Control, Persistence};
 use disque::types::Millis;
 
 use crate::budget::sample;
+use crate::crew::Crew;
 use crate::net::{Net, NodeNumber};
 use crate::support::{each, field, pairs};
 
@@ -316,4 +317,30 @@ fn a_bulk_command_gives_up_on_a_frozen_node_within_seconds() {
     net.freeze(SICK);
     let (answer, took) = timed(&mut net, 0, "CANCEL IN q STATE waiting");
     assert!(answer.starts_with("-PARTIAL") && took < Millis(5000), "{answer} after {took:?}");
+}
+
+#[test]
+fn a_limit_holds_if_a_partition_begins_just_as_a_crash_loop_ends() {
+    let mut net = cluster(3);
+    for (queue, place) in pairs(&QUEUES, &[0, SICK]) {
+        net.call_ok(0, &format!("QCONF SET {queue} in-flight 3"));
+        net.call_ok(place, &format!("ADDJOBS {queue} 0 REPLICATE 1 BODIES a b c d"));
+    }
+    net.control(SICK, Control::CrashLoop);
+    // The others answer the node's last pings only after its probation has ended, and hear nothing more of it.
+    net.run(Millis(8800));
+    [0, 1].into_iter().for_each(|other| net.stall(other));
+    net.run(Millis(1250));
+    [0, 1].into_iter().for_each(|other| net.cut(SICK, other));
+    net.run(Millis(250));
+    [0, 1].into_iter().for_each(|other| net.thaw(other));
+    net.run(Millis(5));
+    net.cut_off(SICK);
+    let mut crew = Crew::default();
+    crew.keeps_jobs = true;
+    for (queue, place) in pairs(&QUEUES, &[0, SICK]) {
+        crew.hire(place, &format!("GETJOB FROM {queue}"), Millis(0));
+    }
+    crew.run(&mut net, Millis(2000));
+    assert!(crew.jobs_by_queue().values().all(|jobs| *jobs <= 3), "{:?}", crew.jobs_by_queue());
 }

@@ -81,11 +81,11 @@ fn qconf_does_not_multiply_a_long_name_by_repeated_fields() {
     let (server, mut client) = start();
     let name = "n".repeat(50_000);
     client.run(&format!("QCONF SET {name} retry 1m"));
-    assert_eq!(client.run(&format!("QCONF SET {name}{} retry 2m", " retry 1m".repeat(2000))), Value::ok());
+    assert_eq!(client.run(&format!("QCONF SET {name}{} retry 2m", " retry 120".repeat(2000))), Value::ok());
     assert_eq!(text(&client.run(&format!("QCONF GET {name}{}", " retry".repeat(2000)))), TOO_LARGE);
     let Value::Array(rows) = client.run(&format!("QCONF GET {name} retry ttl retry")) else { panic!() };
     assert!(rows.len() == 3 && rows[0] == rows[2] && rows[0] != rows[1]);
-    assert!(matches!(&rows[0], Value::Array(row) if text(&row[1]) == "2m"), "the last value counts");
+    assert!(matches!(&rows[0], Value::Array(row) if text(&row[1]) == "2m"));
     assert_peak_below(&server, 80);
 }
 

@@ -343,9 +343,10 @@ impl Delivery {
         let peers = self.routing.peers(local);
         let facts_of = |request: &Request| {
             let queue_id = request.claim.queue_id;
-            let facts = self.facts_of(local, queue_id, local.store.queues.queue(queue_id)?, peers);
-            (rules::outlook(facts, true) != Outlook::Nothing)
-                .then_some((request.claim.is_fallback, facts.deliverable > 0))
+            let queue = local.store.queues.queue(queue_id)?;
+            let facts = self.facts_of(local, queue_id, queue, peers);
+            let has_job = facts.deliverable > 0 && !queue.lacks_jobs_for_chunk();
+            (rules::outlook(facts, true) != Outlook::Nothing).then_some((request.claim.is_fallback, has_job))
         };
         // The first remaining claim must have a job, even if it is a fallback. Later fallbacks need none.
         let mut remaining = requests.iter().filter_map(facts_of);

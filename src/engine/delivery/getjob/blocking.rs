@@ -199,7 +199,8 @@ impl Delivery {
             let plans_again = !is_paused
                 && queue.requester().is_some()
                 && self.asking.could_resume()
-                && self.routing.peers(local).have_earlier_job(&local.store, queue);
+                && (queue.lacks_jobs_for_chunk()
+                    || self.routing.peers(local).have_earlier_job(&local.store, queue));
             return in_line
                 .filter(|key| is_paused || is_first(key))
                 .map(if plans_again { Service::Wake } else { Service::Deliver })

@@ -96,11 +96,11 @@ pub(super) fn allowance_of(local: &Local, name: &[u8], draws: &Draws, has_grante
     decide(&inputs, ranks_first_among)
 }
 
-/// Returns when this node last ceased to be unstable, if all members have answered a ping since.
-/// Every ping says whether its sender is unstable, so they know of the change, unless they answered an earlier ping.
+/// Returns when this node last ceased to be unstable, if all members have answered a later ping.
+/// Every ping says whether its sender is unstable, so they know of the change.
 fn confirmed_stable_at(local: &Local) -> Option<UnixMillis> {
     let stable_at = local.coordinators.former_sides().iter().rfind(|side| side.was_unstable)?.until;
-    local.nodes.answered_since(stable_at).contains_all(local.nodes.members()).then_some(stable_at)
+    local.nodes.answered_ping_after(stable_at).contains_all(local.nodes.members()).then_some(stable_at)
 }
 
 /// Returns the last time at which this node may have missed leases. When a node exits, its leases have yet to be taken

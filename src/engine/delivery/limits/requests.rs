@@ -47,13 +47,19 @@ impl Delivery {
         let (leases, transferred) =
             (local.store.queues.in_flight(queue_id), transferred_leases(local, queue_id));
         let Some(queue) = local.store.queues.queue_mut(queue_id) else { return };
-        let (claimed, jobs) = (queue.claimed(), queue.obtainable_count());
+        let (claimed, obtainable, known) = (queue.claimed(), queue.obtainable_count(), queue.known_count());
         let Some(requester) = queue.requester_mut() else { return };
         requester.jobs_per_call = jobs_per_blocked_call.unwrap_or(requester.jobs_per_call.max(1));
         // A worker that is expected back counts if there is no other.
         let expected = u32::from(requester.expects_worker_until(now).is_some());
-        let clients =
-            (blocked + extra_clients).saturating_mul(requester.jobs_per_call).saturating_add(claimed);
+        // A chunk is one call, however many jobs it has. So it asks for those too that a limit holds at other nodes.
+        let (is_chunk, per_call) = (requester.jobs_per_call > 1 && obtainable > 0, requester.jobs_per_call);
+        let (jobs, claimed) = if is_chunk {
+            (known, claimed.div_ceil(per_call).saturating_mul(per_call))
+        } else {
+            (obtainable, claimed)
+        };
+        let clients = (blocked + extra_clients).saturating_mul(per_call).saturating_add(claimed);
         let has_rivals = gets_invitations && requester.draws.have_rivals();
         let (urgency, ages_at) = urgency_of(queue, &local.store.jobs, now).unzip();
         let load = Load {

@@ -11,6 +11,8 @@
 //! The nodes vote before the first job of a group is delivered: it is *ready*, then *asked* about, then
 //! *granted*.
 
+mod priorities;
+
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::{self, Peekable};
@@ -261,21 +263,6 @@ impl Discipline {
     fn first_of_groups(&self, jobs: &JobTable) -> Option<JobIndex> {
         let (granted, ready) = (self.groups.first_granted(), self.groups.first_ready());
         granted.map(|(job, _)| job).or(ready.map(|(_, job)| job)).or_else(|| self.groups.by_age.first(jobs))
-    }
-
-    /// Counts the jobs that have at least this priority, up to about `most`. All grouped jobs count like the first of them.
-    pub(super) fn count_from(&self, priority: i64, most: usize, jobs: &JobTable) -> usize {
-        let in_lanes: usize = self.lanes.range(priority..).take(most).map(|(_, lane)| lane.lanes.len()).sum();
-        let has_groups = self.first_of_groups(jobs).is_some_and(|job| priority_of(jobs, job) >= priority);
-        in_lanes
-            + if has_groups { self.groups.transferable_count(self.rules) + self.groups.asked() } else { 0 }
-    }
-
-    /// Returns the highest priority of a job that is below this one. All grouped jobs count like the first of them.
-    pub(super) fn priority_below(&self, priority: i64, jobs: &JobTable) -> Option<i64> {
-        let of_groups =
-            self.first_of_groups(jobs).map(|job| priority_of(jobs, job)).filter(|it| *it < priority);
-        self.lanes.range(..priority).next_back().map(|(below, _)| *below).max(of_groups)
     }
 
     /// How many jobs wait for their turn in their groups.

@@ -81,6 +81,23 @@ impl Queue {
         remote.chain([self.incoming()]).fold(self.candidate_count(), u32::saturating_add)
     }
 
+    /// The same with the jobs that a limit holds at other nodes, which can be pulled once there is a permit.
+    pub(crate) fn known_count(&self) -> u32 {
+        let remote = self.suppliers().iter().map(|supplier| supplier.supply.jobs);
+        remote
+            .chain([self.incoming()])
+            .fold(self.candidate_count(), u32::saturating_add)
+            .max(self.obtainable_count())
+    }
+
+    /// Whether the permits are for a chunk, which needs jobs of other nodes to be full.
+    pub(crate) fn lacks_jobs_for_chunk(&self) -> bool {
+        let permits = self
+            .requester()
+            .map_or(0, |it| if it.jobs_per_call > 1 { it.permits().min(it.jobs_per_call) } else { 0 });
+        self.candidate_count() < permits.min(self.obtainable_count())
+    }
+
     /// How many jobs no waiting client of this node is about to take.
     pub(crate) fn spare_count(&self) -> u32 {
         let blocked = if self.is_parked() { 0 } else { self.line.len() };

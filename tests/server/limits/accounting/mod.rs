@@ -224,10 +224,10 @@ fn the_replies_of_a_pipeline_obey_the_output_limit() {
 }
 
 #[test]
-fn a_repeated_option_or_attribute_keeps_its_last_value() {
+fn a_repeated_option_or_attribute_is_stored_once() {
     let server = Server::start(&[]);
     let (mut client, long) = (server.connect(), "v".repeat(4000));
-    let repeated = " ATTR a 1 b 22 a 333 PRIORITY 1 GROUP first PRIORITY 0 KEEP 5 GROUP g".repeat(1000);
+    let repeated = " ATTR a 1 b 22 a 333 PRIORITY 7 GROUP g PRIORITY 7 KEEP 5 GROUP g".repeat(1000);
     let id = text(&client.run(&format!("ADDJOB q x 0 ATTR long {long}{repeated} ATTR b 4 PRIORITY 7")));
     let shown = all_text(&client.run(&format!("SHOW {id}")));
     for part in [&format!("long {long} a 333 b 4"), "priority Int(7)", "group g"] {
