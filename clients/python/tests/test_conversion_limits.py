@@ -147,10 +147,10 @@ class NonFiniteNumbers(ConversionTest):
             note: None
 
         class Excluded(Patch):
-            value: float = Field(0, exclude=True)
+            value: float = Field(math.inf, exclude=True)
 
         self.assertEqual(self.send(AsText, AsText(value=math.inf, note=None)).value, math.inf)
-        self.assertEqual(self.send(Excluded, Excluded(value=math.inf)).value, 0)
+        self.assertEqual(self.send(Excluded, Excluded(value=math.inf)).value, math.inf)
         for when in ("always", "json"):
             to_none = pydantic.PlainSerializer(lambda _: None, when_used=when)
             model = pydantic.create_model("Model", value=(typing.Annotated[float | None, to_none], ...))

@@ -73,12 +73,12 @@ class WithoutAServer(ServerTest):
         self.tasks.run()
         self.assertEqual(handle.result(), ORDER)
 
-    def test_json_annotations_and_unknown_ones_validate_nothing(self):
+    def test_missing_keys_and_unknown_annotations_are_not_checked(self):
         @self.worker.task
         def loose(number: int, row: Row, rows: list[Row], unknown: Missing, opaque: socket.socket):  # noqa: F821
             pass
 
-        arguments = {"number": "7", "row": {"other": 1}, "rows": [{}], "unknown": 1, "opaque": 2}
+        arguments = {"number": 7, "row": {"other": 1}, "rows": [{}], "unknown": 1, "opaque": 2}
         loose.enqueue(**arguments)
         self.assertEqual(self.tasks.calls(loose), [arguments])
 

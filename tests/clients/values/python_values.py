@@ -149,7 +149,7 @@ ROWS = of_own_class(
 }
 
 #: `enqueue` refuses these rows, but workers run the jobs that earlier releases have queued with them.
-NOT_SENT = {"date in any", "model in any", "set in any", "decimal in a dict", "unset field in any"}
+NOT_SENT = {"date in any", "model in any", "set in any", "decimal in a dict", "unset field in any", "excluded field"}
 
 #: As arguments, these are refused.
 RESULT_ROWS = {

@@ -1,12 +1,16 @@
 """Compares a value with the copy that its receiver would get. No message quotes the value, which may be secret."""
 
 import dataclasses
-from collections import deque
+import os
+from collections import Counter, deque
 from collections.abc import Iterator, Mapping, Set
 from enum import Enum
 from typing import Any, NamedTuple
+from uuid import UUID
 
 _JSON = (bool, int, float, str, list, dict)
+#: A path and a UUID mean the same as their text, and many functions take either.
+_TEXTUAL = (str, os.PathLike, UUID)
 
 
 class MeaningChanged(ValueError):
@@ -38,6 +42,14 @@ class Change(NamedTuple):
         if isinstance(self.sent, Mapping) and isinstance(self.copy, Mapping):
             return len(self.sent) == len(self.copy) and not all(isinstance(key, str) for key in self.sent)
         return type(self.copy) in _JSON and not isinstance(self.sent, (*_JSON, tuple, type(None)))
+
+    def is_other_type(self) -> bool:
+        """Whether it arrives as another type, or with keys of other types."""
+        if isinstance(self.sent, Mapping) and isinstance(self.copy, Mapping):
+            return Counter(map(type, self.sent)) != Counter(map(type, self.copy))
+        if isinstance(self.sent, _TEXTUAL) and isinstance(self.copy, _TEXTUAL):
+            return str(self.sent) != str(self.copy)
+        return self.sent is not None and self.copy is not None and not isinstance(self.sent, class_of(self.copy))
 
     def is_upcast(self) -> bool:
         return is_record(self.copy) and class_of(self.copy) in class_of(self.sent).__mro__[1:]

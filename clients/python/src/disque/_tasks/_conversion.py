@@ -1,12 +1,11 @@
 """Converts the arguments and results of tasks to plain JSON and back, by their annotations.
 
-A value whose annotation is missing, unknown or a JSON type is not converted. Pydantic does the rest.
+A value whose annotation is missing, unknown or a JSON type is only checked. Pydantic converts the rest.
 """
 
 from __future__ import annotations
 
 import annotationlib
-import collections.abc
 import contextlib
 import functools
 import inspect
@@ -19,19 +18,16 @@ from typing import TYPE_CHECKING, Any, Literal
 from .. import _markers
 from .._work import NeedsNewerWorker, log
 from ._changes import MeaningChanged
+from ._json_types import ARRAYS, OBJECTS, SCALARS, JsonType, alias_target, is_typed_dict
 
 if TYPE_CHECKING:
     from ._models import Converter
 
 #: `load` raises `UnknownField` for a field that the annotation lacks, and `load-known` drops that field.
 Direction = Literal["dump", "load", "load-known"]
-#: Whether a value is or has a `None` that its annotation excludes.
-NoneCheck = Callable[[Any], bool]
 
 _ANNOTATION_ERRORS = (AttributeError, NameError, RuntimeError, SyntaxError, TypeError)
-_JSON_SCALARS = (type(None), bool, int, float, str)
-_JSON_ARRAYS = (list, collections.abc.Sequence, collections.abc.Iterable, collections.abc.Collection)
-_JSON_OBJECTS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+_NONE_ADVICE = "if it is the ID of a new row, save or flush that first; otherwise annotate it with | None"
 
 
 class UnknownField(NeedsNewerWorker):
@@ -73,7 +69,7 @@ class Conversion:
     ) -> dict[str, Any]:
         """Convert `BoundArguments.arguments`, or raise `TypeError`. `arguments_json` takes `Verbatim` ones."""
         if direction == "dump":
-            self._refuse_none(named)
+            self._check(named)
         converted = dict(named)
         for name in self._converters.keys() & named.keys():
             kind, value = self.signature.parameters[name].kind, named[name]
@@ -97,7 +93,7 @@ class Conversion:
         except (TypeError, ValueError) as error:
             with contextlib.suppress(TypeError, ValueError):
                 return converter.filter_json(value)
-            if not converter.has_fields or isinstance(value, _JSON_SCALARS):
+            if not converter.has_fields or isinstance(value, SCALARS):
                 return value  # There are no fields to filter out.
             raise TypeError(f"the result does not fit its annotation: {error}") from None
 
@@ -108,13 +104,21 @@ class Conversion:
                 return converter.load(data)
         return _plain(data)
 
-    def _refuse_none(self, named: Mapping[str, Any]) -> None:
-        for name, finds_none in self._none_checks.items():
-            if name in named and finds_none(named[name]):
-                advice = "if it is the ID of a new row, save or flush that first; otherwise annotate it with | None"
-                raise TypeError(f"the argument {name!r} has a None that its annotation excludes: {advice}")
+    def _check(self, named: Mapping[str, Any]) -> None:
+        """Refuse the arguments of plain JSON that do not fit. A parameter's default always does."""
+        for name, (parameter, kind) in self._json_types.items():
+            if (value := named.get(name, parameter.default)) is parameter.default:
+                continue
+            if (misfit := kind.find_misfit(value)) is None or value == parameter.default:
+                continue
+            if misfit.value is None:
+                raise _excluded_none(name)
+            advice = "convert the value, or change the annotation"
+            raise TypeError(f"the argument {name!r} does not fit its annotation: {misfit}; {advice}")
 
     def _convert(self, direction: Direction, name: str, value: Any) -> Any:
+        if value is None and direction == "dump" and not self._allows_none(name):
+            raise _excluded_none(name)
         try:
             if direction == "dump":
                 return self._dump(name, value)
@@ -127,12 +131,19 @@ class Conversion:
             raise UnknownField(f"the argument {name!r} has the unexpected field {field!r}")
         return loaded
 
+    def _allows_none(self, name: str) -> bool:
+        return self.signature.parameters[name].default is None or self._converters[name].allows_none
+
     def _dump(self, name: str, value: Any) -> Any:
         converter = self._converters[name]
         data, changes = converter.dump(value, is_result=name == "return")
         change = next((each for each in changes if each.is_flattened() and converter.has_untyped_part), None)
+        advice = "annotate that part with its type, or convert it to JSON yourself"
+        if not change and converter.has_union:
+            change = next((each for each in changes if each.is_other_type()), None)
+            advice = "the members of its union have the same JSON; annotate one of them, or convert the value yourself"
         if change and name != "return":
-            raise MeaningChanged(f"{change}: annotate that part with its type, or convert it to JSON yourself")
+            raise MeaningChanged(f"{change}: {advice}")
         if change and not self._has_warned:  # The work is done, so a changed result is better than none.
             self._has_warned = True
             task = getattr(self._function, "__name__", self._function)
@@ -144,17 +155,18 @@ class Conversion:
         return {name: found for name, each in self._annotations.items() if (found := _converter(each))}
 
     @functools.cached_property
-    def _none_checks(self) -> dict[str, NoneCheck]:
-        """A default of `None` allows that value."""
-        checks = {}
+    def _json_types(self) -> dict[str, tuple[inspect.Parameter, JsonType]]:
+        """The parameters that have an annotation, but no converter."""
+        found = {}
         for name, parameter in self.signature.parameters.items():
-            converter = self._converters.get(name)
-            if parameter.default is None or (converter and converter.allows_none):
-                continue
-            if check := _is_none if converter else _none_check(self._annotations[name]):
-                is_variadic = parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
-                checks[name] = functools.partial(_any_item, check) if is_variadic else check
-        return checks
+            annotation = self._annotations[name]
+            if parameter.kind is parameter.VAR_POSITIONAL:
+                annotation = types.GenericAlias(list, annotation)
+            elif parameter.kind is parameter.VAR_KEYWORD:
+                annotation = types.GenericAlias(dict, (str, annotation))
+            if name not in self._converters and (kind := _json_type(annotation)):
+                found[name] = parameter, kind
+        return found
 
     @functools.cached_property
     def _annotations(self) -> dict[str, Any]:
@@ -191,44 +203,31 @@ def _converter(annotation: Any) -> Converter | None:
         return None  # Pydantic does not support the type.
 
 
-def _none_check(annotation: Any) -> NoneCheck | None:
-    """Return the check for a JSON scalar, or for a list or dict of them. Other annotations may allow `None`."""
-    origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
-    if origin is typing.Annotated:
-        return _none_check(parts[0])
-    if supertype := getattr(origin, "__supertype__", None):
-        return _none_check(supertype)
-    if origin in (*_JSON_ARRAYS, *_JSON_OBJECTS):
-        item = _none_check(parts[-1]) if parts else None
-        return (lambda value: value is None or _any_item(item, value)) if item else _is_none
-    if origin in (typing.Union, types.UnionType):
-        return _is_none if all(map(_none_check, parts)) else None
-    return _is_none if origin in (bool, int, float, str) or (origin is Literal and None not in parts) else None
+def _json_type(annotation: Any) -> JsonType | None:
+    with contextlib.suppress(*_ANNOTATION_ERRORS):
+        if annotation not in (Any, inspect.Parameter.empty):
+            return JsonType(annotation)
+    return None
 
 
-def _is_none(value: object) -> bool:
-    return value is None
-
-
-def _any_item(check: NoneCheck, value: object) -> bool:
-    items = value.values() if isinstance(value, dict) else value if isinstance(value, (list, tuple)) else ()
-    return any(map(check, items))
+def _excluded_none(name: str) -> TypeError:
+    return TypeError(f"the argument {name!r} has a None that its annotation excludes: {_NONE_ADVICE}")
 
 
 def _is_json(annotation: Any, enclosing: frozenset[int]) -> bool:
-    if annotation in (Any, object, inspect.Parameter.empty, *_JSON_SCALARS) or id(annotation) in enclosing:
+    if annotation in (Any, object, inspect.Parameter.empty, *SCALARS) or id(annotation) in enclosing:
         return True
     origin, parts = typing.get_origin(annotation) or annotation, typing.get_args(annotation)
     if origin is Literal:
-        return all(type(part) in _JSON_SCALARS for part in parts)
-    if origin in _JSON_OBJECTS and parts and parts[0] not in (str, Any):
+        return all(type(part) in SCALARS for part in parts)
+    if origin in OBJECTS and parts and parts[0] not in (str, Any):
         return False
     if origin is typing.Annotated:
         parts = parts[:1]
-    elif inspect.isclass(origin) and issubclass(origin, dict) and hasattr(origin, "__total__"):  # A TypedDict.
+    elif is_typed_dict(origin):
         parts = tuple(typing.get_type_hints(origin).values())
-    elif aliased := getattr(origin, "__supertype__", None) or getattr(origin, "__value__", None):
-        parts = (aliased, *parts)  # A NewType, or an alias of the `type` statement.
-    elif origin not in (typing.Union, types.UnionType, *_JSON_ARRAYS, *_JSON_OBJECTS):
+    elif aliased := alias_target(origin):
+        parts = (aliased, *parts)
+    elif origin not in (typing.Union, types.UnionType, *ARRAYS, *OBJECTS):
         return isinstance(origin, (typing.TypeVar, typing.ForwardRef))
     return all(_is_json(part, enclosing | {id(annotation)}) for part in parts)

@@ -8,22 +8,21 @@ import dataclasses
 import functools
 import json
 import re
-from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping, Set
+from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
 from typing import Any
 
 import pydantic  # type: ignore[import-not-found, unused-ignore]
-import pydantic_core  # type: ignore[import-not-found, unused-ignore]
 
 from .._markers import UNSET, UnsetKey, Verbatim, has_unset_key
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 from ._filter import Filter, nested_dicts
 from ._non_finite import NonFiniteFinder
+from ._omitted import refuse_omitted
+from ._pairs import keys_of, models_in, objects_in, unordered
 
 #: What pydantic writes instead of a `SecretStr`.
 _MASKED = '"**********"'
-_CONTAINERS = frozenset({dict, list})
 
 #: Decides whether a field that is unset is left out of the JSON, given its `FieldInfo` and its value.
 Omission = Callable[[Any, Any], bool]
@@ -60,7 +59,7 @@ class Converter:
         for omits in _OMISSIONS:
             needs_markers = errors or not is_simple
             data = json.loads(text) if needs_markers or _may_be_refused(text) else Verbatim(text)
-            parts = _models(valid, data) if needs_markers else ()
+            parts = models_in(valid, data) if needs_markers else ()
             models = [(model, fields, dict(fields)) for model, fields in parts]
             for model, fields, _ in models:
                 _mark_unset(model, fields, omits)
@@ -69,11 +68,13 @@ class Converter:
                 copy = _briefly(list, copy) if is_lazy else copy
                 self._non_finite.check_kept(non_finite, copy, is_lazy=is_lazy)
                 changes = [] if self._is_equal(sent, copy) else list(find_changes(sent, copy))
+                if changes and not is_result:
+                    refuse_omitted(sent, copy, json.loads(text))
                 self._check_meaning(changes, text, data, is_result=is_result)
             except ValueError as error:
                 errors.append(error)
                 continue
-            copies = {id(fields): model for model, fields in _models(copy, data)} if changes else {}
+            copies = {id(fields): model for model, fields in models_in(copy, data)} if changes else {}
             for model, fields, original in models:
                 if changes:
                     _unmark_changed(model, copies.get(id(fields)), fields, original)
@@ -95,9 +96,9 @@ class Converter:
         if isinstance(data, Verbatim):
             return _briefly(self.load_text, data.text.encode())
         value = _briefly(self._adapter.validate_json, json.dumps(data))
-        for part, fields in _models(value, data) if has_unset_key(data) else ():
+        for part, fields in models_in(value, data) if has_unset_key(data) else ():
             if unset := _unset_keys(fields):
-                part.model_fields_set.difference_update(name for name, keys in _keys(part).items() if keys & unset)
+                part.model_fields_set.difference_update(name for name, keys in keys_of(part).items() if keys & unset)
         return value
 
     def load_text(self, text: bytes) -> Any:
@@ -123,6 +124,11 @@ class Converter:
     def has_untyped_part(self) -> bool:
         """Whether the annotation leaves the type of some part open, so that only JSON can arrive there."""
         return any(map(_is_untyped, self._schemas))
+
+    @functools.cached_property
+    def has_union(self) -> bool:
+        """Whether the JSON alone must show which member of some union a value is."""
+        return any(each.get("type") == "union" for each in self._schemas)
 
     @functools.cached_property
     def allows_none(self) -> bool:
@@ -159,7 +165,7 @@ class Converter:
         return self._is_transparent and not (self._has_defaults and self._to_json(value, exclude_unset=True) != text)
 
     def _writes(self, value: Any, data: Any) -> bool:
-        """Whether it is certain that the value has all of `data`. Pydantic finds that far sooner than `_objects`."""
+        """Whether it is certain that the value has all of `data`. Pydantic finds that far sooner than `objects_in`."""
         write = functools.partial(self._adapter.dump_python, value, mode="json", by_alias=True, round_trip=True)
         with contextlib.suppress(TypeError, ValueError):
             if self._is_transparent:
@@ -193,7 +199,7 @@ class Converter:
                 raise MeaningChanged("a secret would arrive as asterisks")
         changes = [each for each in changes if not each.is_upcast()]
         # If only the representation has changed, the copy has the same JSON as the value.
-        if changes and _unordered(json.loads(self._to_json(self.load(data), "none"))) != _unordered(json.loads(text)):
+        if changes and unordered(json.loads(self._to_json(self.load(data), "none"))) != unordered(json.loads(text)):
             change = next((each for each in changes if type(each.sent) is type(each.copy)), changes[0])
             raise MeaningChanged(f"{change}: does a validator or a serializer convert it a second time?")
 
@@ -260,7 +266,7 @@ def _unmark_changed(model: Any, copy: Any, fields: dict[str, Any], original: dic
     for name in type(model).model_fields.keys() - model.model_fields_set:
         changes = find_changes(vars(model).get(name), vars(copy).get(name))
         if any(each.sent is None or type(each.sent) is type(each.copy) for each in changes):
-            for key in map(str, _keys(model)[name] & fields.keys()):
+            for key in map(str, keys_of(model)[name] & fields.keys()):
                 fields[key] = fields.pop(key)  # This replaces the `UnsetKey` with plain text.
 
 
@@ -280,16 +286,9 @@ def _unset_keys(fields: Mapping[str, Any]) -> set[str]:
     return {key for key in fields if type(key) is UnsetKey}
 
 
-def _unordered(data: Any) -> Any:
-    """Return JSON in a hashable form without the order of arrays, which may be sets, and without null fields."""
-    if isinstance(data, dict):
-        return frozenset((key, _unordered(each)) for key, each in data.items() if each is not None)
-    return frozenset(Counter(map(_unordered, data)).items()) if isinstance(data, list) else data
-
-
 def _dropped_keys(value: Any, data: Any) -> Iterator[str]:
     """The keys in `data` that validation has dropped as it made `value`. One that the sender never set is no loss."""
-    for part, fields in _objects(value, data):
+    for part, fields in objects_in(value, data):
         if not _handles_other_keys(part.__class__):
             yield from _other_keys(part, fields) - _unset_keys(fields)
 
@@ -297,7 +296,7 @@ def _dropped_keys(value: Any, data: Any) -> Iterator[str]:
 def _other_keys(part: Any, fields: dict[str, Any]) -> set[str]:
     if isinstance(part, Mapping):  # Only a TypedDict drops keys.
         return fields.keys() - part.keys() if len(part) < len(fields) else set()
-    return set(fields).difference(getattr(part, "__pydantic_extra__", None) or (), *_keys(part).values())
+    return set(fields).difference(getattr(part, "__pydantic_extra__", None) or (), *keys_of(part).values())
 
 
 @functools.lru_cache(1024)
@@ -307,60 +306,6 @@ def _handles_other_keys(kind: Any) -> bool:
     validators = getattr(getattr(kind, "__pydantic_decorators__", None), "model_validators", {})
     has_own_code = getattr(kind, "__pydantic_custom_init__", False)
     return bool(config.get("extra") or has_own_code or any(each.info.mode != "after" for each in validators.values()))
-
-
-def _models(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
-    return (pair for pair in _objects(value, data) if isinstance(pair[0], pydantic.BaseModel))
-
-
-def _objects(value: Any, data: Any) -> Iterator[tuple[Any, dict[Any, Any]]]:
-    """Pair each model, dataclass and mapping in `value` with the object in `data` that stands for it."""
-    pairs: Any = ()
-    if isinstance(value, pydantic.RootModel):
-        pairs = [(value.root, data)]
-    elif isinstance(data, list) and isinstance(value, (list, tuple, deque)) and len(value) == len(data):
-        pairs = zip(value, data, strict=True)
-    elif isinstance(data, list) and isinstance(value, Set):
-        write = functools.partial(pydantic_core.to_jsonable_python, by_alias=True, round_trip=True)
-        models = {_unordered(write(each)): each for each in value if isinstance(each, pydantic.BaseModel)}
-        pairs = [(models.get(_unordered(each)), each) for each in data] if models else ()
-    elif isinstance(data, dict) and isinstance(value, Mapping):
-        yield value, data
-        if len(value) == len(data) and value.keys() != data.keys():  # The keys were converted.
-            pairs = zip(value.values(), data.values(), strict=True)
-        else:
-            pairs = [(value[key], data[key]) for key in value.keys() & data.keys()]
-    elif isinstance(data, dict) and is_record(value):
-        yield value, data
-        if _CONTAINERS.isdisjoint(map(type, data.values())):
-            return
-        found = ((name, key) for name, keys in _keys(value).items() for key in keys & data.keys())
-        pairs = [(getattr(value, name, None), data[key]) for name, key in found]
-    for part, its_data in pairs:
-        if isinstance(its_data, (dict, list)):
-            yield from _objects(part, its_data)
-
-
-def _keys(record: Any) -> Mapping[str, set[Any]]:
-    """For each field of a model or dataclass, the keys that it may have in JSON."""
-    return _keys_of_class(record.__class__)
-
-
-@functools.lru_cache(1024)
-def _keys_of_class(kind: Any) -> Mapping[str, set[Any]]:
-    if issubclass(kind, pydantic.BaseModel):
-        fields = {**kind.model_computed_fields, **kind.model_fields}
-    else:
-        fields = {name: field.default for name, field in kind.__dataclass_fields__.items()}
-        fields |= getattr(kind, "__pydantic_fields__", {})
-    return {name: {name, *_aliases(field)} for name, field in fields.items()}
-
-
-def _aliases(field: Any) -> Iterator[Any]:
-    for attribute in ("alias", "serialization_alias", "validation_alias"):
-        if (alias := getattr(field, attribute, None)) is not None:
-            for choice in getattr(alias, "choices", [alias]):
-                yield choice.path[0] if isinstance(choice, pydantic.AliasPath) else choice
 
 
 def _briefly(validate: Callable[[Any], Any], value: object) -> Any:
