@@ -3,21 +3,20 @@ package disque
 // This file refuses the data of a task that would not arrive as it was sent.
 
 import (
-	"encoding"
-	"encoding/json"
 	"fmt"
 	"reflect"
-	"strings"
+	"slices"
 	"time"
+	"unicode/utf8"
 )
 
-// maxDataDepth ends the search in a cycle of embedded pointers, which encoding/json does not follow.
+// maxDataDepth ends the search in a cycle that encoding/json does not follow, as behind `omitzero`.
 const maxDataDepth = 1000
 
-var (
-	durationType   = reflect.TypeFor[time.Duration]()
-	marshalerTypes = []reflect.Type{reflect.TypeFor[json.Marshaler](), reflect.TypeFor[encoding.TextMarshaler]()}
-)
+var durationType = reflect.TypeFor[time.Duration]()
+
+// A change is a part of a value that JSON would not keep.
+type change struct{ path, problem string }
 
 // encodeData returns the JSON of a task's data.
 func encodeData(task string, data any) (string, error) {
@@ -25,73 +24,124 @@ func encodeData(task string, data any) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("disque: the data of %s: %w", task, err)
 	}
-	if path, problem := findChange(reflect.ValueOf(data), maxDataDepth); problem != "" {
-		if path == "" {
-			return "", fmt.Errorf("disque: the data of %s %s", task, problem)
-		}
-		return "", fmt.Errorf("disque: the data of %s: the field %s %s", task, strings.TrimPrefix(path, "."), problem)
+	switch found := findChange(reflect.ValueOf(data), maxDataDepth); {
+	case found == nil:
+		return encoded, nil
+	case found.path == "":
+		return "", fmt.Errorf("disque: the data of %s %s", task, found.problem)
+	default:
+		return "", fmt.Errorf("disque: the data of %s: the field %s %s", task, found.path[1:], found.problem)
 	}
-	return encoded, nil
 }
 
-// findChange returns the path of the first part of a value that JSON would change, and what is wrong with it.
-func findChange(value reflect.Value, depth int) (path, problem string) {
-	if !value.IsValid() || depth == 0 || marshalsItself(value) {
-		return "", ""
+// findChange returns the first change in a value, or nil.
+func findChange(value reflect.Value, depth int) *change {
+	if !value.IsValid() || depth == 0 {
+		return nil
+	}
+	if kind := value.Kind(); kind == reflect.Pointer || kind == reflect.Interface {
+		return findChange(value.Elem(), depth-1)
+	}
+	shape := shapeOf(value.Type())
+	switch {
+	case shape.marshals(value):
+		return findBesideMarshaler(value, shape)
+	case value.Type() == durationType:
+		return &change{"", "is a time.Duration, which other languages would read as seconds: send its Seconds(), or give it a type of its own"}
 	}
 	switch value.Kind() {
-	case reflect.Int64:
-		if value.Type() == durationType {
-			return "", "is a time.Duration, which other languages would read as seconds: send its Seconds(), or give it a type of its own"
+	case reflect.String:
+		if !utf8.ValidString(value.String()) {
+			return &change{"", "is not valid UTF-8, and would arrive changed: send it as []byte, or use strings.ToValidUTF8"}
 		}
-	case reflect.Pointer, reflect.Interface:
-		return findChange(value.Elem(), depth-1)
-	case reflect.Slice, reflect.Array, reflect.Map:
+	case reflect.Slice, reflect.Array:
 		if value.Type().Elem().Kind() == reflect.Uint8 {
 			break
 		}
-		for _, element := range value.Seq2() {
-			if path, problem := findChange(element, depth-1); problem != "" {
-				return path, problem
+		for index := range value.Len() {
+			if found := findChange(value.Index(index), depth-1); found != nil {
+				return found
 			}
 		}
+	case reflect.Map:
+		return findInMap(value, depth-1)
 	case reflect.Struct:
-		return findChangedField(value, depth)
+		return findInStruct(value, shape, depth-1)
 	}
-	return "", ""
+	return nil
 }
 
-func findChangedField(value reflect.Value, depth int) (path, problem string) {
-	for index := range value.NumField() {
-		field, content := value.Type().Field(index), value.Field(index)
-		switch {
-		case field.Tag.Get("json") == "-":
-		case field.IsExported() || field.Anonymous && isStruct(field.Type):
-			if path, problem := findChange(content, depth-1); problem != "" {
-				return "." + field.Name + path, problem
+func findInMap(value reflect.Value, depth int) *change {
+	for key, element := range value.Seq2() {
+		if key.Kind() == reflect.String {
+			if found := findChange(key, depth); found != nil {
+				return found
 			}
-		case !content.IsZero() && !isBookkeeping(value.Type(), field):
-			return "." + field.Name, "is unexported, and would arrive empty: export it, or tag it `json:\"-\"`"
+		}
+		if found := findChange(element, depth); found != nil {
+			return found
 		}
 	}
-	return "", ""
+	return nil
 }
 
-// marshalsItself follows encoding/json, which uses the method of a pointer only for an addressable value.
-func marshalsItself(value reflect.Value) bool {
-	kind := value.Type()
-	if value.CanAddr() && kind.Kind() != reflect.Pointer && kind.Kind() != reflect.Interface {
-		kind = reflect.PointerTo(kind)
+func findInStruct(value reflect.Value, shape *shape, depth int) *change {
+	for _, field := range shape.hidden {
+		if field.isSetIn(value) {
+			return &change{field.path, "has the same name in JSON as another field, and would arrive empty: give it or its embedded struct a json tag with another name"}
+		}
 	}
-	return kind.Implements(marshalerTypes[0]) || kind.Implements(marshalerTypes[1])
+	for _, field := range shape.unexported {
+		if field.isSetIn(value) {
+			return &change{field.path, "is unexported, and would arrive empty: export it, or tag it `json:\"-\"`"}
+		}
+	}
+	for _, field := range shape.written {
+		if found := findChange(field.of(value), depth); found != nil {
+			return &change{field.path + found.path, found.problem}
+		}
+	}
+	return nil
 }
 
-func isStruct(kind reflect.Type) bool {
-	return kind.Kind() == reflect.Struct || kind.Kind() == reflect.Pointer && kind.Elem().Kind() == reflect.Struct
+// findBesideMarshaler finds a field that is dropped because its struct has the method of an embedded one, such as
+// time.Time. Reflection does not show whose method it is, so this compares their JSON, and reads it back.
+func findBesideMarshaler(value reflect.Value, shape *shape) *change {
+	isBeside := func(field jsonField) bool { return field.index[0] != shape.embeddedMarshaler && field.isSetIn(value) }
+	if shape.embeddedMarshaler < 0 || !slices.ContainsFunc(shape.written, isBeside) {
+		return nil
+	}
+	encoded, arrived := jsonOf(value), reflect.New(value.Type())
+	embedded := value.Field(shape.embeddedMarshaler)
+	if encoded == "" || embedded.CanInterface() && jsonOf(embedded) != encoded {
+		return nil
+	}
+	if embedded.Kind() == reflect.Pointer {
+		if !embedded.CanInterface() {
+			return nil // Its method would be called on nil.
+		}
+		arrived.Elem().Field(shape.embeddedMarshaler).Set(reflect.New(embedded.Type().Elem()))
+	}
+	if decodeJSON([]byte(encoded), arrived.Interface()) != nil {
+		return nil
+	}
+	for _, field := range shape.written {
+		if isBeside(field) && !field.isSetIn(arrived.Elem()) {
+			name := value.Type().Field(shape.embeddedMarshaler).Name
+			return &change{field.path, "is dropped by the JSON method of the embedded " + name + ": make that a named field"}
+		}
+	}
+	return nil
 }
 
-// isBookkeeping reports whether an unexported field has no data: a lock, or the state of a generated protobuf message.
-func isBookkeeping(owner reflect.Type, field reflect.StructField) bool {
-	_, isMessage := reflect.PointerTo(owner).MethodByName("ProtoReflect")
-	return isMessage || field.Type.PkgPath() == "sync"
+// jsonOf returns the JSON of a value, or "" if reflection or encoding/json cannot write it.
+func jsonOf(value reflect.Value) string {
+	if !value.CanInterface() {
+		return ""
+	}
+	if value.CanAddr() {
+		value = value.Addr()
+	}
+	encoded, _ := encodeJSON(value.Interface())
+	return encoded
 }

@@ -12,7 +12,7 @@ const maxBodies = 10_000
 // A Task is a kind of job with a queue of its own. Use struct{} for a task without data or without a result.
 //
 // Data and Result are encoded with [encoding/json]. Other languages see the names in a struct's json tags. Data is
-// refused if it has a [time.Duration], or a value in an unexported field.
+// refused if it has a [time.Duration], invalid UTF-8, or a value in a field that JSON drops, such as an unexported one.
 type Task[Data, Result any] struct {
 	name     string
 	settings settings
