@@ -52,6 +52,8 @@ pub enum Interest {
     Open,
     /// Its workers skip the queue until the coordinator sends a permit or an invitation.
     Parked,
+    /// The worker that asked last has disconnected.
+    Left,
 }
 
 impl Demand {

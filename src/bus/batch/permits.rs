@@ -94,6 +94,7 @@ impl<'a> Input<'a> {
             let interest = match self.array()? {
                 [0] => Interest::NoJobs,
                 [2] => Interest::Parked,
+                [3] => Interest::Left,
                 _ => Interest::Open,
             };
             rows.push((queue, Demand { urgency, interest, ..demand }));

@@ -179,6 +179,8 @@ pub enum Control {
     SkipBootstrap,
     /// A client has asked for the master in Sentinel mode.
     SentinelUsed,
+    /// The connection of this client has closed.
+    Disconnected(ClientId),
     /// Whether the driver refuses new client connections.
     AtMaxClients(bool),
     /// The AOF that was loaded lacks records, so the engine asks other nodes which jobs it should hold.

@@ -151,6 +151,7 @@ impl Delivery {
     /// Runs a fetch until it has its reply, or waits.
     #[inline(always)]
     fn run<'a>(&mut self, local: &mut Local, mut fetch: Fetch, sources: impl Sources<'a>, out: &mut Effects) {
+        self.limit_workers.current = fetch.client.connection();
         let mut queues = std::mem::take(&mut self.queue_buffer);
         queues.clear();
         queues.extend(sources().map(|source| find_queue(local, source)));

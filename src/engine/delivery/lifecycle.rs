@@ -8,6 +8,7 @@ use super::Delivery;
 use super::getjob::asking::Asking;
 use super::getjob::waiters::Waiters;
 use super::groups::Grouping;
+use super::limits::Workers;
 use super::patterns::Patterns;
 use super::routing::TransferTotals;
 use crate::engine::api::Effects;
@@ -27,6 +28,7 @@ impl Delivery {
                 self.asking = Asking::default();
                 self.grouping = Grouping::default();
                 self.patterns = Patterns::default();
+                self.limit_workers = Workers::default();
                 self.queue_reviews.clear();
                 self.held_by_start_barrier.clear();
                 self.routing.forget_queues(local, out);

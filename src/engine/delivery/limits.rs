@@ -6,7 +6,8 @@
 //!
 //! Read the files in this order:
 //!
-//! 1. `limits/requests.rs`: a node sends its *demand* for a queue, and receives grants. `limits/ahead.rs` asks for later fetches.
+//! 1. `limits/requests.rs`: a node sends its *demand* for a queue, and receives grants. `limits/ahead.rs` asks for later fetches,
+//!    and `limits/workers.rs` reports that a worker has disconnected.
 //! 2. `limits/grants.rs`: the coordinator answers with a *grant*.
 //! 3. `limits/outbox.rs`: the two messages, DEMANDS and GRANTS. `limits/last_release.rs` translates them for nodes of 0.13.0.
 //! 4. `limits/allowance.rs`: how much the coordinator may grant, during and after a network partition.
@@ -30,6 +31,7 @@ mod outbox;
 mod pace;
 mod report;
 mod requests;
+mod workers;
 
 use std::sync::Arc;
 
@@ -37,6 +39,7 @@ pub(super) use self::commands::Caller;
 pub(super) use self::outbox::Outbox;
 pub(super) use self::pace::is_slow_rate_free;
 pub(crate) use self::report::list_limits;
+pub(super) use self::workers::Workers;
 use super::Delivery;
 use super::getjob::charges::intern_if_capacity;
 use super::routing::Peers;
@@ -123,7 +126,7 @@ impl Delivery {
         if local.store.queues.queue(queue_id).is_some_and(may_ask)
             && local.coordinator(queue_id).is_none_or(|node| node == local.nodes.me())
         {
-            expect_calls_of(&mut local.store, queue_id, jobs);
+            self.note_asking_worker(&mut local.store, queue_id, jobs);
             self.ask_for_permits(local, queue_id, 1, out);
             // Unless the client blocks, this withdraws the request at the end of the step. Otherwise the next permit would
             // be granted for a client that has left.
@@ -208,13 +211,6 @@ impl Delivery {
         }
         self.limits_scan =
             (end < local.store.queues.slots()).then_some(LimitsScan { next_slot: end, ..scan });
-    }
-}
-
-/// Records how many jobs the worker that is about to request permits takes in one call.
-pub(super) fn expect_calls_of(store: &mut Store, queue_id: QueueId, jobs: u32) {
-    if let Some(requester) = store.queues.queue_mut(queue_id).and_then(Queue::requester_mut) {
-        requester.jobs_per_call = jobs;
     }
 }
 

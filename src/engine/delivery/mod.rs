@@ -56,6 +56,7 @@ pub(crate) struct Delivery {
     grouping: Grouping,
     limits_scan: Option<LimitsScan>,
     permit_outbox: limits::Outbox,
+    limit_workers: limits::Workers,
     /// The clients of LIMIT that wait for a coordinator.
     limit_commands: Gather<limits::Caller>,
     /// When budgets have last woken queues, and how many in that millisecond.

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::engine::api::Refusal;
 use crate::engine::api::request::Wait;
 use crate::engine::runtime::QueueId;
+use crate::engine::store::queue::requester::Requester;
 use crate::engine::store::queue::suppliers::{WATCH_LIFETIME, Watch};
 use crate::engine::store::queue::traffic::RateMeter;
-use crate::engine::store::{Charge, Cost, Reservation, Store};
+use crate::engine::store::{Charge, Cost, Queue, Reservation, Store};
 use crate::types::{Ctime, Millis, UnixMillis};
 
 /// How long a prefix and its index are kept after their last use. Other nodes keep a watch for that long.
@@ -94,11 +95,14 @@ impl Patterns {
         pattern
     }
 
-    /// Updates the index after a worker has got jobs of a queue. If a wildcard policy with `fair` covers the prefix, the queue
-    /// goes to the end.
+    /// Updates the index after a worker has got jobs of a queue. The queue goes to the end if a wildcard policy with `fair`
+    /// covers the prefix, or if it stands in line for a limit.
     pub(super) fn note_served(&mut self, store: &mut Store, prefix: &[u8], queue_id: QueueId) {
         let Store { queues, jobs, now, .. } = store;
-        if queues.policy(queue_id).fair && queues.policies.policy_of(&[prefix, b"*"].concat()).fair {
+        let is_in_line = queues.queue(queue_id).and_then(Queue::requester).is_some_and(Requester::is_in_line);
+        if is_in_line
+            || queues.policy(queue_id).fair && queues.policies.policy_of(&[prefix, b"*"].concat()).fair
+        {
             self.last_turn = Ctime(self.last_turn.0 + 1).max(Ctime::at(*now));
             queues.open(queue_id, *now).note_turn(self.last_turn);
         }

@@ -294,6 +294,7 @@ impl Engine {
                 self.local.nodes.stay_alone();
                 self.replicator.bootstrap.skip(&mut self.local)
             }
+            Control::Disconnected(client) => self.delivery.connection_closed(&mut self.local.store, client),
             Control::SentinelUsed => self.local.nodes.note_sentinel_use(),
             Control::AtMaxClients(is_at_limit) => self.local.nodes.set_at_maxclients(is_at_limit),
             Control::CrashLoop => self.in_cluster(out, |nodes, _| nodes.begin_probation()),

@@ -14,6 +14,7 @@ use crate::engine::{ClientId, HandedJob};
 
 /// What the engine must learn about a closed connection.
 pub(in crate::net) struct Closed {
+    pub(in crate::net) client: ClientId,
     /// The client's unanswered requests.
     pub(in crate::net) requests: Vec<ClientId>,
     /// The jobs that did not reach the client because their spilled bodies could not be read.
@@ -59,8 +60,12 @@ impl Connections {
 
     /// Returns the requests and jobs that a closed connection leaves behind.
     fn closed(&self, client: &mut Client) -> Closed {
-        let mut closed =
-            Closed { requests: client.pending_requests().collect(), unread: Vec::new(), lost: Vec::new() };
+        let mut closed = Closed {
+            client: client.id,
+            requests: client.pending_requests().collect(),
+            unread: Vec::new(),
+            lost: Vec::new(),
+        };
         if client.delivered.is_empty() {
             return closed;
         }

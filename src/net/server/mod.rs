@@ -433,6 +433,7 @@ impl Server {
     fn close_now(&mut self, slot: u32) {
         let Some(closed) = self.connections.close_now(slot, self.reactor.registry()) else { return };
         self.cancel(closed.requests);
+        self.step(Input::Control(Control::Disconnected(closed.client)));
         // `unread` are the jobs whose spilled bodies could not be read for this client. `lost` are the jobs
         // whose reply has not reached it.
         for job in &closed.unread {

@@ -77,7 +77,8 @@ fn a_new_customer_is_next_beside_twenty_backlogs() {
         (0..20).for_each(|number| add(&mut net, number, &format!("embed/{number}"), "COST 7800", 50));
         let mut crew = crew(&net);
         for number in 0..3 {
-            crew.run(&mut net, Millis(4500));
+            // The first comes before most backlogs have had a turn.
+            crew.run(&mut net, Millis(if number == 0 { 1000 } else { 4500 }));
             let (queue, before) = (format!("embed/new{number}"), crew.deliveries.len());
             add(&mut net, number, &queue, "COST 7800", 1);
             crew.run_until(&mut net, Millis(1000), |crew| jobs_of(crew, &queue) == 1).expect("it is served");
@@ -280,4 +281,54 @@ fn every_node_shows_the_use_of_a_limit_and_the_debt_of_a_customer() {
         assert!(["api", "api/acme"].iter().all(|name| (-5750..-5600).contains(&number(name, "cost-level"))));
         assert_eq!(number("api/gold", "cost-level"), 0);
     }
+}
+
+#[test]
+fn a_slot_stops_waiting_when_its_busy_worker_disconnects() {
+    each(pairs(&[1, 3], &[0, 1, 2]), |(nodes, place)| {
+        let (mut net, place) = (cluster(nodes, "in-flight 1"), place % nodes);
+        [("a", 0), ("b", place), ("bulk", place)]
+            .into_iter()
+            .for_each(|(queue, at)| add(&mut net, at, queue, "", 9));
+        let mut held = net.fetch(0, "FROM a");
+        // The worker misses its first hold, so that the next lasts for half a minute.
+        let worker = [0, 15_000].map(|gap| {
+            net.run(Millis(gap));
+            let worker = net.send(place, "GETJOB FROM b bulk");
+            assert!(net.await_answer(place, worker, Millis(100)).is_some_and(|job| job.contains("bulk")));
+            net.call_ok(0, &format!("ACKJOB {}", held.id));
+            if gap == 0 {
+                held = net.fetch(0, "FROM a");
+            }
+            worker
+        })[1];
+        let waiting = net.send(0, "GETJOB FROM a");
+        assert_eq!(net.await_answer(0, waiting, Millis(5000)), None);
+        net.control(place, Control::Disconnected(worker));
+        assert!(net.await_answer(0, waiting, Millis(20)).is_some());
+    });
+}
+
+#[test]
+fn a_fairly_costly_job_waits_only_until_as_much_of_a_large_debt_is_paid() {
+    let mut net = cluster(1, "cost-rate 10000/s");
+    add(&mut net, 0, "embed/first", "COST 3000000", 1);
+    let mut crew = crew(&net);
+    crew.run(&mut net, Millis(100));
+    add(&mut net, 0, "answer/second", "COST 40000", 1);
+    let waited = crew.run_until(&mut net, Millis(10_000), |crew| crew.deliveries.len() == 2);
+    assert!(waited.is_some_and(|waited| (3500..4100).contains(&waited.0)), "{waited:?}");
+}
+
+#[test]
+fn the_partitions_of_a_slow_worker_take_turns_in_line_without_fair() {
+    let mut net = cluster(1, "rate 20/s");
+    net.call_ok(0, "QCONF DEL embed fair");
+    for queue in ["embed/0", "embed/1", "embed/2", "a", "bulk"] {
+        add(&mut net, 0, queue, "", 1000);
+    }
+    let mut crew = Crew::at(&[0, 0], "GETJOB FROM a");
+    crew.hire(0, "GETJOB PATTERN embed/* QUEUE bulk", Millis(1000));
+    crew.run(&mut net, Millis(30_000));
+    assert!((0..3).all(|key| jobs_of(&crew, &format!("embed/{key}")) >= 6), "{:?}", crew.jobs_by_queue());
 }

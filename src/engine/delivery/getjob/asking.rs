@@ -18,7 +18,6 @@ use super::{Fetch, Sources};
 use crate::engine::api::Effects;
 use crate::engine::api::request::Wait;
 use crate::engine::delivery::Delivery;
-use crate::engine::delivery::limits::expect_calls_of;
 use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
@@ -215,7 +214,7 @@ impl Delivery {
         let request = |&claim: &Claim| {
             let queue_id = claim.queue_id;
             local.store.queues.open(queue_id, now).traffic_mut(now).claimed += claim.jobs;
-            expect_calls_of(&mut local.store, queue_id, claim.chunk_size.unwrap_or(1));
+            self.note_asking_worker(&mut local.store, queue_id, claim.chunk_size.unwrap_or(1));
             let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
             let lacks_permit = queue.requester().is_some_and(|requester| requester.permits() == 0);

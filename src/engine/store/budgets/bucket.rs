@@ -109,8 +109,9 @@ pub(crate) struct Bucket {
     last_extra: u64,
     /// How much of the pace this node's grants have added, since it last took the pace from elsewhere.
     refundable: u64,
-    /// What was granted and is not in the pace yet (`debts.rs`).
+    /// What was granted and is not in the pace yet (`debts.rs`), and the most that it has been since it was 0.
     debt: u64,
+    highest_debt: u64,
     /// The part of the pace that is set aside for jobs, and from when they may use more of it (`takes.rs`).
     set_aside: u64,
     set_aside_from: u64,
@@ -194,7 +195,9 @@ impl Bucket {
 
     /// Adds to the debt. Returns when the bucket would be ready again if that amount were in its pace, unless the amount is 0.
     pub(super) fn add_debt(&mut self, flow: Flow, amount: u64) -> UnixMillis {
+        let earlier = if self.debt == 0 { 0 } else { self.highest_debt };
         self.debt = self.debt.saturating_add(amount);
+        self.highest_debt = earlier.max(self.debt);
         if amount == 0 { UnixMillis(0) } else { self.ready_at(flow, amount, 0) }
     }
 
@@ -206,9 +209,12 @@ impl Bucket {
         taken
     }
 
-    /// Returns when the bucket is ready and has no debt, unless it grants more.
-    pub(super) fn repaid_at(&self, flow: Flow) -> UnixMillis {
-        if self.debt == 0 { UnixMillis(0) } else { self.ready_at(flow, self.debt, 0) }
+    /// Returns when so much of the debt is repaid that `amount` can be added, unless the bucket grants more meanwhile.
+    pub(super) fn repaid_at(&self, flow: Flow, amount: u64) -> UnixMillis {
+        match self.debt.saturating_sub(self.highest_debt.saturating_sub(amount)) {
+            0 => UnixMillis(0),
+            excess => self.ready_at(flow, excess, 0),
+        }
     }
 
     /// Repays the debt from the time for which the bucket has been full.

@@ -4,7 +4,7 @@
 //! rest becomes the budget's *debt*. The job's customer gets nothing for five minutes. The debt is repaid from what nobody uses,
 //! and from the turns that the customer would have had beside the others.
 //!
-//! A call that would open another debt waits until the first is repaid. So the total exceeds the rate by at most one call.
+//! A call that would add to the debt waits until as much is repaid, or all. So the total exceeds the rate by at most one call.
 
 use super::bucket::Pace;
 use super::lines::{Kind, Line};
@@ -51,10 +51,11 @@ impl Budgets {
         is_behind: impl Fn(&Line) -> bool,
     ) -> Option<(Kind, Hold)> {
         let (draws, meter) = (&terms.draws.list, Meter::CostRate);
-        let is_costly = terms.without_debt(at, call) != call;
+        let excess = (call - terms.without_debt(at, call)).cost.unsigned_abs();
+        let is_costly = excess > 0;
         let (kind, draw, until) = if is_costly {
             let flow = terms.flow(&draws[at], meter)?;
-            (Kind::Costly, at, self.open(&draws[at], terms.now).bucket(meter).repaid_at(flow))
+            (Kind::Costly, at, self.open(&draws[at], terms.now).bucket(meter).repaid_at(flow, excess))
         } else if at == terms.draws.customer {
             (Kind::Main, terms.draws.shared_cost_rate()?.0, self.debtor(terms.draws, terms.now)?.pace())
         } else {

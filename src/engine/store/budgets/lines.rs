@@ -42,7 +42,7 @@ pub(crate) enum Stance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Main,
-    /// For the calls that would open a debt while another is open (`debts.rs`).
+    /// For the calls that would add to an open debt (`debts.rs`).
     Costly,
 }
 
@@ -256,7 +256,7 @@ impl Budgets {
         self.set_lines(terms, seat, 0, None);
     }
 
-    /// Takes a queue without jobs out of all lines. Its next jobs may have other workers.
+    /// Takes a queue without jobs or workers out of all lines. Its next workers may have other gaps.
     pub(crate) fn give_up_place(&mut self, terms: Terms<'_>, seat: &mut Seat) {
         self.note_fetch(terms, seat);
         self.leave_lines(terms, seat);

@@ -4,7 +4,7 @@
 //! that was received, divided by the `weight`, so whoever has received the least is next.
 //!
 //! Nobody saves up while idle: a place is never earlier than the *floor*, which follows the grants at a distance of one call. So a
-//! new customer is in front of all that wait.
+//! new customer is in front of all that have had a turn. One new customer at a time also goes before those that have not.
 //!
 //! Each priority has its own times. Urgent jobs therefore cost their customer none of its other turns.
 
@@ -24,6 +24,7 @@ const MAX_PRIORITIES: usize = 8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Place {
     priority: Reverse<i64>,
+    is_in_front: Reverse<bool>,
     customer_time: i128,
     queue_time: i128,
     /// The order of arrival.
@@ -56,6 +57,8 @@ struct Times {
     priority: i64,
     /// In a root: the floor of its customers.
     floor: i128,
+    /// In a root: whether a new customer was put in front, and no other has had a turn since.
+    has_one_in_front: bool,
     /// In a customer: whether it was granted a call, its time, and the floor of its queues.
     is_known: bool,
     served: i128,
@@ -101,10 +104,15 @@ impl Budgets {
             return place;
         }
         self.last_number += 1;
+        let is_new = kept.is_none() && !customer.is_known;
+        let root = self.root(terms).filter(|_| is_new);
+        let goes_in_front =
+            root.is_some_and(|root| !std::mem::replace(&mut root.at(priority).has_one_in_front, true));
         let earliest =
             |floor: i128, time: fn(Place) -> i128| kept.map_or(floor, |place| floor.min(time(place)));
         Place {
             priority: Reverse(priority),
+            is_in_front: Reverse(goes_in_front || kept.is_some_and(|place| place.is_in_front.0)),
             customer_time: customer.served.max(earliest(floor, |place| place.customer_time)),
             queue_time: seat
                 .served_at(priority)
@@ -135,6 +143,7 @@ impl Budgets {
             customer.queue_floor = customer.queue_floor.max(place.queue_time);
         }
         let Some(root) = self.root(terms) else { return };
+        root.at(priority).has_one_in_front &= place.is_in_front.0;
         let floor = &mut root.at(priority).floor;
         *floor = (*floor).max(place.customer_time - ticks);
         if is_new && rivals > 0 {

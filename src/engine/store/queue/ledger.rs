@@ -34,6 +34,8 @@ pub(crate) struct Ledger {
     hold: Option<Hold>,
     /// Until this time no node is invited, because a worker is about to ask for the permit that it has freed.
     invites_from: UnixMillis,
+    /// Whether a worker has disconnected, which ends the hold.
+    has_lost_worker: bool,
     usage: Usage,
 }
 
@@ -109,11 +111,12 @@ impl Ledger {
             (account.given, account.estimated, account.is_refused) =
                 (demand.received, Amount::default(), false);
         }
-        if demand.calls < account.demand.calls {
+        if demand.finished() > account.demand.finished() {
             self.invites_from = now + REFETCH_TIME;
         }
         let is_parked = demand.interest == Interest::Parked;
-        account.is_refused = is_parked || (account.is_refused && demand.interest != Interest::NoJobs);
+        account.is_refused = is_parked || (account.is_refused && demand.interest == Interest::Open);
+        self.has_lost_worker |= demand.interest == Interest::Left;
         (account.demand, account.demand_at) =
             (Demand { wanted: demand.wanted.min(MAX_WANTED), ..demand }, now);
         // The previous grant may have been lost.
@@ -136,6 +139,9 @@ impl Ledger {
     /// Grants the permits that are wanted and allowed, and gives the queue its place in line. An invitation lasts for at least
     /// `min_hold`.
     pub(crate) fn serve(&mut self, budgets: &mut Budgets, terms: Terms<'_>, min_hold: Millis) {
+        if std::mem::take(&mut self.has_lost_worker) && !self.is_waiting() {
+            budgets.give_up_place(terms, &mut self.seat);
+        }
         if !self.follow_priority() {
             self.hold = None;
             return budgets.give_up_place(terms, &mut self.seat);

@@ -58,6 +58,9 @@ pub(crate) struct Requester {
     expects_worker_until: UnixMillis,
     /// How many jobs the last worker that asked takes in one call.
     pub(crate) jobs_per_call: u32,
+    /// That worker's connection, and whether the coordinator must be told that it has closed (`delivery/limits/workers.rs`).
+    pub(crate) worker: Option<u32>,
+    has_worker_left: bool,
 }
 
 /// What the node knows of permits beyond those that it has.
@@ -276,9 +279,14 @@ impl Requester {
             jobs_per_call: self.jobs_per_call,
             cost_per_job: load.cost_per_job.or(last.cost_per_job),
             urgency: load.urgency.unwrap_or(last.urgency),
-            interest: if load.jobs == 0 { Interest::NoJobs } else { self.interest() },
+            interest: match std::mem::take(&mut self.has_worker_left) {
+                _ if load.jobs == 0 => Interest::NoJobs,
+                true if wanted == 0 && self.state == State::Open => Interest::Left,
+                _ => self.interest(),
+            },
         };
-        self.series.offer(demand, now).then_some(demand)
+        let counts_spending = self.draws.count_calls() || self.draws.have(Meter::CostRate);
+        self.series.offer(demand, counts_spending, now).then_some(demand)
     }
 
     /// Returns how many more permits to request.
@@ -343,6 +351,13 @@ impl Requester {
             // The coordinator has dropped the rest of the try.
             last.wanted -= unmet;
         }
+    }
+
+    /// Gives up the queue's place in line, unless a request stands. Returns whether the coordinator must be told.
+    pub(crate) fn note_worker_left(&mut self) -> bool {
+        self.open_unless_standing();
+        self.has_worker_left = self.is_in_line && self.standing == 0;
+        self.has_worker_left
     }
 
     /// Parks the queue until the coordinator answers.

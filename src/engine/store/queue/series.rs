@@ -51,9 +51,11 @@ impl Series {
         };
     }
 
-    /// Returns whether a demand must be sent, and records it then.
-    pub(super) fn offer(&mut self, demand: Demand, now: UnixMillis) -> bool {
-        let is_repeated = !is_news(self.last, demand);
+    /// Returns whether a demand must be sent, and records it then. A delivery is news only if the limits count calls or costs, since
+    /// the coordinator has charged its permit as one job.
+    pub(super) fn offer(&mut self, demand: Demand, counts_spending: bool, now: UnixMillis) -> bool {
+        let has_spent = counts_spending && (self.last.spent, self.last.calls) != (demand.spent, demand.calls);
+        let is_repeated = !has_spent && !is_news(self.last, demand);
         if is_repeated && self.repeat_at(demand.interest, demand.wanted).is_none_or(|at| at > now) {
             return false;
         }
@@ -94,12 +96,13 @@ impl Series {
 /// Whether the coordinator would learn anything from a demand that follows `last`. Its own grants and refusals change none of
 /// the things that are compared, so they cause no new demand.
 fn is_news(last: Demand, next: Demand) -> bool {
-    let totals = |it: Demand| (it.requested(), it.finished(), it.spent, it.calls);
+    let totals = |it: Demand| (it.requested(), it.finished());
     let next_call = |it: Demand| (it.jobs_per_call, it.cost_per_job, it.urgency);
     let is_in_line = next.wanted > 0 || next.interest == Interest::Parked;
     let had_jobs = last.interest != Interest::NoJobs;
     totals(last) != totals(next)
         || (is_in_line && (next_call(last) != next_call(next) || !had_jobs))
         || (last.is_try && !next.is_try && next.wanted > 0)
+        || next.interest == Interest::Left
         || (had_jobs && next.interest == Interest::NoJobs)
 }
