@@ -332,3 +332,20 @@ fn the_partitions_of_a_slow_worker_take_turns_in_line_without_fair() {
     crew.run(&mut net, Millis(30_000));
     assert!((0..3).all(|key| jobs_of(&crew, &format!("embed/{key}")) >= 6), "{:?}", crew.jobs_by_queue());
 }
+
+#[test]
+fn a_pause_by_the_key_of_a_customer_acts_at_a_node_that_does_not_know_its_partition() {
+    let pauses = [("out BCAST", "none BCAST"), ("out BCAST FOR 2s", "state")];
+    each(pairs(&["api/acme.com", "embed/acme.com"], &pauses), |(name, (pause, resume))| {
+        let mut net = cluster(3, "rate 100/s");
+        ["embed/acme%2Ecom", "embed/gold"].into_iter().for_each(|queue| add(&mut net, 0, queue, "", 1));
+        net.call_ok(1, &format!("PAUSE {name} {pause}"));
+        net.run(Millis(100));
+        let mut crew = crew(&net);
+        crew.run(&mut net, Millis(1000));
+        assert_eq!(Vec::from_iter(crew.jobs_by_queue()), [("embed/gold", 1)]);
+        net.call_ok(0, &format!("PAUSE {name} {resume}"));
+        crew.run(&mut net, Millis(2000));
+        assert_eq!(crew.deliveries.len(), 2);
+    });
+}

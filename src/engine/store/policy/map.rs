@@ -11,6 +11,7 @@
 
 pub(crate) mod bindings;
 mod dead_queues;
+pub(crate) mod encoded_keys;
 mod entry;
 mod exemptions;
 pub(crate) mod held_queues;

@@ -17,6 +17,7 @@ use crate::engine::api::PauseState;
 use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, QueueId};
 use crate::types::{Filter, JobImage, PolicyRow, UnixMillis};
+use map::encoded_keys::encoded_name;
 use map::parents::partitions_of;
 use map::{PolicyMap, QueuePolicy};
 
@@ -95,7 +96,10 @@ impl Store {
             self.show_paused(name);
         }
         self.queues.policies.date_moves(self.now);
-        for name in self.queues.policies.users_of_limit(name).iter().map(|user| &**user).chain([name]) {
+        let mut names = self.queues.policies.users_of_limit(name);
+        names.push(name.into());
+        names.extend(Vec::from_iter(names.iter().filter_map(|name| encoded_name(name))));
+        for name in &names {
             self.follow_policies(name);
             if self.queues.has_partitions(name) {
                 self.follow_policies(&partitions_of(name));

@@ -95,7 +95,7 @@ impl QueuePolicy {
         }
     }
 
-    /// The shared limit whose pause does that.
+    /// The shared limit, or the other spelling of its name (`encoded_keys.rs`), whose pause does that.
     pub(crate) fn paused_limit(&self) -> Option<&[u8]> {
         if let (PausedBy::Limit(limit), _) = self.0.as_ref()?.paused_by.as_ref()? {
             Some(limit)
@@ -183,7 +183,8 @@ impl PolicyMap {
     fn linked_policy(&self, queue: &[u8]) -> QueuePolicy {
         let mut policy = self.cached_policy(queue);
         let topic = self.topic_pauses.held.get(queue).cloned().map(PausedBy::Topic);
-        if let Some(cause) = topic.or_else(|| self.paused_limit(queue, &policy).map(PausedBy::Limit)) {
+        let limit = || self.paused_limit(queue, &policy).or_else(|| self.paused_spelling(queue, &policy));
+        if let Some(cause) = topic.or_else(|| limit().map(PausedBy::Limit)) {
             policy = policy.with(|resolved| {
                 resolved.paused_by = Some((cause, resolved.policy.pause));
                 resolved.policy.pause.output = true;

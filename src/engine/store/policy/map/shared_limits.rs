@@ -64,7 +64,7 @@ impl PolicyMap {
     }
 
     /// Returns the name under which a queue draws on its shared limit: `llm` for `embed`, and `llm/acme` for `embed/acme`.
-    fn limit_name(&self, queue: &[u8], policy: &Policy) -> Option<Name> {
+    pub(super) fn limit_name(&self, queue: &[u8], policy: &Policy) -> Option<Name> {
         let (limit, task) = (policy.limit.0.as_deref()?, parents_of(queue).next().unwrap_or(queue));
         (limit != task).then(|| [limit, &queue[task.len()..]].concat().into())
     }
