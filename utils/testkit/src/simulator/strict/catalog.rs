@@ -194,7 +194,7 @@ pub const POLICIES: &[&str] = &[
     "in-flight {1|3|100}",
     // The model knows only `rate`, so these are never reached. `shared_limits.rs` checks their bounds.
     "cost-rate 1000000/s burst 100ms rate {2/s|20/s}",
-    "limit shared rate {2/s|20/s}",
+    "limit shared rate {2/s|20/s} weight 2",
     "group-in-flight {0|2}",
     "group-order strict",
     "fair yes",
