@@ -75,7 +75,7 @@ pub struct Grant {
     pub round: u64,
     /// All permits that were granted in that round.
     pub total: u64,
-    /// Whether the queue has a place in a line, beside other queues.
+    /// Whether queues stand in line for the queue's shared limit.
     pub is_in_line: bool,
     /// Why there are no more.
     pub shortage: Option<Shortage>,

@@ -54,6 +54,8 @@ struct Position {
     /// Whether it would pass one, without having been passed itself.
     is_passing: bool,
     is_behind_overdue: bool,
+    /// Until when it may not pass, because another queue is about to ask.
+    passes_from: UnixMillis,
     /// The call that has passed it.
     passed_by: Option<Amount>,
 }
@@ -64,6 +66,7 @@ impl Position {
         Position {
             is_passing: pass.is_none() && line.has_busy_before(place),
             is_behind_overdue: line.overdue.is_some_and(|it| it < place && it.queue_id != place.queue_id),
+            passes_from: line.expected.filter(|(it, _)| *it != place.queue_id).map_or_default(|(_, at)| at),
             passed_by: pass.map(|(_, call)| call),
         }
     }
@@ -190,8 +193,8 @@ fn free_slots(
     let left = free.saturating_sub(line.as_ref().map_or(0, |_| kept.min(slots.max(2) - 1)).into());
     match line {
         Some(line) if (slots, free) == (1, 1) => _ = line.idle_since.get_or_insert(now),
-        Some(line) if left > 0 && position.is_passing && now < line.passes_from => {
-            return Err((Meter::InFlight, Some(line.passes_from)));
+        Some(_) if left > 0 && position.is_passing && now < position.passes_from => {
+            return Err((Meter::InFlight, Some(position.passes_from)));
         }
         _ => {}
     }

@@ -117,8 +117,8 @@ pub(super) struct Line {
     /// Until this time no further queue is invited. If all were, the order of a fetch's sources would decide.
     pub(super) invites_from: UnixMillis,
     unanswered: u64,
-    /// Until this time no queue passes under `in-flight`, because an invited one is about to ask.
-    pub(super) passes_from: UnixMillis,
+    /// An invited queue that is about to ask, and until when no other queue passes under `in-flight`.
+    pub(super) expected: Option<(QueueId, UnixMillis)>,
     /// For `in-flight 1`: since when the slot is idle for a busy queue, and from when it may be again.
     pub(super) idle_since: Option<UnixMillis>,
     pub(super) may_idle_from: UnixMillis,
@@ -170,7 +170,8 @@ impl Line {
         new.into_iter().for_each(|(stance, place)| _ = self.places[stance as usize].insert(place));
         let was_invited = matches!(old, Some((Stance::Invited, _)));
         if was_invited {
-            (self.invites_from, self.passes_from) = (now, now);
+            self.invites_from = now;
+            self.expected.take_if(|(expected, _)| old.is_some_and(|(_, place)| place.queue_id == *expected));
             self.overdue.take_if(|overdue| old == Some((Stance::Invited, *overdue)));
         }
         if was_invited && new.is_none() {
@@ -201,7 +202,7 @@ impl Budgets {
                 let speedup = 1 + line.unanswered / UNANSWERED_PER_SPEEDUP;
                 line.invites_from = terms.now + Millis(pause / speedup);
                 if is_prompt {
-                    line.passes_from = terms.now + Millis(RESERVE.0 / speedup);
+                    line.expected = Some((terms.queue_id, terms.now + Millis(RESERVE.0 / speedup)));
                 }
                 line.unanswered += 1;
                 line.overdue = line.overdue.into_iter().chain(seat.place.filter(|_| is_overdue)).min();
@@ -249,6 +250,11 @@ impl Budgets {
         let mut places =
             self.main_lines(terms).flat_map(|line| line.places[..Stance::Invited as usize].iter().flatten());
         places.any(|place| place.queue_id != terms.queue_id)
+    }
+
+    /// Whether any queue is in the lines of a queue's budgets, even an invited one.
+    pub(crate) fn has_line(&self, terms: Terms<'_>) -> bool {
+        self.main_lines(terms).next().is_some()
     }
 
     /// Takes a queue out of all lines.

@@ -36,6 +36,8 @@ pub(crate) struct Ledger {
     invites_from: UnixMillis,
     /// Whether a worker has disconnected, which ends the hold.
     has_lost_worker: bool,
+    /// Whether queues stood in line when this one was last served.
+    has_met_line: bool,
     usage: Usage,
 }
 
@@ -146,6 +148,7 @@ impl Ledger {
             self.hold = None;
             return budgets.give_up_place(terms, &mut self.seat);
         }
+        self.has_met_line = budgets.has_line(terms);
         let has_granted = self.grant_wanted(budgets, terms);
         self.refuse_unmet();
         if self.accounts.values().any(|account| account.unmet() > 0) {
@@ -236,7 +239,8 @@ impl Ledger {
 
     /// Returns the grants that must be sent.
     pub(crate) fn take_answers(&mut self, draws: &Draws, now: UnixMillis) -> Vec<(NodeId, Grant)> {
-        let (limit, is_in_line) = (self.held_by(draws, now), self.seat.is_in_line() && draws.have_rivals());
+        let is_in_line = (self.seat.is_in_line() || self.has_met_line) && draws.have_rivals();
+        let limit = self.held_by(draws, now);
         let answer = |(node, account): (&NodeId, &mut Box<Account>)| {
             std::mem::take(&mut account.is_answer_due).then(|| (*node, account.grant(limit, is_in_line)))
         };
