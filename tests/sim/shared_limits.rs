@@ -16,7 +16,8 @@ fn tasks_that_share_a_limit_stay_within_it_and_reach_it() {
 #[test]
 fn each_queue_gets_its_weighted_share_and_waits_only_for_the_turns_of_others() {
     // In 1479, one slow worker names three queues. In 1515, an invited queue passes one whose worker is slow.
-    let seeds = seeds("DISQUE_LIMIT_SEEDS", sized(8, 300)).chain([1479, 1515]);
+    // In 797, a customer's cheap and costly tasks are passed together. In 1057, one slot serves a slow worker and busy quick ones.
+    let seeds = seeds("DISQUE_LIMIT_SEEDS", sized(8, 300)).chain([797, 1057, 1479, 1515]);
     let failures = Vec::from_iter(seeds.filter_map(|seed| fair_shares::check(seed, None).err()));
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

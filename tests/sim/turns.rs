@@ -52,6 +52,17 @@ fn a_shared_limit_goes_to_the_jobs_that_one_node_would_choose() {
 }
 
 #[test]
+fn refused_permits_do_not_prolong_a_fetch() {
+    // In 7068, refused queues are invited again while the fetch waits for others. In 7154, 60 queues share three slots.
+    [7068, 7154].into_iter().for_each(|seed| _ = check(Workload::draw(seed)));
+}
+
+#[test]
+fn a_job_that_has_won_its_vote_does_not_hide_more_urgent_ones_from_other_nodes() {
+    check(Workload::draw(7084));
+}
+
+#[test]
 fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_rate() {
     // Under `rate 634/m`, workers at two nodes request permits, and take jobs of other queues before those arrive.
     check(Workload::draw_small(1079));

@@ -267,6 +267,24 @@ fn thousands_of_queues_whose_workers_have_left_do_not_hold_up_the_next() {
 }
 
 #[test]
+fn a_moment_in_which_all_workers_are_busy_stirs_only_the_head_of_a_long_line() {
+    each(pairs(&[("cost-rate", 500), ("rate", 2000)], &[1, 3]), |((limit, per_second), nodes)| {
+        let mut net = cluster(nodes, &format!("{limit} {per_second}/s"));
+        (0..1000).for_each(|number| add(&mut net, 0, &format!("embed/{number}"), "", 10));
+        let mut crew = Crew::at(&[0; 8], PATTERNS);
+        crew.run(&mut net, Millis(500));
+        crew.deliveries.clear();
+        for _ in 0..10 {
+            net.run(Millis(20));
+            let waiting = net.field_of(0, "LIMIT GET api", "waiting-queues").expect("it is shown");
+            assert!(waiting.parse::<usize>().expect("it is a number") >= 900, "{waiting}");
+            crew.run(&mut net, Millis(80));
+        }
+        assert!(crew.deliveries.len() >= per_second * 95 / 100, "{}", crew.deliveries.len());
+    });
+}
+
+#[test]
 fn every_node_shows_the_use_of_a_limit_and_the_debt_of_a_customer() {
     let mut net = cluster(3, "cost-rate 100/s");
     add(&mut net, 1, "embed/acme", "COST 6000", 2);

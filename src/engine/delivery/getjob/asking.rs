@@ -86,6 +86,9 @@ pub(super) struct Request {
     finished_permits: u64,
     /// How many permits the queue had requested in all when the claim was made. The claim waits for no later permits.
     requested_permits: u64,
+    /// How often the queue had been refused before. The claim waits for no answer after its own refusal, because with many
+    /// queues, one would always have been invited again.
+    refusals: u64,
     /// The token of the last vote that had been called then. The claim waits for no later vote.
     last_motion: u64,
     /// The value of `Asking::openings` then.
@@ -215,6 +218,8 @@ impl Delivery {
             let queue_id = claim.queue_id;
             local.store.queues.open(queue_id, now).traffic_mut(now).claimed += claim.jobs;
             self.note_asking_worker(&mut local.store, queue_id, claim.chunk_size.unwrap_or(1));
+            let requester = local.store.queues.queue(queue_id).and_then(Queue::requester);
+            let refusals = requester.map_or(0, Requester::refusals);
             let finished_permits = self.request_claimed_permits(local, queue_id, peers, out);
             let queue = local.store.queues.queue(queue_id).expect("it was opened above");
             let lacks_permit = queue.requester().is_some_and(|requester| requester.permits() == 0);
@@ -234,6 +239,7 @@ impl Delivery {
                     .or_else(|| Pulled::of_earlier_claims(local.store.queues.queue(queue_id)?)),
                 finished_permits,
                 requested_permits,
+                refusals,
                 last_motion: self.grouping.last_motion(),
                 openings: self.asking.openings,
             }
@@ -264,6 +270,7 @@ impl Delivery {
             permit: queue.requester().is_some_and(|requester| {
                 requester.permits() < jobs.min(queue.obtainable_count())
                     && requester.received() < request.requested_permits
+                    && !requester.was_refused_since(request.refusals, request.finished_permits)
             }),
         }
     }

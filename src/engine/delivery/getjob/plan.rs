@@ -152,13 +152,18 @@ impl Delivery {
     ) -> Option<Claim> {
         self.routing.review_suppliers(local, queue_id, peers);
         let queue = local.store.queues.queue(queue_id)?;
-        let (jobs, is_doubtful) =
-            match rules::outlook(self.facts_of(local, queue_id, queue, *peers), *doubts_left > 0) {
-                Outlook::Nothing => return None,
-                Outlook::Jobs(jobs) => (jobs, false),
-                Outlook::Doubtful(jobs) => (jobs, true),
-            };
-        *doubts_left = doubts_left.saturating_sub(is_doubtful.into());
+        let mut facts = self.facts_of(local, queue_id, queue, *peers);
+        // Under a shared limit, one refusal makes the next likely, whatever the queue was granted before.
+        let has_rivals = queue.requester().is_some_and(|requester| requester.draws.have_rivals());
+        if let Some(permits) = facts.permits.as_mut().filter(|_| has_rivals && *doubts_left > 0) {
+            permits.prospect = permits.prospect.and(Some(Prospect::Contested));
+        }
+        let (jobs, is_doubtful) = match rules::outlook(facts, *doubts_left > 0) {
+            Outlook::Nothing => return None,
+            Outlook::Jobs(jobs) => (jobs, false),
+            Outlook::Doubtful(jobs) => (jobs, true),
+        };
+        *doubts_left = doubts_left.saturating_sub((is_doubtful && !has_rivals).into());
         Some(Claim { queue_id, jobs, is_doubtful, is_fallback: false, chunk_size: None, source })
     }
 

@@ -54,6 +54,8 @@ struct Position {
     /// Whether it would pass one, without having been passed itself.
     is_passing: bool,
     is_behind_overdue: bool,
+    /// Whether one that comes before it has yet to be invited.
+    is_behind_waiting: bool,
     /// Until when it may not pass, because another queue is about to ask.
     passes_from: UnixMillis,
     /// The call that has passed it.
@@ -66,6 +68,7 @@ impl Position {
         Position {
             is_passing: pass.is_none() && line.has_busy_before(place),
             is_behind_overdue: line.overdue.is_some_and(|it| it < place && it.queue_id != place.queue_id),
+            is_behind_waiting: line.has_before(Stance::Waiting, place),
             passes_from: line.expected.filter(|(it, _)| *it != place.queue_id).map_or_default(|(_, at)| at),
             passed_by: pass.map(|(_, call)| call),
         }
@@ -95,8 +98,12 @@ impl Budgets {
             }
             let budget = self.open(draw, terms.now);
             let is_behind = budget.line(Kind::Main).is_some_and(|line| is_behind(line));
-            let invites_from = budget.line(Kind::Main).map(|line| line.invites_from);
-            let pause = invites_from.filter(|from| stance == Stance::Waiting && *from > terms.now);
+            let is_standing = seat.stance == Stance::Asking && seat.lines & Kind::Main.bit(at) != 0;
+            let pause = budget.line(Kind::Main).and_then(|line| match stance {
+                Stance::Asking => is_standing.then_some(line.returns.until),
+                _ => Some(line.invitations.until),
+            });
+            let pause = pause.filter(|until| *until > terms.now);
             let position = budget.line(Kind::Main).map_or_default(|line| Position::of(place, seat, line));
             let (meter, until) = match allowed_jobs(budget, terms, at, call, position) {
                 Ok(jobs) if !is_behind && pause.is_none() => {
@@ -125,12 +132,13 @@ impl Budgets {
         for (at, draw) in terms.draws.list.iter().enumerate() {
             let Some(line) = self.open(draw, terms.now).line(Kind::Main) else { continue };
             rivals += line.len() - u64::from(seat.lines & Kind::Main.bit(at) != 0);
-            line.end_idle_time(terms.now);
+            line.idle_slot.end_wait(terms.now);
+            line.returns.misses = line.returns.misses.saturating_sub(1);
             let passer = line.last_pass.map_or(place, |(passer, _)| passer.max(place));
             let Position { is_passing, is_behind_overdue, .. } = Position::of(place, seat, line);
             if is_passing || is_behind_overdue {
                 // Each pass allows another invitation, or the queues behind the first would never get theirs.
-                (line.last_pass, line.invites_from) =
+                (line.last_pass, line.invitations.until) =
                     (Some((passer, terms.without_debt(at, call))), terms.now);
                 self.wake_first(draw, terms.queue_id);
             } else if place == passer {
@@ -189,14 +197,22 @@ fn free_slots(
 ) -> Result<u64, Shortfall> {
     let free = u64::try_from(i64::from(slots) - budget.used).unwrap_or(0);
     let kept = u32::from(position.is_passing) + u32::from(position.is_behind_overdue);
-    let line = budget.line(Kind::Main).filter(|line| kept > 0 && line.may_idle_from <= now);
-    let left = free.saturating_sub(line.as_ref().map_or(0, |_| kept.min(slots.max(2) - 1)).into());
-    match line {
-        Some(line) if (slots, free) == (1, 1) => _ = line.idle_since.get_or_insert(now),
-        Some(_) if left > 0 && position.is_passing && now < position.passes_from => {
-            return Err((Meter::InFlight, Some(position.passes_from)));
-        }
-        _ => {}
+    let is_expecting = position.is_passing && now < position.passes_from;
+    let refuse = |until| Err((Meter::InFlight, until));
+    let Some(line) = budget.line(Kind::Main).filter(|_| kept > 0 && free > 0) else {
+        return if free > 0 { Ok(free) } else { refuse(None) };
+    };
+    if slots > 1 {
+        return match free.saturating_sub(kept.min(slots - 1).into()) {
+            0 => refuse(None),
+            _ if is_expecting => refuse(Some(position.passes_from)),
+            left => Ok(left),
+        };
     }
-    if left > 0 { Ok(left) } else { Err((Meter::InFlight, None)) }
+    if line.idle_slot.may_wait(now) {
+        line.idle_slot.wait(now);
+        return refuse(None);
+    }
+    let may_come = is_expecting || (position.is_passing && position.is_behind_waiting);
+    may_come.then(|| line.idle_slot.wait_briefly(now)).flatten().map_or(Ok(free), |until| refuse(Some(until)))
 }

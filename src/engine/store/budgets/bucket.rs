@@ -7,7 +7,7 @@ use crate::engine::api::policy::values::{DEFAULT_BURST, Rate};
 use crate::engine::store::queue::limits::Share;
 use crate::types::{Millis, UnixMillis};
 
-const NANOS_PER_MS: u64 = 1_000_000;
+pub(super) const NANOS_PER_MS: u64 = 1_000_000;
 /// No pace is more than ten years ahead, so that times cannot overflow.
 const MAX_AHEAD_NANOS: u64 = 3650 * 86_400_000 * NANOS_PER_MS;
 /// While jobs wait, LIMIT TAKE gets this many times as much as they do at most (`takes.rs`).
@@ -54,7 +54,7 @@ impl Flow {
         (whole, self.shared_nanos(amount) - whole)
     }
 
-    fn shared_nanos(self, amount: u64) -> u64 {
+    pub(super) fn shared_nanos(self, amount: u64) -> u64 {
         self.share.nanos_for(self.rate, amount).min(MAX_AHEAD_NANOS)
     }
 

@@ -15,7 +15,9 @@
 
 use std::collections::BTreeSet;
 
-use super::admission::RESERVE;
+use super::bucket::NANOS_PER_MS;
+use super::idle_slot::IdleSlot;
+use super::pause::Pause;
 use super::turns::{NextPlace, Place, Turn};
 use super::{Budgets, Call, Terms};
 use crate::engine::runtime::QueueId;
@@ -26,9 +28,8 @@ use crate::types::{Amount, Millis, UnixMillis};
 const MAX_HOLD: Millis = Millis(300_000);
 /// The time between two invitations for one free slot of an `in-flight` limit.
 const SLOT_PAUSE: Millis = Millis(20);
-/// Each time that so many more invitations are unanswered, they follow each other once more as fast. So thousands of queues whose
-/// workers have left delay the next one by a few seconds at most.
-const UNANSWERED_PER_SPEEDUP: u64 = 8;
+/// While at most so many queues ask, a permit that returns goes to the next one without a pause.
+const SHORT_LINE: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Stance {
@@ -114,14 +115,13 @@ pub(super) struct Line {
     pub(super) last_pass: Option<(Place, Amount)>,
     /// The first of the invited queues that were overdue.
     pub(super) overdue: Option<Place>,
-    /// Until this time no further queue is invited. If all were, the order of a fetch's sources would decide.
-    pub(super) invites_from: UnixMillis,
-    unanswered: u64,
+    /// Follows each invitation. If all queues were invited, the order of a fetch's sources would decide.
+    pub(super) invitations: Pause,
+    /// Follows each permit that returns unused.
+    pub(super) returns: Pause,
     /// An invited queue that is about to ask, and until when no other queue passes under `in-flight`.
     pub(super) expected: Option<(QueueId, UnixMillis)>,
-    /// For `in-flight 1`: since when the slot is idle for a busy queue, and from when it may be again.
-    pub(super) idle_since: Option<UnixMillis>,
-    pub(super) may_idle_from: UnixMillis,
+    pub(super) idle_slot: IdleSlot,
 }
 
 impl Line {
@@ -144,12 +144,6 @@ impl Line {
         [Stance::Waiting, Stance::Asking].map(|stance| self.places[stance as usize].first().copied())
     }
 
-    /// Ends the idle time of the only slot. It then works for as long, so that it is idle for at most half of the time.
-    pub(super) fn end_idle_time(&mut self, now: UnixMillis) {
-        self.may_idle_from =
-            self.idle_since.take().map_or(self.may_idle_from, |since| now + now.since(since));
-    }
-
     /// Moves a queue. Returns whether the first ones may be able to go on.
     fn replace(
         &mut self,
@@ -170,15 +164,15 @@ impl Line {
         new.into_iter().for_each(|(stance, place)| _ = self.places[stance as usize].insert(place));
         let was_invited = matches!(old, Some((Stance::Invited, _)));
         if was_invited {
-            self.invites_from = now;
+            self.invitations.until = now;
             self.expected.take_if(|(expected, _)| old.is_some_and(|(_, place)| place.queue_id == *expected));
             self.overdue.take_if(|overdue| old == Some((Stance::Invited, *overdue)));
         }
         if was_invited && new.is_none() {
-            self.end_idle_time(now);
+            self.idle_slot.end_wait(now);
         }
         if self.places[Stance::Waiting as usize].is_empty() {
-            self.unanswered = 0;
+            self.invitations.misses = 0;
         }
         was_first || was_invited
     }
@@ -193,19 +187,27 @@ impl Budgets {
             let budget = self.open(draw, terms.now);
             let slots =
                 draw.limits.in_flight.map(|limit| (i64::from(limit) - budget.used).max(1).cast_unsigned());
-            let pause = terms
-                .time_of(draw, call.amount())
-                .min(RESERVE)
-                .0
-                .max(slots.map_or(0, |free| SLOT_PAUSE.0 / free));
             if let Some(line) = budget.line(Kind::Main) {
-                let speedup = 1 + line.unanswered / UNANSWERED_PER_SPEEDUP;
-                line.invites_from = terms.now + Millis(pause / speedup);
+                let for_slot =
+                    line.invitations.shorten(slots.map_or(0, |free| SLOT_PAUSE.0 * NANOS_PER_MS / free));
+                line.invitations.begin(terms.nanos_of(draw, call.amount()).max(for_slot), terms.now);
                 if is_prompt {
-                    line.expected = Some((terms.queue_id, terms.now + Millis(RESERVE.0 / speedup)));
+                    line.expected = Some((terms.queue_id, terms.now + line.invitations.longest()));
                 }
-                line.unanswered += 1;
+                line.invitations.misses += 1;
                 line.overdue = line.overdue.into_iter().chain(seat.place.filter(|_| is_overdue)).min();
+            }
+        }
+    }
+
+    /// Pauses the grants to a long line, because a permit for this call has returned unused.
+    pub(super) fn note_return(&mut self, terms: Terms<'_>, call: Amount) {
+        for draw in &terms.draws.list {
+            let line = self.open(draw, terms.now).line(Kind::Main);
+            if let Some(line) = line.filter(|line| line.places[Stance::Asking as usize].len() > SHORT_LINE) {
+                line.returns.begin(terms.nanos_of(draw, call), terms.now);
+                // Each grant takes one off, so the misses grow only while most permits return.
+                line.returns.misses += 2;
             }
         }
     }
@@ -226,7 +228,7 @@ impl Budgets {
         }
         for draw in &terms.draws.list {
             if let Some(line) = self.open(draw, terms.now).line(Kind::Main) {
-                line.unanswered = line.unanswered.saturating_sub(1);
+                line.invitations.misses = line.invitations.misses.saturating_sub(1);
             }
         }
     }
@@ -259,6 +261,7 @@ impl Budgets {
 
     /// Takes a queue out of all lines.
     pub(crate) fn leave_lines(&mut self, terms: Terms<'_>, seat: &mut Seat) {
+        seat.place.into_iter().for_each(|place| self.release_place(terms, place));
         self.set_lines(terms, seat, 0, None);
     }
 

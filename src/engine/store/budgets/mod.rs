@@ -4,8 +4,8 @@
 //!
 //! 1. `bucket.rs` counts one rate.
 //! 2. `turns.rs` gives each queue a place, by priority and by what its customer has received.
-//! 3. `lines.rs` keeps the queues that a budget holds back, and invites those whose workers are busy.
-//! 4. `admission.rs` decides whether a call may go now.
+//! 3. `lines.rs` keeps the queues that a budget holds back, and invites those whose workers are busy. `pause.rs` spaces that out.
+//! 4. `admission.rs` decides whether a call may go now, and `idle_slot.rs` for how long a single slot waits.
 //! 5. `debts.rs` charges it, and `takes.rs` does so for the command LIMIT.
 //!
 //! Invariants: a budget's `used` is the sum over the seats of its queues; a budget that nothing uses has an idle check.
@@ -13,7 +13,9 @@
 mod admission;
 pub(crate) mod bucket;
 mod debts;
+mod idle_slot;
 mod lines;
+mod pause;
 mod table;
 mod takes;
 mod turns;
@@ -103,9 +105,11 @@ impl<'a> Terms<'a> {
             .map_or(Millis(0), |flow| flow.time_of(draw.part_of(call, meter).unsigned_abs()))
     }
 
-    /// Returns for how long a call uses up the slower rate of a budget.
-    fn time_of(self, draw: &Draw, call: Amount) -> Millis {
-        self.time_under(draw, Meter::Rate, call).max(self.time_under(draw, Meter::CostRate, call))
+    /// Returns for how many nanoseconds a call uses up the slower rate of a budget.
+    fn nanos_of(self, draw: &Draw, call: Amount) -> u64 {
+        let nanos =
+            |meter| Some(self.flow(draw, meter)?.shared_nanos(draw.part_of(call, meter).unsigned_abs()));
+        Meter::ALL.into_iter().filter_map(nanos).max().unwrap_or(0)
     }
 
     /// Returns the cost to assume for each of `jobs` jobs that no node has estimated. They empty the smallest bucket, so that no
@@ -259,8 +263,9 @@ impl Budgets {
             }
             let (_, name) = self.idle_checks.pop_first().expect("it is due");
             let budget = self.table.get_mut(&name).expect("only its check removes a budget");
+            let used_until = budget.debtor.0.pace().max(budget.usage.until());
             let removable_at =
-                budget.buckets.iter().map(Bucket::full_at).fold(budget.debtor.0.pace(), Ord::max) + IDLE_TIME;
+                budget.buckets.iter().map(Bucket::full_at).fold(used_until, Ord::max) + IDLE_TIME;
             budget.has_idle_check = budget.is_unused();
             if budget.is_unused() && removable_at > now {
                 self.idle_checks.insert((removable_at, name));

@@ -6,6 +6,9 @@
 //! Nobody saves up while idle: a place is never earlier than the *floor*, which follows the grants at a distance of one call. So a
 //! new customer is in front of all that have had a turn. One new customer at a time also goes before those that have not.
 //!
+//! A queue that has received more than another one of its customer stands back by the difference. Otherwise the two would be next to
+//! each other, and it would take their common turn whenever the other's workers are busy.
+//!
 //! Each priority has its own times. Urgent jobs therefore cost their customer none of its other turns.
 
 use std::cmp::Reverse;
@@ -63,6 +66,24 @@ struct Times {
     is_known: bool,
     served: i128,
     queue_floor: i128,
+    /// In a customer: its queue in line that has received the least, with that queue's time and weight.
+    first_queue: Option<(QueueId, i128, u16)>,
+}
+
+impl Times {
+    /// Returns how much of a customer's time passes before the turn of one of its queues.
+    fn lead_of(&mut self, terms: Terms<'_>, queue_time: i128) -> i128 {
+        match self.first_queue {
+            Some((first, time, weight)) if first != terms.queue_id && time < queue_time => {
+                let lead = (queue_time - time.max(self.queue_floor)).max(0);
+                lead * i128::from(weight.max(1)) / i128::from(terms.draws.customer_weight().max(1))
+            }
+            _ => {
+                self.first_queue = Some((terms.queue_id, queue_time, terms.draws.own.weight));
+                0
+            }
+        }
+    }
 }
 
 /// The virtual times of one budget.
@@ -108,15 +129,21 @@ impl Budgets {
         let root = self.root(terms).filter(|_| is_new);
         let goes_in_front =
             root.is_some_and(|root| !std::mem::replace(&mut root.at(priority).has_one_in_front, true));
-        let earliest =
-            |floor: i128, time: fn(Place) -> i128| kept.map_or(floor, |place| floor.min(time(place)));
+        let queue_floor =
+            kept.map_or(customer.queue_floor, |place| customer.queue_floor.min(place.queue_time));
+        let queue_time = seat.served_at(priority).max(queue_floor);
+        let customer_time = self.customer(terms).map_or(0, |customer| {
+            let times = customer.at(priority);
+            if kept.is_none() || !times.is_known {
+                times.served = times.served.max(kept.map_or(floor, |place| floor.min(place.customer_time)));
+            }
+            times.served + times.lead_of(terms, queue_time)
+        });
         Place {
             priority: Reverse(priority),
             is_in_front: Reverse(goes_in_front || kept.is_some_and(|place| place.is_in_front.0)),
-            customer_time: customer.served.max(earliest(floor, |place| place.customer_time)),
-            queue_time: seat
-                .served_at(priority)
-                .max(earliest(customer.queue_floor, |place| place.queue_time)),
+            customer_time,
+            queue_time,
             number: kept.map_or(self.last_number, |place| place.number),
             queue_id: terms.queue_id,
         }
@@ -134,29 +161,41 @@ impl Budgets {
         let (priority, cost) = (place.priority.0, cost_of(terms, call).max(1));
         let ticks = ticks_of(cost, terms.draws.customer_weight());
         seat.served = (priority, place.queue_time + ticks_of(cost, terms.draws.own.weight));
-        seat.last_turn = Some(Turn { place, claim: std::mem::take(&mut seat.claim) });
+        let previous = seat.last_turn.replace(Turn { place, claim: std::mem::take(&mut seat.claim) });
+        // This call's cost is only an estimate, and its permit may return. So the floor of the queues follows the call before.
+        let queue_floor =
+            previous.map(|it| it.place).filter(|it| it.priority.0 == priority).map_or(0, |it| it.queue_time);
         seat.next_place = NextPlace::New;
-        let mut is_new = false;
+        let (mut is_new, mut start) = (false, place.customer_time);
         if let Some(customer) = self.customer(terms).map(|customer| customer.at(priority)) {
             is_new = !std::mem::replace(&mut customer.is_known, true);
-            customer.served = customer.served.max(place.customer_time) + ticks;
-            customer.queue_floor = customer.queue_floor.max(place.queue_time);
+            start = start.min(customer.served);
+            customer.served += ticks;
+            customer.queue_floor = customer.queue_floor.max(queue_floor);
         }
         let Some(root) = self.root(terms) else { return };
         root.at(priority).has_one_in_front &= place.is_in_front.0;
         let floor = &mut root.at(priority).floor;
-        *floor = (*floor).max(place.customer_time - ticks);
+        *floor = (*floor).max(start - ticks);
         if is_new && rivals > 0 {
             // Otherwise a stream of new customers would stay in front for ever.
             *floor += ticks / i128::from(rivals + 1);
         }
-        root.latest = root.latest.max(place.customer_time + ticks);
+        root.latest = root.latest.max(start + ticks);
+    }
+
+    /// Records that a queue has left its place, so that no other queue of its customer stands back for it.
+    pub(super) fn release_place(&mut self, terms: Terms<'_>, place: Place) {
+        if let Some(customer) = self.customer(terms) {
+            customer.at(place.priority.0).first_queue.take_if(|(first, ..)| *first == place.queue_id);
+        }
     }
 
     /// Counts a correction as cost that a queue and its customer have received. A call that was not made returns its place.
     pub(crate) fn correct_turns(&mut self, terms: Terms<'_>, seat: &mut Seat, amount: Amount) {
         if let Some(Turn { place, claim }) = seat.last_turn.take_if(|_| amount.calls < 0) {
             (seat.next_place, seat.claim) = (NextPlace::Returned(place), claim);
+            self.note_return(terms, amount);
         }
         seat.served.1 += ticks_of(cost_of(terms, amount), terms.draws.own.weight);
         self.add_to_customer(terms, seat.served.0, amount);

@@ -26,6 +26,11 @@ impl Usage {
         (current + previous.map(scaled)).map(|count| count.max(0))
     }
 
+    /// Returns the end of the minute of the last amount.
+    pub(super) fn until(self) -> UnixMillis {
+        UnixMillis((self.minute + 1) * MINUTE)
+    }
+
     fn at(self, now: UnixMillis) -> Usage {
         let minute = now.0 / MINUTE;
         match minute.saturating_sub(self.minute) {

@@ -256,13 +256,22 @@ impl Discipline {
 
     /// Returns the job that another node would get next. If all jobs wait for their groups, returns the oldest.
     pub(super) fn likely_next(&self, jobs: &JobTable) -> Option<JobIndex> {
-        let is_group_next = self.is_group_next || self.groups.granted() > 0;
-        self.first_of_lanes(jobs).filter(|_| !is_group_next).or_else(|| self.first_of_groups(jobs))
+        let (granted, ready) = (self.next_granted(jobs), self.groups.first_ready());
+        let of_lanes = || self.first_of_lanes(jobs).filter(|_| !self.is_group_next);
+        let of_groups = || ready.map(|(_, job)| job).or_else(|| self.groups.by_age.first(jobs));
+        granted.map(|(job, _)| job).or_else(of_lanes).or_else(of_groups)
     }
 
     fn first_of_groups(&self, jobs: &JobTable) -> Option<JobIndex> {
         let (granted, ready) = (self.groups.first_granted(), self.groups.first_ready());
         granted.map(|(job, _)| job).or(ready.map(|(_, job)| job)).or_else(|| self.groups.by_age.first(jobs))
+    }
+
+    /// Returns the first job that has won its vote, and until when that holds, unless one of a higher priority has come since.
+    fn next_granted(&self, jobs: &JobTable) -> Option<(JobIndex, UnixMillis)> {
+        self.groups.first_granted().filter(|(job, _)| {
+            self.first_of_lanes(jobs).is_none_or(|first| priority_of(jobs, first) <= priority_of(jobs, *job))
+        })
     }
 
     /// How many jobs wait for their turn in their groups.
@@ -412,12 +421,7 @@ impl Discipline {
         if !self.has_next(taker) {
             return None;
         }
-        // A job of a higher priority may have come since the vote.
-        let is_outranked = |job| {
-            let first = self.first_of_lanes(jobs).filter(|_| taker == Taker::Worker);
-            first.is_some_and(|first| priority_of(jobs, first) > priority_of(jobs, job))
-        };
-        let job = match (self.groups.first_granted().filter(|(job, _)| !is_outranked(*job)), taker) {
+        let job = match (self.next_granted(jobs), taker) {
             (Some((_, until)), Taker::Worker) if until <= now => return None,
             (Some((job, _)), _) => job,
             (None, Taker::Node) if self.is_group_next => self.groups.first_ready()?.1,

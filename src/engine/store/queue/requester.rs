@@ -50,6 +50,8 @@ pub(crate) struct Requester {
     granted_at: Option<UnixMillis>,
     /// The limit of the last refusal, and its time.
     refused_for: Option<(Option<HeldBy>, UnixMillis)>,
+    /// How many refusals have come, and how many permits were finished according to the last.
+    refusals: (u64, u64),
     /// When a job that counted against `in-flight` has last ended here.
     freed_at: UnixMillis,
     /// Until this time the rate allows no permit, because this node has used one.
@@ -178,6 +180,15 @@ impl Requester {
     /// Whether the coordinator has refused a permit before it knew that `finished` were finished, and may still grant one.
     pub(crate) fn is_refusal_outdated(&self, finished: u64) -> bool {
         matches!(self.state, State::Refused { finished: known } if known < finished)
+    }
+
+    pub(crate) fn refusals(&self) -> u64 {
+        self.refusals.0
+    }
+
+    /// Whether a refusal has come after so many `refusals`, which knew that `finished` permits were finished.
+    pub(crate) fn was_refused_since(&self, refusals: u64, finished: u64) -> bool {
+        self.refusals.0 > refusals && self.refusals.1 >= finished
     }
 
     /// Consumes a permit for a delivery.
@@ -340,6 +351,7 @@ impl Requester {
 
     fn note_shortage(&mut self, Shortage { finished, limit }: Shortage, now: UnixMillis) {
         (self.refused_for, self.granted_at) = (Some((limit, now)), None);
+        self.refusals = (self.refusals.0 + 1, finished);
         if self.state == State::Resting {
             return;
         }
