@@ -72,7 +72,7 @@ pub struct Header {
 /// What a node announces beyond the protocol of RC1, as a bit set: [`Features::OURS`], and its state. Unknown bits are
 /// preserved and ignored.
 ///
-/// Only bits 8, 9, 13 and 27 are free, and they are kept for state. A new capability gets a protocol level (`level.rs`).
+/// Only bits 8, 9 and 13 are free, and they are kept for state. A new capability gets a protocol level (`level.rs`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Features(u32);
 
@@ -94,6 +94,8 @@ impl Features {
     pub(crate) const AT_MAXCLIENTS: Features = Features(1 << 18);
     /// Accepts no replicas for now, because it is short of memory or disk space.
     pub(crate) const FULL: Features = Features(1 << 21);
+    /// Will soon be full, so that the tasks that have filled it should be refused.
+    pub(crate) const NEARLY_FULL: Features = Features(1 << 27);
     /// Coordinates no queues for now, because it has crashed repeatedly.
     pub(crate) const UNSTABLE: Features = Features(1 << 25);
     /// Coordinates no queues for now, because it has restarted with many jobs and is learning which have ended.

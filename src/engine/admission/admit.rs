@@ -8,7 +8,9 @@
 
 use std::num::NonZeroU16;
 
-use super::costs::{check_memory_for, check_node, check_tenants_for_records, purpose_for_tenants};
+use super::costs::{
+    check_crowding, check_memory_for, check_node, check_tenants_for_records, purpose_for_tenants,
+};
 use super::origin::Origin;
 use super::targets::Content;
 use super::{capacity, defaults, routes, targets};
@@ -82,7 +84,7 @@ pub(crate) fn admit(
     origin: Origin,
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch, queues_per_job } = spec;
-    check_node(&mut local.store, &job, origin, source)?;
+    let is_nearly_full = check_node(&mut local.store, &job, origin, source)?;
     resolve_options(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
     let policy = local.store.queues.policy_by_name(name, job.queue);
@@ -109,6 +111,9 @@ pub(crate) fn admit(
         true => targets::add_targets(local, &mut job, &policy, origin, content, &mut terms)?,
         false => None,
     };
+    if origin.is_new_work() && (is_nearly_full || !local.nodes.nearly_full_members().is_empty()) {
+        check_crowding(local, &job, terms.replicate_min)?;
+    }
     // A job that re-enters its own queue takes over the capacity that its source used.
     let needs_room = origin.waits_for_capacity()
         && source.is_none_or(|source| Some(local.store.jobs[source].queue) != name)

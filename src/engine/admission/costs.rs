@@ -9,6 +9,7 @@
 
 use super::origin::Origin;
 use crate::engine::api::{AddJob, Policy, Refusal};
+use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::derived::is_key_promised;
 use crate::engine::store::heap::block_bytes;
@@ -20,16 +21,36 @@ use crate::engine::store::{Cost, Job, Purpose, Store, Usage};
 use crate::types::Extras;
 use crate::types::extras::{KEEP, Pairs, TARGETS, WINDOW};
 
-/// Checks that this node has the memory and the disk for a new job.
+/// Checks that this node has the memory and the disk for a new job. Returns whether it is nearly full.
 #[inline(always)]
 pub(super) fn check_node(
     store: &mut Store,
     job: &AddJob<'_>,
     origin: Origin,
     source: Option<JobIndex>,
-) -> Result<(), Refusal> {
-    let is_full = || store.is_short_of_memory() || store.disk.budget.is_low || store.disk.fails;
-    if origin.obeys_limits() && is_full() { check_full_node(store, job, origin, source) } else { Ok(()) }
+) -> Result<bool, Refusal> {
+    if origin.obeys_limits() && (store.is_nearly_full() || store.disk.fails) {
+        return check_full_node(store, job, origin, source).map(|()| store.is_nearly_full());
+    }
+    Ok(false)
+}
+
+/// Refuses the job of a task that has filled the cluster, if it would take the last room of the other tasks.
+#[cold]
+#[inline(never)]
+pub(super) fn check_crowding(local: &mut Local, job: &AddJob<'_>, replicas: u16) -> Result<(), Refusal> {
+    let others = local.nodes.expected_targets().without(local.nodes.refusing_targets());
+    let with_room =
+        others.without(local.nodes.nearly_full_members()).len() + u32::from(!local.store.is_nearly_full());
+    // If too few nodes take any job, that is the cause to report.
+    let is_short =
+        (with_room + 1..=others.len() + 1).contains(&replicas.into()) || local.store.will_refuse_jobs();
+    let bound = Pairs::new(job.extras.get(TARGETS).unwrap_or_default()).map(|(name, _)| name);
+    if local.store.crowds_others(bound.chain([job.queue])) && is_short {
+        Err(Refusal::Crowded)
+    } else {
+        Ok(())
+    }
 }
 
 /// Checks a job while memory is short, or the disk is nearly full or failing.

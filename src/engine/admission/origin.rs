@@ -42,6 +42,12 @@ impl Origin {
         }
     }
 
+    /// Whether the job adds to what its task holds, so that it is refused first if that task has filled the node.
+    #[inline]
+    pub(crate) const fn is_new_work(self) -> bool {
+        matches!(self, Origin::Client | Origin::Replay)
+    }
+
     /// Whether the job replaces another one on this node. The node then keeps it even if it is leaving or
     /// short of memory.
     #[inline]

@@ -107,6 +107,8 @@ pub enum Refusal {
     Acked,
     /// More memory is used than `maxmemory` allows.
     OutOfMemory,
+    /// The task of the job has nearly filled the node, and the rest is kept for other tasks.
+    Crowded,
     /// Only the reserve of the disk is left.
     DiskLow,
     /// The append-only file cannot be written.
@@ -197,6 +199,7 @@ impl Refusal {
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
+            Refusal::Crowded => "the queue has nearly filled the node",
             Refusal::DiskLow => "the disk is nearly full",
             Refusal::DiskFails => "the AOF cannot be written",
             Refusal::BodyBeingRead => "a spilled body is being read",

@@ -134,8 +134,10 @@ pub(super) struct Lag {
     probation: Probation,
     /// Whether this node has restarted with many jobs, and is still at its start barrier.
     is_catching_up: bool,
-    /// Whether this node had no capacity for replicas at the last tick.
-    is_full: bool,
+    /// What this node announced of its room at the last tick.
+    fullness: Features,
+    /// The members that announced `Features::NEARLY_FULL` then.
+    pub(super) nearly_full: NodeSet,
 }
 
 impl Default for Lag {
@@ -162,7 +164,8 @@ impl Default for Lag {
             resumed_at: UnixMillis(0),
             probation: Probation::None,
             is_catching_up: false,
-            is_full: false,
+            fullness: Features::NONE,
+            nearly_full: NodeSet::EMPTY,
         }
     }
 }
@@ -262,9 +265,9 @@ impl Cluster {
         }
     }
 
-    /// Pings all members if this node has become full or has capacity again, since their keyed jobs wait for that.
-    pub(in crate::engine) fn set_full(&mut self, is_full: bool) {
-        if std::mem::replace(&mut self.lag.is_full, is_full) != is_full {
+    /// Pings all members if this node has more or less room than it has announced, since their new jobs depend on that.
+    pub(in crate::engine) fn set_fullness(&mut self, fullness: Features) {
+        if std::mem::replace(&mut self.lag.fullness, fullness) != fullness {
             self.ping_soon(self.members());
         }
     }
@@ -392,8 +395,13 @@ impl Cluster {
 
     /// Returns the members that have answered a ping which was sent after `time`.
     pub(in crate::engine) fn answered_ping_after(&self, time: UnixMillis) -> NodeSet {
-        let sent_at = |node| Some(self.table[node].pong_received? - self.table[node].lag.round_trips[0]);
-        self.members().filter(|node| sent_at(node) > Some(time))
+        self.members().filter(|node| self.answered_ping_at(node) > Some(time))
+    }
+
+    /// Returns when the last ping was sent that a member has answered. It has read what this node sent before.
+    pub(in crate::engine) fn answered_ping_at(&self, node: NodeIndex) -> Option<UnixMillis> {
+        let row = self.table.get(node)?;
+        Some(row.pong_received? - row.lag.round_trips[0])
     }
 
     /// Returns the members that have pinged this node since `time`.
@@ -472,6 +480,7 @@ impl Cluster {
         self.lag.avoided = slow.union(self.lag.lagging);
         self.lag.in_crash_loop = self.with(Process::InCrashLoop);
         self.lag.full = self.members_with(Features::FULL);
+        self.lag.nearly_full = self.members_with(Features::NEARLY_FULL);
         self.lag.all_support_silence = !self.has_rc1_member();
         self.lag.silent = members.filter(|node| self.silent_since(node, timeout, now).is_some());
         self.find_down_members(timeout, now);
@@ -489,7 +498,7 @@ impl Cluster {
     }
 
     /// Whether no member is in any of these states, and a tick would not change that before a ping goes unanswered.
-    pub(super) fn is_lag_settled(&self, is_full: bool, now: UnixMillis) -> bool {
+    pub(super) fn is_lag_settled(&self, fullness: Features, now: UnixMillis) -> bool {
         let lag = &self.lag;
         let troubled =
             [lag.avoided, lag.overdue, lag.on_trial, lag.unheard, lag.silent, lag.sent_report.silent];
@@ -503,7 +512,8 @@ impl Cluster {
             && lag.to_ping.is_empty()
             && lag.unanswered_ends.is_none()
             && lag.probation == Probation::None
-            && lag.is_full == is_full
+            && lag.fullness == fullness
+            && lag.nearly_full == self.members_with(Features::NEARLY_FULL)
             && lag.full == self.members_with(Features::FULL)
             && lag.all_support_silence != self.has_rc1_member()
     }

@@ -7,6 +7,7 @@
 use super::Cluster;
 use super::links::TICK;
 use super::node_table::Node;
+use crate::bus::Features;
 use crate::engine::timeouts::MAX_REST;
 use crate::types::{Millis, UnixMillis};
 
@@ -43,18 +44,18 @@ impl Cluster {
         self.rest.not_before <= now && !self.is_alone()
     }
 
-    /// Skips the ticks before the next ping, if they would do nothing. Returns whether any is skipped. `is_full` says that
-    /// this node has no capacity for replicas.
+    /// Skips the ticks before the next ping, if they would do nothing. Returns whether any is skipped. `fullness` is what
+    /// this node announces of its room.
     pub(in crate::engine) fn begin_rest(
         &mut self,
-        is_full: bool,
+        fullness: Features,
         node_timeout: Millis,
         now: UnixMillis,
     ) -> bool {
         let rows = || self.members().iter().map(|node| &self.table[node]);
         if !(self.handshakes.is_empty()
             && self.is_plainly_accepted()
-            && self.is_lag_settled(is_full, now)
+            && self.is_lag_settled(fullness, now)
             && rows().all(|row| is_in_order(row, node_timeout, now)))
         {
             self.stay_awake(now);

@@ -16,6 +16,12 @@ impl Cluster {
         self.unawaited_targets().union(self.lag.in_crash_loop)
     }
 
+    /// Returns the members that have no room for the tasks that have filled them.
+    #[inline]
+    pub(crate) fn nearly_full_members(&self) -> NodeSet {
+        self.lag.nearly_full
+    }
+
     /// Whether silent members leave fewer than `count` nodes for a job's replicas, including this one. A producer that
     /// can resend its job should then try another node, long before the node timeout.
     #[inline]
@@ -26,8 +32,13 @@ impl Cluster {
 
     /// Returns the members for whose missing link a key lookup does not wait. One in a crash loop would cost that wait at
     /// every crash.
-    pub(crate) fn unawaited_links(&self) -> NodeSet {
-        self.unawaited_peers().union(self.with(Process::InCrashLoop))
+    pub(crate) fn unawaited_links(&self, now: UnixMillis) -> NodeSet {
+        self.unawaited_for_keys(now).union(self.with(Process::InCrashLoop))
+    }
+
+    /// Returns the members that a key lookup asks, without waiting for their answers.
+    pub(crate) fn unawaited_for_keys(&self, now: UnixMillis) -> NodeSet {
+        self.unawaited_peers().union(self.with(Process::Exited(now)))
     }
 
     /// Returns the members whose silence may be a network partition that a soft group should wait out. A node that has

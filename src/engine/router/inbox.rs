@@ -142,12 +142,15 @@ impl Engine {
             | Message::Limited { .. }
             | Message::Grants { .. }
             | Message::Match { .. } => self.delivery_message(sender, message, out),
+            Message::Stopping => {
+                searches.stop_awaiting(local, sender);
+                replicator.message(local, sender, message, out)
+            }
             Message::State { .. }
             | Message::Bids { .. }
             | Message::Consent { .. }
             | Message::Stored { .. }
             | Message::Settled { .. }
-            | Message::Stopping
             | Message::Cancelled { .. }
             | Message::LackJobs { .. } => replicator.message(local, sender, message, out),
             Message::AskKept { .. }

@@ -73,7 +73,7 @@ impl Engine {
     /// Runs the timers of the membership layer, if any is due.
     pub(crate) fn tick_nodes(&mut self, out: &mut Effects) {
         if self.local.nodes.next_deadline().is_some_and(|at| at <= self.local.store.now) {
-            self.local.nodes.set_full(!has_capacity_for_replicas(&self.local.store));
+            self.local.nodes.set_fullness(self.fullness());
             self.in_cluster(out, |nodes, step| nodes.tick(step));
             self.replicator.nodes_were_checked(&mut self.local);
         }
@@ -90,9 +90,9 @@ impl Engine {
     /// Lets an idle node sleep beyond its next tick.
     #[inline(never)]
     pub(super) fn begin_rest(&mut self) {
-        let (now, is_full) = (self.local.store.now, !has_capacity_for_replicas(&self.local.store));
+        let (now, fullness) = (self.local.store.now, self.fullness());
         let has_work = self.local.store.agenda.work_at <= now;
-        if !has_work && self.local.nodes.begin_rest(is_full, self.local.rt.settings.node_timeout, now) {
+        if !has_work && self.local.nodes.begin_rest(fullness, self.local.rt.settings.node_timeout, now) {
             self.plan_work();
         }
     }
@@ -153,11 +153,17 @@ impl Engine {
     pub fn header(&self) -> Header {
         // `OURS` is what this version always supports. `ALL` adds that replicas can be confirmed on disk.
         let features = if self.local.store.journal.has_file() { Features::ALL } else { Features::OURS };
-        // `FULL` means that this node accepts no replicas for now.
-        let space =
-            if has_capacity_for_replicas(&self.local.store) { Features::NONE } else { Features::FULL };
-        let union = features.union(space).union(self.local.nodes.reasons_not_to_coordinate());
+        let union = features.union(self.fullness()).union(self.local.nodes.reasons_not_to_coordinate());
         self.local.nodes.header(&self.local.rt.settings, union)
+    }
+
+    /// Returns the feature bits that say how much room this node has.
+    fn fullness(&self) -> Features {
+        match &self.local.store {
+            store if !has_capacity_for_replicas(store) => Features::FULL.union(Features::NEARLY_FULL),
+            store if store.is_nearly_full() => Features::NEARLY_FULL,
+            _ => Features::NONE,
+        }
     }
 
     /// Whether this is a PING or MEET from a node that is no member, and that this node was not told to meet. Other

@@ -9,6 +9,8 @@
 pub struct DiskBudget {
     /// Whether only the reserve is left, in which case new jobs and their replicas are refused.
     pub is_low: bool,
+    /// Whether jobs have nearly filled the disk, so that those of the largest tasks are refused.
+    pub is_nearly_low: bool,
     /// The bytes that are left.
     pub left: u64,
     /// The part of `left` that only successors (jobs derived from a job that ends) may use. Some jobs cannot end
@@ -18,7 +20,8 @@ pub struct DiskBudget {
 
 impl DiskBudget {
     /// The budget of a disk with ample space.
-    pub const UNLIMITED: DiskBudget = DiskBudget { is_low: false, left: u64::MAX, for_successors: 0 };
+    pub const UNLIMITED: DiskBudget =
+        DiskBudget { is_low: false, is_nearly_low: false, left: u64::MAX, for_successors: 0 };
 }
 
 /// The state of the disk that holds the AOF.

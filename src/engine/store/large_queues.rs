@@ -11,12 +11,12 @@ use super::derived::DEAD_SUFFIX;
 use super::job::Job;
 use crate::engine::runtime::JobIndex;
 
-const SAMPLED_SLOTS: usize = 256;
+const SAMPLED_SLOTS: u64 = 256;
 /// A prime above any number of slots. As the step between samples, it keeps producers that add to their queues in turn
 /// from hiding each other.
 const STEP: u64 = 4_294_967_311;
 /// A queue is large if it holds at least one part in this many.
-const LARGE_SHARE: usize = 10;
+const LARGE_SHARE: u64 = 10;
 const MAX_NAMED: usize = 3;
 
 impl Store {
@@ -24,27 +24,31 @@ impl Store {
     /// a queue count together, as `name/*`.
     #[cold]
     pub(crate) fn large_queues(&self) -> Vec<Vec<u8>> {
-        let slots = self.jobs.slot_count();
-        let sample: Vec<(&[u8], usize)> = (0..slots.min(SAMPLED_SLOTS) as u64)
-            .filter_map(|number| self.jobs.get(JobIndex((number * STEP % slots as u64) as u32)))
-            .filter_map(|job| {
-                let bytes = Job::FIXED_BYTES + job.body().len() + self.jobs.extras(job).bytes().len();
-                Some((self.queues.name_of(job)?, bytes))
-            })
-            .collect();
+        let sample = Vec::from_iter(self.sample_jobs().map(|(_, name, bytes)| (name, bytes)));
         let mut names: Vec<Vec<u8>> = largest(sample.iter().copied()).map(<[u8]>::to_vec).collect();
         if names.is_empty() {
             names.extend(largest(sample.iter().map(|&(name, bytes)| (wildcard_of(name), bytes))));
         }
         names
     }
+
+    /// Returns some jobs, each with the name of its queue and the bytes of job data that it stands for.
+    pub(super) fn sample_jobs(&self) -> impl Iterator<Item = (&Job, &[u8], u64)> {
+        let slots = self.jobs.slot_count() as u64;
+        let sampled = slots.min(SAMPLED_SLOTS);
+        (0..sampled).filter_map(move |number| {
+            let job = self.jobs.get(JobIndex((number * STEP % slots) as u32))?;
+            let bytes = Job::FIXED_BYTES + job.body().len() + self.jobs.extras(job).bytes().len();
+            Some((job, self.queues.name_of(job)?, bytes as u64 * slots / sampled))
+        })
+    }
 }
 
 /// Adds up the bytes of each name, and returns the large ones.
-fn largest<Name: Ord>(sample: impl Iterator<Item = (Name, usize)>) -> impl Iterator<Item = Name> {
+fn largest<Name: Ord>(sample: impl Iterator<Item = (Name, u64)>) -> impl Iterator<Item = Name> {
     let mut sizes = BTreeMap::new();
     sample.for_each(|(name, bytes)| *sizes.entry(name).or_insert(0) += bytes);
-    let total: usize = sizes.values().sum();
+    let total: u64 = sizes.values().sum();
     let mut large: Vec<_> = sizes.into_iter().filter(|(_, bytes)| *bytes >= total / LARGE_SHARE).collect();
     large.sort_by_key(|(_, bytes)| Reverse(*bytes));
     large.into_iter().take(MAX_NAMED).map(|(name, _)| name)

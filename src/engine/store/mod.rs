@@ -12,6 +12,7 @@ pub(crate) mod audit;
 pub(crate) mod budgets;
 mod calendar;
 mod creation_clock;
+mod crowding;
 mod delayed;
 pub(crate) mod dependencies;
 pub(crate) mod derived;
@@ -122,6 +123,7 @@ pub(crate) struct Store {
     /// producers for a while after that (`replication/repair/pace.rs`).
     pub(crate) last_new_job_at: UnixMillis,
     pub(crate) statistics: Statistics,
+    crowding: crowding::Crowding,
 }
 
 /// Counters and timings for operators. No decision depends on them.
@@ -170,6 +172,7 @@ impl Store {
             creation: CreationClock::default(),
             last_new_job_at: UnixMillis(0),
             statistics: Statistics::default(),
+            crowding: Default::default(),
         }
     }
 

@@ -86,7 +86,8 @@ pub(super) fn explain(
             .map(|why| String::from_utf8_lossy(&CommandError::AofBroken(why.to_owned()).text()).into_owned()),
         _ => None,
     };
-    let is_for_space = is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::DiskLow);
+    let is_for_space =
+        is_for_memory || matches!(refusal, Refusal::OutOfMemory | Refusal::Crowded | Refusal::DiskLow);
     if is_for_space {
         return Some(with_large_queues(text.unwrap_or_else(usual), large_queues.of(engine), user));
     }

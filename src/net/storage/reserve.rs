@@ -37,6 +37,8 @@ const DEAD_WHEN_TIGHT: Share = Share(2);
 /// Of the base and of the margin: the dead records that justify a rewrite at `Low`. Both are less than their parts in
 /// the log's allowance, so the rewrite begins before that is used up.
 const DEAD_WHEN_LOW: (Share, Share) = (Share(16), Share(4));
+/// Of the base: what the largest tasks leave to the others, beside one more margin. It is twice the dead records of a rewrite.
+const KEPT_FOR_OTHERS: Share = Share(8);
 /// Of the margin: what workers may use. The rest stays for what is logged between two measurements.
 const FOR_WORKERS: Share = Share(2);
 /// Of the margin: the extra space that it takes to leave `Low`, so that the level does not flap.
@@ -118,9 +120,18 @@ impl Usage {
         let protected = if level == Level::Low { self.jobs.base } else { self.unfinished() };
         DiskBudget {
             is_low: level == Level::Low,
+            is_nearly_low: self.is_nearly_low(),
             left: self.disk.free.saturating_sub(needed),
             for_successors: SUCCESSORS.of(protected),
         }
+    }
+
+    /// Whether unfinished jobs have left so little above the reserve that the tasks which hold most of them are refused. The rest
+    /// lasts the other tasks from one rewrite to the next.
+    fn is_nearly_low(&self) -> bool {
+        let kept = KEPT_FOR_OTHERS.of(self.jobs.base) + self.margin();
+        self.unfinished() > self.margin().max(self.jobs.base / 2)
+            && self.disk.free < self.reserve().saturating_add(kept)
     }
 
     /// Classifies the free space.
@@ -138,8 +149,12 @@ impl Usage {
         let dead = self.files.saturating_sub(self.jobs.base);
         match level {
             Level::Ample => false,
-            Level::Tight => dead >= self.log_allowance().max(DEAD_WHEN_TIGHT.of(self.jobs.base)),
-            Level::Low => dead >= DEAD_WHEN_LOW.0.of(self.jobs.base) + DEAD_WHEN_LOW.1.of(self.margin()),
+            Level::Tight if !self.is_nearly_low() => {
+                dead >= self.log_allowance().max(DEAD_WHEN_TIGHT.of(self.jobs.base))
+            }
+            Level::Tight | Level::Low => {
+                dead >= DEAD_WHEN_LOW.0.of(self.jobs.base) + DEAD_WHEN_LOW.1.of(self.margin())
+            }
         }
     }
 

@@ -9,7 +9,8 @@
 use rand::Rng as _;
 
 use super::{
-    KeyLookups, KeyOperation, Known, SearchStage, Waiter, conflicts, find_key, following, is_id_used, show,
+    KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, following, is_id_used,
+    show,
 };
 use crate::bus::{KeyAnswer, KeyStage, Message};
 use crate::engine::api::{Effects, OnceAdded, Outgoing};
@@ -74,7 +75,7 @@ impl KeyLookups {
         let able = rest.intersection(local.nodes.recipients()).intersection(local.nodes.current_members());
         if able.is_empty() {
             // Wait for missing links, because a node that has just started connects to the others shortly.
-            let missing = rest.without(local.nodes.unawaited_links());
+            let missing = rest.without(local.nodes.unawaited_links(local.store.now));
             if !missing.is_empty() && local.store.now.since(search.began) < KEY_TIMEOUT {
                 return self.schedule_search(local, key, local.store.now + LINK_CHECK_INTERVAL);
             }
@@ -94,7 +95,7 @@ impl KeyLookups {
 
         let search = self.by_key.get_mut(&key).expect("it was there a moment ago");
         search.asked = search.asked.union(asked);
-        search.silent = asked.without(local.nodes.unawaited_peers());
+        search.silent = asked.without(local.nodes.unawaited_for_keys(local.store.now));
         search.timed_out = search.timed_out.union(asked.without(search.silent));
         let is_answered = search.silent.is_empty();
         let adds = search.waiters.front().is_some_and(|waiter| waiter.operation.takes_key());
@@ -106,6 +107,19 @@ impl KeyLookups {
             return self.ask_next_nodes(local, replicator, key, out);
         }
         self.schedule_search(local, key, local.store.now + KEY_TIMEOUT);
+    }
+
+    /// Stops waiting for the answers of a node that has sent STOPPING.
+    pub(crate) fn stop_awaiting(&mut self, local: &mut Local, node: NodeIndex) {
+        let awaits =
+            |search: &&mut Search| search.stage == SearchStage::Asking && search.silent.contains(node);
+        let mut answered = Vec::new();
+        for (key, search) in self.by_key.iter_mut().filter(|(_, search)| awaits(search)) {
+            search.silent.remove(node);
+            search.timed_out.insert(node);
+            answered.extend(search.silent.is_empty().then_some(*key));
+        }
+        answered.into_iter().for_each(|key| self.schedule_search(local, key, local.store.now));
     }
 
     /// Handles ASKKEY: answers another node's search for a key.

@@ -2,10 +2,13 @@
 
 use super::MIN_HEADROOM;
 use crate::engine::store::Store;
+use crate::engine::store::disk::DiskBudget;
 
 /// The percentages of `maxmemory` above which the level is `High` and `Critical`.
 const HIGH_PERCENT: u64 = 75;
 const CRITICAL_PERCENT: u64 = 95;
+/// The last part before either level, which a task that has filled the node leaves to the others (`crowding.rs`).
+const KEPT_PERCENT: u64 = 4;
 
 /// How much of `maxmemory` is in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,21 +49,40 @@ impl Store {
     }
 
     /// Whether more than 95 % of `maxmemory` is in use, so that the level is `Critical`.
-    ///
-    /// This runs for every request, so it first checks whether an estimate is below a quarter of `maxmemory`. The estimate
+    #[inline(always)]
+    pub(crate) fn is_short_of_memory(&self) -> bool {
+        self.may_be_short_of_memory() && self.is_memory_above(CRITICAL_PERCENT)
+    }
+
+    /// Whether this node will soon refuse replicas, or new jobs if it is alone.
+    #[inline(always)]
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        let DiskBudget { is_low, is_nearly_low, .. } = self.disk.budget;
+        let percent = || if self.membership.is_alone { CRITICAL_PERCENT } else { HIGH_PERCENT };
+        (self.may_be_short_of_memory() && self.is_memory_above(percent() - KEPT_PERCENT))
+            || is_low
+            || is_nearly_low
+    }
+
+    /// Whether this node will soon refuse new jobs, even if other nodes have room for them.
+    pub(crate) fn will_refuse_jobs(&self) -> bool {
+        self.disk.budget.is_nearly_low
+            || self.memory.limit > 0 && self.is_memory_above(CRITICAL_PERCENT - KEPT_PERCENT)
+    }
+
+    /// This runs for every request, so it only checks whether an estimate is above a quarter of `maxmemory`. The estimate
     /// leaves out the most recently changed queue, which is slow to measure. That queue cannot make up the difference:
     /// apart from a small constant, a queue's structures are smaller than the records of its jobs.
     #[inline(always)]
-    pub(crate) fn is_short_of_memory(&self) -> bool {
+    fn may_be_short_of_memory(&self) -> bool {
         let max = self.memory.limit;
         max > 0
             && self.used_memory_with(self.queues.bytes_without_changing()).saturating_add(MIN_HEADROOM)
                 > max / 4
-            && self.is_memory_critical()
     }
 
     #[inline(never)]
-    fn is_memory_critical(&self) -> bool {
-        self.memory_level() == MemoryLevel::Critical
+    fn is_memory_above(&self, percent: u64) -> bool {
+        self.used_memory() > self.memory.limit / 100 * percent
     }
 }

@@ -1,0 +1,61 @@
+//! Decides which tasks are refused first on a nearly full node, so that the rest of its capacity stays for the others.
+//!
+//! A *task* here is a queue with its partitions, its status checks and their dead letters. It is *large* if it takes a quarter of
+//! what the node holds. A large task is refused if most of its data is dead letters, which never leave by themselves, or if a
+//! smaller task has lately added a job. So the backlog of a node's only queue can use all of the node.
+
+use std::collections::BTreeMap;
+
+use super::Store;
+use super::derived::{dead_letter_source, derived_suffix};
+use crate::types::{Millis, UnixMillis};
+
+const LARGE_SHARE: u64 = 4;
+/// How long the sizes of the tasks are used before they are estimated again.
+const ESTIMATE_LIFETIME: Millis = Millis(1000);
+/// For how long room is kept after the job of a smaller task.
+const BYSTANDER_TIME: Millis = Millis(3_600_000);
+
+#[derive(Debug, Default)]
+pub(crate) struct Crowding {
+    /// The large tasks, each with whether it is mostly dead letters.
+    large: BTreeMap<Box<[u8]>, bool>,
+    estimated_until: UnixMillis,
+    has_bystander_until: UnixMillis,
+}
+
+impl Store {
+    /// Whether a new job must give way to other tasks. `queues` are its own, and those into which it fans out. Call this only
+    /// while room is short.
+    pub(crate) fn crowds_others<'a>(&mut self, queues: impl Iterator<Item = &'a [u8]>) -> bool {
+        if self.crowding.estimated_until <= self.now {
+            (self.crowding.large, self.crowding.estimated_until) =
+                (self.large_tasks(), self.now + ESTIMATE_LIFETIME);
+        }
+        let crowding = &mut self.crowding;
+        let is_dead = queues.filter_map(|queue| crowding.large.get(task_of(queue)).copied()).max();
+        if is_dead.is_none() && !crowding.large.is_empty() {
+            crowding.has_bystander_until = self.now + BYSTANDER_TIME;
+        }
+        is_dead.is_some_and(|is_dead| is_dead || self.now < crowding.has_bystander_until)
+    }
+
+    fn large_tasks(&self) -> BTreeMap<Box<[u8]>, bool> {
+        let mut sizes = BTreeMap::<&[u8], (u64, u64)>::new();
+        for (job, queue, bytes) in self.sample_jobs() {
+            let source = dead_letter_source(self.jobs.extras(job));
+            let (all, dead) = sizes.entry(task_of(source.unwrap_or(queue))).or_default();
+            (*all, *dead) = (*all + bytes, *dead + source.map_or(0, |_| bytes));
+        }
+        // A node that is full of results has no large task.
+        let total = sizes.values().map(|(all, _)| all).sum::<u64>().max(self.used_memory());
+        let large = sizes.into_iter().filter(|(_, (all, _))| *all >= total / LARGE_SHARE);
+        large.map(|(task, (all, dead))| (task.into(), 2 * dead > all)).collect()
+    }
+}
+
+/// Returns `sync` for `sync`, `sync/acme` and `sync.check`.
+fn task_of(queue: &[u8]) -> &[u8] {
+    let queue = &queue[..queue.len() - derived_suffix(queue).map_or(0, <[u8]>::len)];
+    memchr::memchr(b'/', queue).filter(|at| *at > 0).map_or(queue, |at| &queue[..at])
+}
