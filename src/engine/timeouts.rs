@@ -94,7 +94,7 @@ longer!(ACQUIRING_TIMEOUT.0, COMMAND_TIMEOUT.0 + BID_TIMEOUT.0, "it must outlast
 
 /// A node that leaves a ping unanswered for this long is sent no jobs for its workers.
 pub(crate) const STOP_TRANSFERS_AFTER: Millis = Millis(1500);
-/// How long a ping must be unanswered before its node loses the jobs that were transferred to it after its last answer.
+/// How long a ping must be unanswered before its node loses the jobs that were transferred to it after the last ping that it answered.
 pub(crate) const RECALL_AFTER: Millis = Millis(2000);
 longer!(RECALL_AFTER.0, STOP_TRANSFERS_AFTER.0, "a recalled job could be sent to the same silent node again");
 longer!(RECALL_AFTER.0, ROUND_TRIP, "the sender assumes that those transfers were never read");

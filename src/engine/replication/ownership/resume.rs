@@ -74,7 +74,9 @@ pub(super) fn resume(job: WonJob) -> Resume {
         _ if may_be_running => (Stage::Waiting, Counts::DELIVERY),
         stage => (stage, Counts::NONE),
     };
-    let is_due_now = counts.delivery || (may_be_running && job.has_announcing_owner);
+    // A source that was kept has been sent its successor already, and could not store it.
+    let is_kept_source = stage == Stage::HandingOff && !job.has_announcing_owner;
+    let is_due_now = counts.delivery || is_kept_source || (may_be_running && job.has_announcing_owner);
     let due = if is_due_now {
         NewDue::Now
     } else if stage == Stage::HandingOff {
@@ -120,6 +122,7 @@ mod tests {
             (WonJob { stage: Dequeued, ..JOB }, Dequeued, none, Unchanged),
             (WonJob { stage: Dequeued, is_due: true, ..JOB }, BackingOff, one, Now),
             (WonJob { stage: HandingOff, ..JOB }, HandingOff, none, AfterHandOffGrace),
+            (WonJob { stage: HandingOff, has_announcing_owner: false, ..JOB }, HandingOff, none, Now),
         ] {
             assert_eq!(resume(job), Resume { stage, counts, due, may_have_fanned_out: false }, "{job:?}");
         }

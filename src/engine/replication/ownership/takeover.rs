@@ -217,9 +217,12 @@ impl Takeovers {
         silent.or_else(|| local.nodes.ignoring_since(node, local.rt.settings.node_timeout.max(RECALL_AFTER)))
     }
 
-    /// Returns since when an owner has been silent, if its latest transfers are to be recalled.
+    /// Returns since when an owner may have received nothing, if its latest transfers are to be recalled. Its own messages prove
+    /// nothing, since a link can break in one direction.
     fn late_since(&self, local: &Local, node: NodeIndex) -> Option<UnixMillis> {
-        local.nodes.silent_since(node, RECALL_AFTER, local.store.now).filter(|_| self.is_fast)
+        let silent =
+            local.nodes.silent_since(node, RECALL_AFTER, local.store.now).filter(|_| self.is_fast)?;
+        Some(local.nodes.answered_ping_at(node).map_or(silent, |at| at.min(silent)))
     }
 
     /// Whether a job was transferred to a node that has probably never received it.
@@ -238,9 +241,11 @@ impl Takeovers {
                 return Some(now);
             }
             Some(NodeIndex::MYSELF) => return Some(now.max(self.awaits_non_members_until)),
+            Some(owner) if self.is_fast && is_watched(job) && local.nodes.is_lost_owner(owner, now) => {
+                return Some(now);
+            }
             _ if !job.has_announcing_owner() => UnixMillis(0),
             None if self.is_fast => return Some(now),
-            Some(owner) if self.is_fast && local.nodes.is_lost_owner(owner, now) => return Some(now),
             Some(owner) if self.is_recalled(local, job, owner) => return Some(now),
             // Only the link to the owner is broken, since another holder still hears it.
             Some(owner) if is_reliable(owner) && is_witnessed(local, job, owner) => return None,
@@ -332,6 +337,13 @@ impl Takeovers {
     }
 }
 
+/// Whether a job is taken over as soon as its owner is gone. That includes a source that is kept for a node which has replaced it
+/// (`handoff.rs`).
+#[inline]
+fn is_watched(job: &Job) -> bool {
+    job.has_announcing_owner() || job.stage() == Stage::HandingOff
+}
+
 /// Whether a holder of the job hears its owner.
 fn is_witnessed(local: &Local, job: &Job, owner: NodeIndex) -> bool {
     !local.nodes.witnesses(owner).intersection(job.replicas().confirmed()).is_empty()
@@ -367,13 +379,14 @@ impl Replicator {
             }
             return;
         }
-        if let Some(owner) =
-            job.owner().filter(|owner| job.has_announcing_owner() && *owner != NodeIndex::MYSELF)
-        {
-            let (id, holder_timeout) = (job.id, job.holder_timeout());
+        if let Some(owner) = job.owner().filter(|owner| is_watched(job) && *owner != NodeIndex::MYSELF) {
+            let (id, holder_timeout, is_announced) =
+                (job.id, job.holder_timeout(), job.has_announcing_owner());
             self.takeovers.note_owner(&mut local.store, owner, holder_timeout);
             // The usual case: the owner answers and no command waits, so the replica needs no timer.
-            if !self.takeovers.absent.union(self.takeovers.late).contains(owner) && !self.bids.is_wanted(&id)
+            if is_announced
+                && !self.takeovers.absent.union(self.takeovers.late).contains(owner)
+                && !self.bids.is_wanted(&id)
             {
                 return;
             }
