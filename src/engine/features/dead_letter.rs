@@ -106,6 +106,10 @@ pub(super) fn dead_letter(
     if handoff::resume_hand_off(local, index, out) {
         return true;
     }
+    if prepared::is_repeated_check(&local.store, index) {
+        replicator.end_known(local, index, EndReason::Dropped, out);
+        return true;
+    }
     // An at-most-once job has no timer for a retry, so it ignores the disk budget.
     if local.store.disk.take_for_successor(local.store.record_len(index) + DEAD_LETTER_EXTRA_BYTES)
         || local.store.jobs[index].is_at_most_once()
@@ -184,6 +188,7 @@ pub(super) fn dead_letter_expired(
         // Expiry is how a stored result normally ends, so `dead-expired` for all queues must not keep it.
         && !(is_result_queue(local.store.queues.name(job.queue)) && extras.get(KEY).is_some())
         && (can_dead_letter(&local.store, job) || is_unchecked && may_have_dead_letter(&local.store, job))
+        && !prepared::is_repeated_check(&local.store, index)
         && !local.store.is_purged(job)
         && !handoff::is_replaced(&local.store, &job.id);
     if !is_wanted || !is_responsible && job.is_at_most_once() {

@@ -28,8 +28,8 @@ use crate::engine::replication::adding::pending::Requester;
 use crate::engine::replication::ends::cancel;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
-use crate::engine::store::{Cause, Change, Due, JobFlags, Phase};
-use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, Pairs, set_attribute};
+use crate::engine::store::{Cause, Change, Due, JobFlags, Phase, Store};
+use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, Pairs, REDRIVEN, set_attribute};
 use crate::types::ownership::Stage;
 use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
 
@@ -78,6 +78,16 @@ fn last_due(created: UnixMillis, first: Millis, now: UnixMillis) -> (Option<Stat
 pub(super) fn is_unchecked(extras: &Extras<'_>) -> bool {
     extras.get(PREPARED).is_some()
         && Pairs::new(extras.get(ATTRIBUTES).unwrap_or_default()).any(|pair| pair == UNCHECKED)
+}
+
+/// Whether a job is a status check, but not the first of its prepared job. It gets no dead letter, since a failing handler would
+/// leave one more each time.
+pub(super) fn is_repeated_check(store: &Store, index: JobIndex) -> bool {
+    let (job, extras) = (&store.jobs[index], store.jobs.extras_at(index));
+    let queue = store.queues.name(job.queue);
+    let checked = || Pairs::new(extras.get(ATTRIBUTES)?).find(|(name, _)| *name == CHECKED_JOB);
+    let is_repeated = |(_, id)| JobId::parse(id).is_ok_and(|id| status_check_id(&id, queue, 0) != { job.id });
+    queue.ends_with(CHECK_SUFFIX) && extras.get(REDRIVEN).is_none() && checked().is_some_and(is_repeated)
 }
 
 /// Returns how many status checks fall due within `MAX_WAIT`, and at least one. Counting checks instead of time leaves out
