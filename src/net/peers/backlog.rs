@@ -20,6 +20,8 @@ const MIN_BOUND: u64 = 1 << 20;
 const BURST_TIME: Millis = Millis(50);
 /// A member that takes no byte for this long has stopped reading. This covers a long round trip and a retransmission.
 const READ_TIMEOUT: Millis = Millis(500);
+/// For how long bulk work waits for such a member. That costs no memory, so it can outlast a stall of the member's process or disk.
+const BULK_TIMEOUT: Millis = Millis(3000);
 
 /// Returns how many bytes may wait for a member. There is no bound without `maxmemory`, or if the operator has turned the
 /// links' limit off.
@@ -61,9 +63,14 @@ impl Backlog {
         }
     }
 
-    /// Returns when the member counts as not reading, unless it takes a byte before. Call this only while bytes wait.
-    pub(super) fn read_deadline(&mut self, now: UnixMillis) -> UnixMillis {
-        *self.unread_since.get_or_insert(now) + READ_TIMEOUT
+    /// Returns when bulk work stops waiting for the member, unless it takes a byte before. Call this only while bytes wait.
+    pub(super) fn bulk_deadline(&mut self, now: UnixMillis) -> UnixMillis {
+        *self.unread_since.get_or_insert(now) + BULK_TIMEOUT
+    }
+
+    /// Whether the member has stopped reading. Call this only while bytes wait.
+    pub(super) fn is_unread(&mut self, now: UnixMillis) -> bool {
+        now >= *self.unread_since.get_or_insert(now) + READ_TIMEOUT
     }
 
     /// Whether a link with `pending` unsent bytes must be closed. Call this before each message.
@@ -74,8 +81,7 @@ impl Backlog {
             return false;
         }
         let is_lasting = now.since(*self.full_since.get_or_insert(now)) >= BURST_TIME;
-        let is_unread = now >= self.read_deadline(now);
-        is_unread || is_lasting && self.unawaited >= bound
+        self.is_unread(now) || is_lasting && self.unawaited >= bound
     }
 }
 

@@ -1,7 +1,7 @@
 //! Tells when the links have written what bulk work has sent, so that it may send more. `engine/runtime/send_windows.rs`
 //! has the other half.
 //!
-//! A member that has stopped reading is not waited for. Its link then reaches its bound, and is closed (`backlog.rs`).
+//! A member that reads nothing for some seconds is not waited for. Its link then reaches its bound, and is closed (`backlog.rs`).
 
 use super::Peers;
 use super::send::LinkContext;
@@ -14,7 +14,7 @@ pub(super) struct FlowControl {
     full_windows: usize,
     /// When the last of them became full, until the links' bytes are counted for it.
     uncounted_since: Option<UnixMillis>,
-    /// When the first of the awaited members counts as not reading.
+    /// When the wait for the first of the awaited members ends.
     pub(super) deadline: Option<UnixMillis>,
 }
 
@@ -47,11 +47,11 @@ impl Peers {
                 link.backlog.ahead_of_bulk = link.output.pending();
             }
             // The kernel reports a socket as writable only when a third of its buffer is free, which takes long on a slow link.
-            if link.backlog.ahead_of_bulk > 0 && link.backlog.read_deadline(cx.now) <= cx.now {
+            if link.backlog.ahead_of_bulk > 0 && link.backlog.is_unread(cx.now) {
                 self.write(slot, cx.registry);
             }
             let awaited = self.links.get_mut(slot).filter(|link| link.backlog.ahead_of_bulk > 0);
-            let deadline = awaited.map(|link| link.backlog.read_deadline(cx.now)).filter(|at| *at > cx.now);
+            let deadline = awaited.map(|link| link.backlog.bulk_deadline(cx.now)).filter(|at| *at > cx.now);
             self.flow.deadline = self.flow.deadline.into_iter().chain(deadline).min();
         }
         if self.flow.deadline.is_none() {

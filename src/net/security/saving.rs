@@ -259,12 +259,12 @@ impl Security {
 }
 
 /// Runs blocking work in a new thread, which sends its result and wakes the event loop.
-fn in_thread<T: Send + 'static>(
+pub(super) fn in_thread<T: Send + 'static>(
     waker: &Arc<Waker>,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<(JoinHandle<()>, Receiver<T>)> {
     let (waker, (sender, receiver)) = (Arc::clone(waker), mpsc::channel());
-    let thread = thread::Builder::new().name("acl-file".to_owned()).spawn(move || {
+    let thread = thread::Builder::new().name("security-files".to_owned()).spawn(move || {
         // These fail only if the event loop has ended.
         _ = sender.send(work());
         _ = waker.wake();

@@ -154,6 +154,18 @@ fn a_move_of_spilled_bodies_keeps_its_links() {
 }
 
 #[test]
+fn a_move_waits_for_a_node_that_reads_nothing_for_a_moment() {
+    let mut pair = Pair::start("--appendonly yes --maxmemory 24mb");
+    pair.add("");
+    wait_until("bodies are on disk", || info_number(&mut pair.client, "spill_bodies") > 0);
+    pair.finishes("to", |pair| {
+        let _frozen = freeze(&pair.nodes[1]);
+        pair.client.run("MOVE q to");
+        let_pass(Duration::from_millis(800));
+    });
+}
+
+#[test]
 fn a_move_of_the_jobs_of_another_node_keeps_its_links() {
     for command in ["MOVE q to", "MOVE q to WHERE \"n = 1\""] {
         let mut pair = Pair::start("");
