@@ -84,6 +84,8 @@ pub(crate) struct Supply {
     pub(crate) jobs: u32,
     /// Whether workers fetch from the queue at that node too.
     pub(crate) has_workers: bool,
+    /// Whether it has groups that take turns, so that their age does not matter.
+    pub(crate) takes_turns: bool,
 }
 
 impl Supply {

@@ -63,6 +63,27 @@ fn a_job_that_has_won_its_vote_does_not_hide_more_urgent_ones_from_other_nodes()
 }
 
 #[test]
+fn a_new_group_at_another_node_gets_the_next_turn_beside_a_backlog_without_groups() {
+    for workers in [&[0][..], &[0, 0, 1]] {
+        let rare = Source { groups: 1, ..Source::new("bulk", Supply::Trickle(500 * MS), &[2]) };
+        let workload = Workload { jitter_percent: 50, ..beside_bulk(workers, 20 * MS, rare) };
+        assert!(check(Workload { policies: vec!["w.bulk fair yes".to_owned()], ..workload }) < 200 * MS);
+    }
+}
+
+#[test]
+fn quick_pattern_workers_far_from_the_backlog_take_the_jobs_that_have_come() {
+    let mut workload = Workload { nodes: 7, latency: 60 * MS, ..Workload::new(&[0, 1, 2, 3, 4, 5], 10 * MS) };
+    (workload.fetch.is_pattern, workload.duration) = (true, 10_000 * MS);
+    workload.sources =
+        (0..200).map(|number| Source::new(&format!("c{number}"), Supply::PartOfBacklog(200), &[6])).collect();
+    let cluster = compare(workload, None).cluster;
+    let (delivered, moves) = (cluster.delivered(), cluster.moves);
+    println!("{delivered} deliveries, {moves} moves");
+    assert!(delivered >= 4300 && moves <= delivered * 3 / 2, "{delivered} deliveries, {moves} moves");
+}
+
+#[test]
 fn a_permit_that_a_busy_worker_leaves_unused_does_not_count_against_a_moderate_rate() {
     // Under `rate 634/m`, workers at two nodes request permits, and take jobs of other queues before those arrive.
     check(Workload::draw_small(1079));

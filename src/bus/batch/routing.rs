@@ -36,10 +36,10 @@ pub(super) fn put_request(Request { name, want }: &Request, out: &mut Vec<u8>) {
 
 pub(super) fn put_supply_report(Report { queue, supply, missing, is_offer }: &Report, out: &mut Vec<u8>) {
     put_name(queue, out);
-    let Supply { availability, priority, oldest, next_created, jobs, has_workers } = *supply;
+    let Supply { availability, priority, oldest, next_created, jobs, has_workers, takes_turns } = *supply;
     let numbers = [priority.cast_unsigned(), oldest.0, next_created.0, jobs.into(), (*missing).into()];
     numbers.into_iter().for_each(|number| put_number(number, out));
-    out.extend([availability as u8, has_workers.into(), (*is_offer).into()]);
+    out.extend([availability as u8, u8::from(has_workers) | u8::from(takes_turns) << 1, (*is_offer).into()]);
 }
 
 impl<'a> Input<'a> {
@@ -75,9 +75,11 @@ impl<'a> Input<'a> {
             let (queue, priority) = (self.name("queue name")?.into(), self.priority()?);
             let (oldest, next_created) = (self.creation_time()?, self.creation_time()?);
             let (jobs, missing) = (self.job_count()?, self.job_count()?);
-            let [availability, has_workers, is_offer] = self.array()?;
-            let (availability, has_workers) = (availability_of(availability), has_workers != 0);
-            let supply = Supply { availability, priority, oldest, next_created, jobs, has_workers };
+            let [availability, flags, is_offer] = self.array()?;
+            let (availability, has_workers, takes_turns) =
+                (availability_of(availability), flags & 1 != 0, flags & 2 != 0);
+            let supply =
+                Supply { availability, priority, oldest, next_created, jobs, has_workers, takes_turns };
             rows.push(Report { queue, supply, missing, is_offer: is_offer != 0 });
         }
         Ok(Message::HaveJobs { request_id, follows_loss: follows_loss != 0, rows })
@@ -145,6 +147,7 @@ mod tests {
             next_created: Ctime(4),
             jobs: 5,
             has_workers: true,
+            takes_turns: true,
         };
         let (row, mut bytes) =
             (Report { queue: (*b"q").into(), supply, missing: 6, is_offer: true }, Vec::new());

@@ -31,6 +31,8 @@ pub(super) struct Pattern {
     pub(super) is_indexed: bool,
     pub(super) watch: Watch,
     pub(super) taken: RateMeter,
+    /// When its workers may next prefetch without waiting (`routing/prefetch.rs`).
+    pub(super) prefetches_from: UnixMillis,
     used_at: UnixMillis,
     /// Empty if another node has used the prefix first.
     reservation: Reservation,

@@ -22,8 +22,8 @@ use crate::engine::delivery::routing::Peers;
 use crate::engine::delivery::routing::pulling::Pulled;
 use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
-use crate::engine::store::Queue;
 use crate::engine::store::queue::requester::Requester;
+use crate::engine::store::{Queue, Store};
 use crate::engine::timeouts::VOTE_LIFETIME;
 use crate::types::{NodeSet, UnixMillis};
 
@@ -33,6 +33,8 @@ const MAX_VOTES_AHEAD: u32 = 8;
 /// How many askers that still wait can be overtaken by a later one that has its answers. Each change of a queue examines
 /// the waiting askers, so without this bound the work would grow with the square of their number.
 const MAX_OVERTAKEN: usize = 16;
+/// How many queues of a pattern a fetch passes over to find a job that is here.
+const MAX_PASSED_QUEUES: usize = 256;
 /// How many fetches run again between two runs of background work.
 const MAX_RESUMED_PER_RUN: usize = 256;
 
@@ -186,7 +188,18 @@ impl Delivery {
             };
             // If a permit was refused at once, the next queue has the turn.
             let plans_again = requests.iter().any(is_refused);
-            if !plans_again && requests.iter().any(|request| self.lacks(local, request) != Lacks::default()) {
+            let mut lacking =
+                requests.iter().filter(|request| self.lacks(local, request) != Lacks::default());
+            if !plans_again && lacking.clone().next().is_some() {
+                let prefix_of = |request: &Request| sources().nth(request.claim.source)?.prefix();
+                if lacking.all(|it| {
+                    prefix_of(it).is_some_and(|prefix| self.can_do_without(local, it, prefix, peers))
+                }) {
+                    let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
+                    prefixes.for_each(|prefix| self.prefetch_evenly(&mut local.store, prefix, peers));
+                    release(local, &requests);
+                    return None;
+                }
                 if requests.iter().any(|request| request.pulled.is_some()) {
                     let prefixes = sources().take(plan.sources).filter_map(|source| source.prefix());
                     prefixes.for_each(|prefix| self.prefetch_by_pattern(&mut local.store, prefix, peers));
@@ -245,6 +258,26 @@ impl Delivery {
             }
         };
         plan.claims.iter().map(request).collect()
+    }
+
+    /// Whether a pattern's quick workers take a job that is here, instead of waiting for the older one that a claim has pulled. One of
+    /// their next fetches gets that.
+    fn can_do_without(&self, local: &Local, request: &Request, prefix: &[u8], peers: Peers) -> bool {
+        let Store { queues, now, .. } = &local.store;
+        let is_plain = |queue: &&Queue| queue.requester().is_none() && !queue.has_groups();
+        let queue_of = |queue_id| queues.queue(queue_id).filter(is_plain);
+        queue_of(request.claim.queue_id)
+            .is_some_and(|queue| queue.is_empty() && request.claim.chunk_size.is_none())
+            && self
+                .patterns
+                .by_prefix
+                .get(prefix)
+                .is_some_and(|it| it.taken.within(peers.pull_period(), *now) > 1)
+            && queues
+                .with_jobs(prefix)
+                .take(MAX_PASSED_QUEUES)
+                .filter_map(queue_of)
+                .any(Queue::has_unclaimed_job)
     }
 
     /// Whether a client may wait for the votes of the other nodes.

@@ -34,7 +34,7 @@ pub(super) struct Claim {
     pub(super) is_fallback: bool,
     pub(super) chunk_size: Option<u32>,
     /// The position of its source in the request.
-    source: usize,
+    pub(super) source: usize,
 }
 
 /// The result of planning. The buffers are reused.

@@ -229,8 +229,12 @@ impl Routing {
     }
 
     fn send_reports(&mut self, local: &mut Local, out: &mut Effects) {
-        for (node, Reports { request_id: id, rows }) in std::mem::take(&mut self.outbox.reports) {
+        for (node, Reports { request_id: id, mut rows }) in std::mem::take(&mut self.outbox.reports) {
             if local.nodes.request_recipients().contains(node) {
+                if local.nodes.runs_last_release(node) {
+                    // It would read this flag as `has_workers`.
+                    rows.iter_mut().for_each(|row| row.supply.takes_turns = false);
+                }
                 let message = |rows, is_last| Message::HaveJobs {
                     request_id: if is_last { id } else { 0 },
                     follows_loss: false,

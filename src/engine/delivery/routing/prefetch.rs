@@ -33,6 +33,24 @@ impl Delivery {
         self.routing.stock_in_order(store, &queues, ahead, queues.len(), peers);
     }
 
+    /// Like [`Delivery::prefetch_by_pattern`], but with other jobs still here: once in a pull period, and equally from each queue.
+    pub(in crate::engine::delivery) fn prefetch_evenly(
+        &mut self,
+        store: &mut Store,
+        prefix: &[u8],
+        peers: Peers,
+    ) {
+        let pattern = self.patterns.get(prefix);
+        if store.now < pattern.prefetches_from {
+            return;
+        }
+        pattern.prefetches_from = store.now + peers.pull_period;
+        let ahead = pattern.taken.within(peers.pull_period, store.now);
+        let queues = Vec::from_iter(store.queues.with_jobs(prefix).take(ahead.min(MAX_QUEUES) as usize));
+        let share = ahead.div_ceil(queues.len().max(1) as u32);
+        queues.into_iter().for_each(|queue_id| _ = self.routing.raise_stock(store, queue_id, share, peers));
+    }
+
     /// Prefetches from the queues that a fetch of `count` jobs names.
     pub(in crate::engine::delivery) fn prefetch_by_name(
         &mut self,

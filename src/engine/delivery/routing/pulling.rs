@@ -245,7 +245,7 @@ fn precedence_of(store: &Store, queue: &Queue, supplier: &Supplier, count: u32) 
         priority: queue.next_priority(&store.jobs),
         created: store.jobs[next].ctime,
         is_outranked: queue.candidates_from(supplier.supply.priority, count, &store.jobs) < count,
-        goes_by_age: queue.goes_by_age(),
+        goes_by_age: queue.goes_by_age() && !supplier.supply.takes_turns,
         has_aging: !queue.policy().aging.is_zero(),
         jobs: queue.candidate_count(),
         jobs_out: queue.jobs_out(),

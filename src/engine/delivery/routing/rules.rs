@@ -71,6 +71,7 @@ pub(super) fn urgency(told: Supply, supply: Supply, is_idle: bool, since_ages: M
         (before, after) if after > before => Urgency::Soon,
         _ if supply.jobs == 0 => Urgency::Never,
         _ if supply.priority != told.priority || supply.jobs / 2 >= told.jobs => Urgency::Soon,
+        _ if supply.takes_turns && !told.takes_turns => Urgency::Soon,
         _ if has_aged(told.oldest, supply.oldest) || has_aged(told.next_created, supply.next_created) => {
             Urgency::Later
         }
@@ -191,6 +192,7 @@ mod tests {
             (held, told, Urgency::Soon),
             (held, held, Urgency::Never),
             (told, Supply { priority: 1, ..told }, Urgency::Soon),
+            (told, Supply { takes_turns: true, ..told }, Urgency::Soon),
             (told, ready(8, 1000), Urgency::Soon),
             (told, ready(7, 1000), Urgency::Never),
             (told, ready(4, 1251), Urgency::Later),

@@ -42,7 +42,7 @@ pub(in crate::engine::replication) fn promise(local: &mut Local, index: JobIndex
         oldest: created,
         next_created: created,
         jobs: 1,
-        has_workers: false,
+        ..Supply::default()
     });
     jobs.marks(index).flags_mut().insert(JobFlags::OFFERED);
     agenda.mark_ready(queue_id);

@@ -123,6 +123,7 @@ impl Queue {
             next_created: next.map(created).unwrap_or_default(),
             jobs: spare,
             has_workers: false,
+            takes_turns: self.policy.fair && self.has_groups(),
         }
     }
 

@@ -128,6 +128,9 @@ impl Workload {
         if Rng::new(seed).split(22).permille(150) {
             workload.share_a_limit(&mut Rng::new(seed).split(23));
         }
+        if seed.is_multiple_of(5) {
+            workload.ungroup_fair_backlogs();
+        }
         // A change of members holds the permits of limits back for a while.
         let has_limits = workload.queues().iter().any(|queue| workload.is_limited(queue));
         if workload.nodes > 3 && !has_limits && rng.permille(300) {
@@ -137,6 +140,16 @@ impl Workload {
             }
         }
         workload
+    }
+
+    /// Leaves groups only to the rare jobs of fair queues, so that a node may have none.
+    fn ungroup_fair_backlogs(&mut self) {
+        for at in 0..self.sources.len() {
+            let Source { queue, supply, .. } = &self.sources[at];
+            if matches!(supply, Supply::Backlog) && self.has_policy(queue, "fair") {
+                self.sources[at].groups = 0;
+            }
+        }
     }
 
     /// Lets the first queue and some of the others draw on one limit.
