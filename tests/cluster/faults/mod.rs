@@ -1,6 +1,8 @@
 //! Slow, full and frozen nodes, and broken links.
 
 mod broken_links;
+mod bystanders;
+mod crowding;
 mod degraded_nodes;
 mod full_clusters;
 mod interruptions;
