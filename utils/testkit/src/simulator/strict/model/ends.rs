@@ -167,6 +167,7 @@ impl<'a> Model<'a> {
             () if self.has_entered_topic_again(job, at) => "moved",
             () if self.is_purged(&job.queue, job.family, self.first_created(job), at) => "purged",
             () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",
+            () if self.is_failed_later_check(job, at) => "dropped for the next check",
             () if self.is_replaced(job, at) => "replaced",
             () if self.is_discarded_at_commit(job, at) => "discarded at its commit",
             () if self.is_withdrawn(job, at) => "withdrawn",
@@ -177,6 +178,17 @@ impl<'a> Model<'a> {
             () if self.meets_distributed_twin(job, at) => "merged with the same successor",
             () => return None,
         })
+    }
+
+    /// Whether a status check would have become a dead letter, had it been the first. "Later ones are dropped."
+    fn is_failed_later_check(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let family = self.family(job);
+        // The second check follows the first after twice the time.
+        let second_at = family.option("PREPARED").map(|first| family.sent + 3 * duration(first));
+        job.origins.iter().any(|entry| entry.origin == Origin::StatusCheck)
+            && second_at.is_some_and(|second_at| job.born() + SKEW >= second_at)
+            && at != u64::MAX
+            && (self.dead_letter_cause(job, at).is_some() || at + SKEW >= job.expires)
     }
 
     /// Returns the earliest time at which the job may have been created. "The lone node keeps delivering the jobs that it holds",
