@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -119,6 +120,12 @@ class Job:
         data = str(text).encode(errors="backslashreplace")[:_LONGEST_PROGRESS]
         for job in (self, *self._jobs):
             job.__dict__["_progress"] = data.decode(errors="ignore")
+            job.__dict__["_reported_at"] = time.monotonic()
+
+    @property
+    def _progress_at(self) -> float:
+        """When `progress` was last called, on the monotonic clock."""
+        return float(self.__dict__.get("_reported_at", 0))
 
     @property
     def last_progress(self) -> str | None:

@@ -12,6 +12,7 @@ from typing import Any, get_args
 
 from .._connection import _fork
 from .._worker._child import Message, StopRequests, log
+from . import _stuck
 from ._supervised import Child, State
 
 #: The supervisor is not live if its loop has stalled for so many seconds.
@@ -51,7 +52,12 @@ class Health:
         # A retiring process fetches nothing, so it counts only until a serving one has tried.
         answers = {child.is_connected for child in children if child.is_serving} - {None}
         answers = answers or {child.is_connected for child in children}
-        return None if True in answers else "no node answers" if False in answers else "starting"
+        if True not in answers:
+            return "no node answers" if False in answers else "starting"
+        now = time.monotonic()
+        connected = [child for child in children if child.is_serving and child.is_connected]
+        stuck = [found for child in connected if (found := _stuck.find(child, now))]
+        return _stuck.describe(stuck, now) if stuck and len(stuck) == len(connected) else None
 
     def metrics(self) -> str:
         children = list(self._children)

@@ -4,7 +4,7 @@ The supervisor can read it after a crash, and while the process is frozen. A job
 
 | Offset | Contents |
 | --- | --- |
-| 0 | three doubles: the heartbeat, the number of cells ever used, and the cell whose coroutine is on the event loop |
+| 0 | four doubles: the heartbeat, the number of cells ever used, the cell on the event loop, and the last activity |
 | 1024 * n | cell n, from 1: a byte that says whether it is in use, and then a `Record` |
 """
 
@@ -21,7 +21,7 @@ _CELL = 1024
 _CELLS = 65_536
 #: The fields of `Record`, in their order. The ID has 64 bytes, and the queue's name 880.
 _RECORD = struct.Struct("=64s880sqqqddddQ?")
-_HEARTBEAT, _CELLS_USED, _ON_LOOP = range(3)
+_HEARTBEAT, _CELLS_USED, _ON_LOOP, _ACTIVE_AT = range(4)
 
 #: The ID and the token of a job.
 Key = tuple[str, int]
@@ -65,7 +65,7 @@ class JobTable:
         self.descriptor = _new_file(_CELL * _CELLS) if descriptor is None else descriptor
         os.set_inheritable(self.descriptor, False)
         self._memory = mmap.mmap(self.descriptor, _CELL * _CELLS)
-        self._header = memoryview(self._memory)[:24].cast("d")
+        self._header = memoryview(self._memory)[:32].cast("d")
         self._free: list[int] = []
         self._unused = itertools.count(1)
 
@@ -76,6 +76,14 @@ class JobTable:
 
     def beat(self, now: float) -> None:
         self._header[_HEARTBEAT] = now
+
+    @property
+    def active_at(self) -> float:
+        """When a fetch or a job has last ended, or a job has reported progress."""
+        return self._header[_ACTIVE_AT]
+
+    def set_active_at(self, moment: float) -> None:
+        self._header[_ACTIVE_AT] = moment
 
     def allocate(self) -> int:
         """Return a free cell, or 0 if there is none. The caller must hold a lock."""

@@ -81,7 +81,7 @@ class WorkerProcess:
         self._stuck_since = math.inf
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
-        self._next_fetch = self._next_fetch_warning = 0.0
+        self._next_fetch = self._next_fetch_warning = self._fetch_ended_at = 0.0
         self._reconciler = Reconciler(functions._schedules)
         self._reconciler.is_start = not self.is_supervised
         if self.is_supervised:
@@ -249,6 +249,7 @@ class WorkerProcess:
             yield renew(core, claimed)
         self._check_stuck(concurrency)
         self._warn_of_long_runs()
+        self._report_activity()
         for message in self.reporter.receive():
             if message["kind"] == "orphans":
                 orphans = [Orphan(Record(*record), *details) for record, *details in message["orphans"]]
@@ -339,7 +340,8 @@ class WorkerProcess:
             self._fetches.end(fetch, deliveries, jobs)
             self._fetched += jobs
             self._fetch_failures = self._fetch_failures + 1 if has_failed else 0
-            self._next_fetch = time.monotonic() + next_pause(self._fetch_failures)
+            self._fetch_ended_at = time.monotonic()
+            self._next_fetch = self._fetch_ended_at + next_pause(self._fetch_failures)
         self._check_max_tasks(jobs)
 
     def _check_max_tasks(self, new_jobs: int) -> None:
@@ -451,6 +453,11 @@ class WorkerProcess:
                 self._long_running_queues.add(job._task_queue)
                 advice = "If it hangs, it keeps its slot for good: give the task a time_limit"
                 log.warning("job %s of %s has run for %g s. %s", job.id, job.queue, LONG_RUN, advice)
+
+    def _report_activity(self) -> None:
+        with self._lock:
+            progress = [member.job._progress_at for each in self._running for member in each.members]
+        self.reporter.report_activity(max(self._fetch_ended_at, self._released_at, *progress))
 
     def _ask_for_replacement(self, why: str, *, pause: bool) -> None:
         """The supervisor answers with `retire` or `keep-working`. Without `pause`, fetching goes on meanwhile."""

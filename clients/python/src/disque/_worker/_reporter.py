@@ -50,6 +50,10 @@ class Reporter:
             self._next_counts = now + COUNTS_INTERVAL
             self.report_attempts()
 
+    def report_activity(self, moment: float) -> None:
+        if self._table and moment > self._table.active_at:
+            self._table.set_active_at(moment)
+
     def report_nodes(self, topology: Topology) -> None:
         if (nodes := topology.nodes) and nodes is not self._nodes:
             previous, self._nodes = self._nodes, nodes
