@@ -253,6 +253,10 @@ class Delivery {
     return true;
   }
 
+  onProgress() {
+    this.#context.supervisor?.reportActivity();
+  }
+
   /** Leaves the job and its lease to another process. */
   handOver() {
     this.#state.released = 'nack';

@@ -33,6 +33,7 @@ const hasCode = (error, ...codes) => error instanceof Refused && codes.includes(
  * @property {number} [preferredLease] Replaces the lease of a job that has the server's default.
  * @property {(reason: 'cancelled' | 'lease-lost') => void} lose
  * @property {(error: unknown) => void} report
+ * @property {() => void} onProgress
  */
 
 class Lease {
@@ -85,6 +86,7 @@ class Lease {
   /** Brings the next renewal forward, for a progress report. @param {string} text */
   report(text) {
     this.#progress = text;
+    this.#holder.onProgress();
     if (this.#due > performance.now() + PROGRESS_DELAY) this.#renewIn(PROGRESS_DELAY);
   }
 

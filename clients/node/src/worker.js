@@ -466,7 +466,8 @@ class Worker extends EventEmitter {
   #held({ id, queue, token }) {
     const taskQueue = taskOf(queue, this.#partitioned);
     const task = this.#tasks.get(taskQueue);
-    return { id, queue, token, isTask: task !== undefined, isChunked: task?.chunking && true, taskQueue: taskQueue === queue ? undefined : taskQueue };
+    const isUnlimited = !task?.chunking && this.#handlers.get(taskQueue)?.timeLimit === undefined;
+    return { id, queue, token, isTask: task !== undefined, isChunked: task?.chunking && true, isUnlimited, taskQueue: taskQueue === queue ? undefined : taskQueue };
   }
 
   /** A job that arrived while the event loop was blocked may be with another worker by now. */
@@ -567,6 +568,7 @@ class Worker extends EventEmitter {
   #attempt(job, queue, handler, chunk) {
     const { timeLimit: limit } = this.#handlers.get(queue);
     const timeLimit = typeof limit === 'function' ? checkTimeLimit(limit(job) ?? undefined) : limit;
+    if (timeLimit === undefined && (chunk || limit)) this.#supervisor?.send({ type: 'unlimited', ids: (chunk ?? [job]).map(({ id }) => id) });
     const run = (guard) => tracing.tracer.process(job, () => this.#call(guard ? () => guard(() => handler(job)) : handler, job), chunk);
     return { handler: run, timeLimit, isAlone: false };
   }

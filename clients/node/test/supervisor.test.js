@@ -28,7 +28,9 @@ const PRELUDE = `
   worker.task('long', () => (note('long', process.pid), until('finish')));`;
 
 /** Runs the command with these tasks beside `pid` and `long`. A shutdown has no grace period. */
-async function supervise(t, code, ...args) {
+const supervise = (t, code, ...args) => launch(t, { code, args });
+
+async function launch(t, { code, args, nodeArgs = [] }) {
   const { server, address, disque } = await single(t);
   const cwd = mkdtempSync(join(tmpdir(), 'disque-supervisor-'));
   const notes = join(cwd, 'notes');
@@ -41,7 +43,7 @@ async function supervise(t, code, ...args) {
     '0',
     ...args,
   ];
-  const child = spawn(process.execPath, words, {
+  const child = spawn(process.execPath, [...nodeArgs, ...words], {
     cwd,
     env: { ...process.env, ADDRESS: address },
     stdio: ['ignore', 'ignore', 'pipe'],
@@ -272,4 +274,103 @@ test('another process calls onFinalFailure for a job that hangs, blocks or crash
     await app.noted('final', at + 1);
   }
   assert.deepEqual(app.notes('final'), ['hangs 0 JobAborted', 'blocks 1 JobAborted', 'crashes 2 ProcessDied']);
+});
+
+describe('the readiness of a worker whose slots are taken', { concurrency: 2, timeout: 300_000 }, () => {
+  /** Each note `skip SECONDS` advances the clock of the supervisor. Its processes keep the real one. */
+  const CLOCK = `
+    import { readFileSync } from 'node:fs';
+    const real = performance.now.bind(performance);
+    const skips = () => [...readFileSync('notes', 'utf8').matchAll(/^skip (.*)/gm)];
+    if (!process.send) performance.now = () => skips().reduce((now, [, seconds]) => now + seconds * 1000, real());`;
+  const TASKS = `
+    const hang = () => (note('long', process.pid), never());
+    worker.task('single', hang, { concurrency: 1 });
+    worker.task('limited', hang, { timeLimit: 3_600_000 });
+    worker.task('undecided', hang, { timeLimit: () => undefined });
+    worker.task('index', hang, { chunk: 2, chunkWait: 3_600_000 });
+    worker.task('parked', hang, { chunk: 2, chunkWait: 3_600_000, timeLimit: 3_600_000 });
+    worker.task('diligent', async (data, job) => {
+      hang();
+      await until('report');
+      for (;;) await sleep(20, job.progress('busy'));
+    });`;
+
+  async function start(t, queues, ...more) {
+    const args = ['--health-port', '127.0.0.1:0', '--concurrency', '2', ...more];
+    const nodeArgs = ['--import', `data:text/javascript,${encodeURIComponent(CLOCK)}`];
+    const app = await launch(t, { code: TASKS, args, nodeArgs });
+    await app.logged('health checks are served');
+    app.get = async (path) => {
+      const response = await fetch(`http://${/served on (\S+)/.exec(app.log)[1]}${path}`);
+      return `${response.status} ${(await response.text()).trim()}`;
+    };
+    app.run = async (...names) => {
+      const count = app.notes('long').length + 1;
+      for (const name of names) await app.enqueue(name);
+      await app.noted('long', count);
+      // The reports about these jobs were sent before they began, so the supervisor has read them once it has answered.
+      await app.get('/health/live');
+    };
+    app.after = (seconds) => (app.note(`skip ${seconds}`), app.get('/health/ready'));
+    app.becomesReady = () => eventually(async () => (await app.after(0)) === '200 ok', 'it is ready');
+    for (const queue of queues) await app.run(...[queue].flat());
+    return app;
+  }
+
+  function assertIsStuck(answer, ...tasks) {
+    assert.deepEqual(answer.replace(/\b[3-9]\d\d s/g, 'N s').split('\n'), [
+      '503 no work for N s: jobs without a time limit take all slots',
+      ...tasks.map((task) => `${task} running, the oldest for N s`),
+    ]);
+  }
+
+  test('a worker full of hanging tasks says so until a slot is free', async (t) => {
+    const app = await start(t, ['undecided', 'long']);
+    assert.equal(await app.after(200), '200 ok');
+    assertIsStuck(await app.after(100), 'undecided: 1', 'long: 1');
+    assert.equal(await app.get('/health/live'), '200 ok');
+    assert.match(await app.get('/metrics'), /^disque_worker_ready 0$/m);
+    app.note('finish');
+    await app.becomesReady();
+    // It stays ready beside the other job, because it asks for more.
+    await app.after(300);
+    await app.becomesReady();
+  });
+
+  test('progress is work, even with the same text', async (t) => {
+    const app = await start(t, ['diligent', 'diligent']);
+    assertIsStuck(await app.after(300), 'diligent: 2');
+    app.note('report');
+    await app.becomesReady();
+    await app.after(300);
+    await app.becomesReady();
+  });
+
+  test('a job within its time limit is work', async (t) => {
+    const app = await start(t, ['long', 'limited']);
+    assert.equal(await app.after(3000), '200 ok');
+  });
+
+  test('a free slot that no task may use does not count', async (t) => {
+    const app = await start(t, ['single'], '--only', 'single');
+    assertIsStuck(await app.after(300), 'single: 1');
+  });
+
+  test('a chunk that hangs is named, and a job that waits for its chunk is no work', async (t) => {
+    const app = await start(t, []);
+    await app.enqueue('parked');
+    await eventually(async () => (await app.get('/metrics')).includes('running{queue="parked"} 1'), 'it is held');
+    await app.run('long');
+    await app.run('index', 'index');
+    assertIsStuck(await app.after(300), 'long: 1', 'index: 2');
+  });
+
+  test('one process that works keeps the worker ready', async (t) => {
+    const app = await start(t, ['single'], '--processes', '2', '--only', 'single');
+    await app.after(300);
+    await app.becomesReady();
+    await app.run('single');
+    assertIsStuck(await app.after(300), 'single: 2');
+  });
 });

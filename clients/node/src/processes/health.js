@@ -5,6 +5,7 @@
 const { once } = require('node:events');
 const { createServer } = require('node:http');
 
+const { describeStuck, findStuck } = require('./stuck.js');
 const { log } = require('./worker-process.js');
 
 /**
@@ -101,11 +102,13 @@ function answer(path, supervisor) {
 /** @param {Supervisor} supervisor */
 function readiness({ isStopping, processes }) {
   if (isStopping) return 'stopping';
-  const answers = processes
-    .filter(({ isRunning, isIsolator }) => isRunning && !isIsolator)
-    .map(({ isAnswered }) => isAnswered);
-  if (answers.includes(true)) return 'ok';
-  return answers.includes(false) ? 'no node answers' : 'starting';
+  const fetchers = processes.filter(({ isRunning, isIsolator }) => isRunning && !isIsolator);
+  const answers = fetchers.map(({ isAnswered }) => isAnswered);
+  if (!answers.includes(true)) return answers.includes(false) ? 'no node answers' : 'starting';
+  const now = performance.now();
+  const connected = fetchers.filter(({ isRetiring, isAnswered }) => !isRetiring && isAnswered);
+  const stuck = connected.flatMap((child) => findStuck(child, now) ?? []);
+  return stuck.length > 0 && stuck.length === connected.length ? describeStuck(stuck, now) : 'ok';
 }
 
 /** @param {WorkerProcess} child */

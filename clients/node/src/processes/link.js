@@ -17,9 +17,12 @@ const { sendReport } = require('./protocol.js');
 const ISOLATION_PAUSES = [200, 5000];
 /** The end of a job waits this long for a report that it can be sent with. */
 const RELEASE_DELAY = 20;
+/** The shortest time between two reports of activity. */
+const ACTIVITY_INTERVAL = 1000;
 
 /**
- * @typedef {{ id: string, queue: string, token: number, isTask: boolean, isChunked?: boolean, taskQueue?: string }} HeldJob A job of a partition has `taskQueue`.
+ * @typedef {{ id: string, queue: string, token: number, isTask: boolean, isChunked?: boolean, isUnlimited?: boolean, taskQueue?: string }} HeldJob
+ *   A job of a partition has `taskQueue`. One that `isUnlimited` begins at once, without a time limit.
  * @typedef {{ id: string, token: number, ending?: import('../delivery.js').Ending }} ReleasedJob
  * @typedef {[queue: string, id: string, body: string, ...details: unknown[]]} Row A job as GETJOB returns it, with its body in base64.
  * @typedef {{ id: string, token: number, row: Row, host: string, port: number }} Suspect
@@ -43,6 +46,8 @@ const RELEASE_DELAY = 20;
  *   | { type: 'jobs', released: ReleasedJob[], held: HeldJob[] }
  *   | { type: 'alone', id: string }
  *   | { type: 'call', ids: string[] }
+ *   | { type: 'unlimited', ids: string[] }
+ *   | { type: 'active' }
  *   | { type: 'hung', id: string }
  *   | { type: 'blocked', isWithinLimit: boolean }
  *   | { type: 'overdue', jobs: { id: string, isInHook: boolean }[] }
@@ -53,6 +58,7 @@ const RELEASE_DELAY = 20;
  *   | { type: 'fail' }
  * )} Report
  *   `alone` precedes a job that runs without others, and `call` the jobs of a chunk that share a time limit.
+ *   `unlimited` precedes jobs without a time limit that were not held as such. `active` follows a fetch, or progress.
  *   `isolate` asks where a suspect is to run, and the order `isolation` answers it.
  *   `worn` asks for a replacement. The lease keeper's thread sends `blocked`, and `overdue` with the jobs that may be the cause.
  * @typedef {(error: Error, job: Job) => void} LossListener
@@ -75,6 +81,7 @@ class SupervisorLink {
   #members;
   /** @type {boolean | undefined} */
   #isAnswered;
+  #nextActivityReport = 0;
   /** @type {ReleasedJob[]} */
   #released = [];
   #releaseTimer = setTimeout(() => this.flush(), RELEASE_DELAY);
@@ -200,6 +207,14 @@ class SupervisorLink {
   reportFetch(isAnswered) {
     if (isAnswered !== this.#isAnswered) this.send({ type: 'fetch', isAnswered });
     this.#isAnswered = isAnswered;
+    this.reportActivity();
+  }
+
+  /** Shows that the process works, or could, although no job has begun or ended. */
+  reportActivity() {
+    if (performance.now() < this.#nextActivityReport) return;
+    this.#nextActivityReport = performance.now() + ACTIVITY_INTERVAL;
+    this.send({ type: 'active' });
   }
 
   /** Reports what a fetch has brought. @param {HeldJob[]} jobs */

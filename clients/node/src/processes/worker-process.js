@@ -63,6 +63,8 @@ class WorkerProcess {
   isReady = false;
   /** @type {boolean | undefined} Whether a node has answered its latest fetch. It is undefined until the first has ended. */
   isAnswered;
+  /** When it has last fetched, or a job has begun, ended or reported progress. */
+  activeAt = performance.now();
   /** Whether it has a hung job or has reached a limit. */
   needsReplacement = false;
   /** Whether it has a job that only its end can stop. */
@@ -80,7 +82,7 @@ class WorkerProcess {
 
   #child;
   #listener;
-  /** @type {Map<string, Leftover>} */
+  /** @type {Map<string, Leftover & { unlimitedSince?: number }>} */
   #jobs = new Map();
   /** @type {Extract<Report, { type: 'ready' }> | undefined} */
   #worker;
@@ -134,6 +136,13 @@ class WorkerProcess {
   /** The queue of each job that it holds, or for a partition, that of its task. */
   get queues() {
     return this.#isClosed ? [] : [...this.#jobs.values()].map((job) => job.taskQueue ?? job.queue).filter(Boolean);
+  }
+
+  /** The jobs that take a slot. Those that wait for their chunk take none, and nor do hung ones. */
+  get runningJobs() {
+    return [...this.#jobs.values()].filter(
+      ({ isChunked, call, unlimitedSince, isHung }) => !isHung && (!isChunked || call || unlimitedSince !== undefined),
+    );
   }
 
   /** Whether it can take no suspect, since it has a job or has ended. */
@@ -214,6 +223,11 @@ class WorkerProcess {
       case 'jobs':
         coalesceReports();
         return this.#updateJobs(report);
+      case 'active':
+        return void (this.activeAt = performance.now());
+      case 'unlimited':
+        this.activeAt = performance.now();
+        return report.ids.forEach((id) => Object.assign(this.#jobs.get(id) ?? {}, { unlimitedSince: this.activeAt }));
       case 'alone':
         return void Object.assign(job ?? {}, { isAlone: true });
       case 'call':
@@ -235,13 +249,17 @@ class WorkerProcess {
 
   /** @param {Extract<Report, { type: 'jobs' }>} report */
   #updateJobs({ released, held }) {
+    this.activeAt = performance.now();
     for (const { id, token, ending } of released) {
       const job = this.#jobs.get(id);
       if (job && ending) this.#listener.onJobEnd({ queue: job.taskQueue ?? job.queue, ending });
       if (job?.token === token) this.#jobs.delete(id);
     }
     // A job that is fetched again while it runs gets a new token.
-    for (const job of held) this.#jobs.set(job.id, Object.assign(this.#jobs.get(job.id) ?? {}, job));
+    for (const job of held) {
+      const known = this.#jobs.get(job.id) ?? { unlimitedSince: job.isUnlimited ? this.activeAt : undefined };
+      this.#jobs.set(job.id, Object.assign(known, job));
+    }
   }
 
   /** @param {string} why */
