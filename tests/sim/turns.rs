@@ -58,6 +58,19 @@ fn refused_permits_do_not_prolong_a_fetch() {
 }
 
 #[test]
+fn a_limit_changes_neither_the_order_of_a_pattern_nor_that_of_priorities() {
+    // In 7024 and 7111, some queues of a pattern share a limit. In 7219, the limit holds the urgent jobs at another node.
+    [7024, 7111, 7219].into_iter().for_each(|seed| _ = check(Workload::draw(seed)));
+}
+
+#[test]
+fn a_slow_worker_waits_for_the_vote_of_a_group_whose_turn_it_is() {
+    // The jobs of one group are added at three nodes, each of which has a backlog without groups. One node delivers all 75.
+    let delivered = compare(Workload::draw(7095), None).cluster.waits[0].delivered;
+    assert!(delivered >= 55, "{delivered}");
+}
+
+#[test]
 fn a_job_that_has_won_its_vote_does_not_hide_more_urgent_ones_from_other_nodes() {
     check(Workload::draw(7084));
 }

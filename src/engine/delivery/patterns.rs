@@ -98,12 +98,14 @@ impl Patterns {
     }
 
     /// Updates the index after a worker has got jobs of a queue. The queue goes to the end if a wildcard policy with `fair`
-    /// covers the prefix, or if it stands in line for a limit.
+    /// covers the prefix, or if it stands in line for a limit that the whole prefix shares. Otherwise it would fall behind the
+    /// backlogs of unlimited queues too.
     pub(super) fn note_served(&mut self, store: &mut Store, prefix: &[u8], queue_id: QueueId) {
         let Store { queues, jobs, now, .. } = store;
         let is_in_line = queues.queue(queue_id).and_then(Queue::requester).is_some_and(Requester::is_in_line);
-        if is_in_line
-            || queues.policy(queue_id).fair && queues.policies.policy_of(&[prefix, b"*"].concat()).fair
+        let wildcard = || [prefix, b"*"].concat();
+        if queues.policy(queue_id).fair && queues.policies.policy_of(&wildcard()).fair
+            || is_in_line && queues.policies.draws_of(&wildcard()).have_rivals()
         {
             self.last_turn = Ctime(self.last_turn.0 + 1).max(Ctime::at(*now));
             queues.open(queue_id, *now).note_turn(self.last_turn);

@@ -354,6 +354,11 @@ impl Queue {
         self.discipline.as_ref().map_or(0, |discipline| discipline.groups.asked() as u32)
     }
 
+    /// Whether a job of a group has won its vote.
+    pub(crate) fn has_won_vote(&self) -> bool {
+        self.discipline.as_ref().is_some_and(|discipline| discipline.groups.granted() > 0)
+    }
+
     /// Returns the job on which the nodes should vote next, for the waiting clients and `others` further workers. `ahead` more
     /// jobs may be granted before a worker wants them.
     pub(crate) fn next_to_vote_on(&self, others: usize, ahead: u32) -> Option<JobIndex> {

@@ -93,6 +93,8 @@ pub(super) struct Request {
     refusals: u64,
     /// The token of the last vote that had been called then. The claim waits for no later vote.
     last_motion: u64,
+    /// Whether the claim waits for a vote although jobs without a group are here.
+    is_groups_turn: bool,
     /// The value of `Asking::openings` then.
     openings: u64,
 }
@@ -238,7 +240,14 @@ impl Delivery {
             let lacks_permit = queue.requester().is_some_and(|requester| requester.permits() == 0);
             let requested_permits = queue.requester().map_or(0, |requester| requester.demand().requested());
             let may_get_permit = !(lacks_permit && (claim.is_doubtful || queue.is_parked()));
-            if may_get_permit && queue.has_groups() && queue.voted_count() < queue.claimed() {
+            // A slow worker would otherwise take a job without a group, and the vote might lapse before its next fetch.
+            let is_groups_turn = queue.next_to_vote_on(0, 0).is_some()
+                && peers.jobs_ahead(queue, now) == 0
+                && self.may_await_votes(local, peers);
+            if may_get_permit
+                && queue.has_groups()
+                && (is_groups_turn || queue.voted_count() < queue.claimed())
+            {
                 // Quick workers would wait a round trip for each job, so the votes for their next fetches run at the same time.
                 let ahead = if queue.requester().is_some() { 0 } else { peers.jobs_ahead(queue, now) };
                 self.call_votes_for_claims(local, queue_id, ahead.min(MAX_VOTES_AHEAD), out);
@@ -254,6 +263,7 @@ impl Delivery {
                 requested_permits,
                 refusals,
                 last_motion: self.grouping.last_motion(),
+                is_groups_turn,
                 openings: self.asking.openings,
             }
         };
@@ -298,7 +308,7 @@ impl Delivery {
             jobs: request.pulled.is_some_and(|pulled| pulled.is_awaited(queue, jobs)),
             vote: may_vote
                 && queue.open_votes() > 0
-                && queue.voted_count() < jobs
+                && (queue.voted_count() < jobs || request.is_groups_turn && !queue.has_won_vote())
                 && self.grouping.awaits_ballots(local, request.last_motion),
             permit: queue.requester().is_some_and(|requester| {
                 requester.permits() < jobs.min(queue.obtainable_count())

@@ -128,8 +128,9 @@ pub(super) fn precedence(head: Head, supplier: &Supplier, now: UnixMillis) -> Pr
 
 /// Returns the sort key of a supplier. The one with the lowest has the next job.
 pub(super) fn rank(supplier: &Supplier, now: UnixMillis) -> impl Ord + use<> {
-    let Supply { availability, priority, next_created, .. } = supplier.supply;
-    (Reverse((availability, priority)), next_created.0.saturating_add(lead_of(supplier, now)))
+    let Supply { availability, priority, next_created, jobs, .. } = supplier.supply;
+    // Jobs that only a limit holds are counted. They are worth a pull if they are more urgent, since this node may get the permit.
+    (Reverse((jobs > 0, priority, availability)), next_created.0.saturating_add(lead_of(supplier, now)))
 }
 
 /// Whether a supplier without workers has jobs that come at about the same time as those of the `best` one.
