@@ -22,7 +22,6 @@ type Job struct {
 	Token      int64
 	Attributes map[string]string
 
-	isGrouped    bool
 	hasLostLease bool
 	// uncounted is the number of earlier deliveries that have not failed.
 	uncounted int64
@@ -75,8 +74,6 @@ func jobOf(row []any) *Job {
 		Queue: text(row[0]), ID: text(row[1]), Body: []byte(text(row[2])),
 		Attempt: int(named.number("attempt")), Token: named.number("token"),
 	}
-	// Outside groups the token is the number of the delivery. In a group it counts microseconds.
-	job.isGrouped = job.Token > 1+named.number("nacks")+named.number("additional-deliveries")
 	job.hasLostLease = named.number("attempt") > 1+named.number("nacks")
 	job.uncounted = named.number("additional-deliveries")
 	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {

@@ -50,11 +50,6 @@ func (d *delivery) acknowledge(ctx context.Context, result []byte) {
 		words = []any{"RESULT", result}
 	}
 	_, _, err := d.persist(ctx, "ACKJOB", append([]any{"TOKEN", d.currentToken()}, words...))
-	// A group needs the refusal of an outdated token to keep its order. Any other job is done once one attempt has
-	// succeeded, or else a job that always outlasts its lease would run forever.
-	if hasCode(err, "STALE") && !d.job.isGrouped {
-		_, _, err = d.persist(ctx, "ACKJOB", words)
-	}
 	if err != nil && !hasCode(err, "CANCELLED") {
 		d.logger.Error("cannot acknowledge the job, so it may run again", "id", d.job.ID, "queue", d.job.Queue, "error", err)
 	}

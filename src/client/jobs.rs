@@ -264,7 +264,7 @@ impl Client {
         self.on_jobs("ACKJOB", ids, Resend::Safe)
     }
 
-    /// ACKJOB … TOKEN: acknowledges a job unless it has since been delivered to another worker, in which case the
+    /// ACKJOB … TOKEN: acknowledges a job. If it has a group and has since been delivered to another worker, the
     /// error is [`Error::Refused`] with the code `STALE`. The job must have been fetched with
     /// [`GetOptions::tokens`].
     pub fn ack_fenced(&mut self, job: &Job) -> Result<(), Error> {
@@ -274,7 +274,7 @@ impl Client {
             b"TOKEN".to_vec(),
             job.token.to_string().into_bytes(),
         ];
-        // Do not resend: a second ACKJOB would find the job ended, and be refused.
+        // Do not resend: a second ACKJOB would find the job ended, and be refused in a group.
         self.number(&words, Resend::Unsafe).map(|_| ())
     }
 

@@ -137,6 +137,9 @@ pub struct ArgList<'a> {
 }
 
 impl<'a> ArgList<'a> {
+    /// The list without entries.
+    pub const EMPTY: ArgList<'a> = ArgList { spans: &[], buffer: &[], large: &[] };
+
     /// Returns the entries that `keep` accepts. `storage` is overwritten with the spans of the new list.
     pub fn filtered(self, storage: &'a mut Vec<Span>, keep: impl Fn(&[u8]) -> bool) -> ArgList<'a> {
         storage.clear();

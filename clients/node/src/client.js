@@ -12,7 +12,7 @@ const { commit } = require('./commit.js');
 const { listDeadLetters, newest } = require('./dead-letters.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('./deadline.js');
 const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
-const { acknowledge, isGrouped, isOutdated } = require('./fencing.js');
+const { isGrouped, isOutdated, unlessCancelled } = require('./fencing.js');
 const { GroupOrder } = require('./group-order.js');
 const { findHistory } = require('./history.js');
 const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
@@ -102,8 +102,8 @@ class Job {
   }
 
   ack() {
-    const send = (token) => this.#disque.complete(this.id, undefined, this.#options({ token }));
-    return this.#release('ack', () => acknowledge(send, this.token, this.#state.isGrouped));
+    const send = () => this.#disque.complete(this.id, undefined, this.#options());
+    return this.#release('ack', () => unlessCancelled(send(), this.#state.isGrouped));
   }
 
   async nack(options) {

@@ -13,7 +13,7 @@ const {
   TryAgain,
 } = require('./errors.js');
 const { failureText, logText } = require('./failure-text.js');
-const { acknowledge, isOutdated } = require('./fencing.js');
+const { isOutdated, sendSuccessor, unlessCancelled } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
@@ -328,9 +328,11 @@ class Delivery {
     const { disque } = this.#context;
     const { signal } = (this.#shutdown = new AbortController());
     const until = performance.now() + SHORTAGE_PATIENCE;
+    /** @param {number} token @returns {Promise<any>} */
+    const send = (token) => disque.chain(this.id, successor, this.#options(token));
     for (let pause = ACK_RETRY; ; pause = Math.min(2 * pause, SHORTAGE_PAUSE)) {
       try {
-        return await this.#settle((token) => disque.chain(this.id, successor, this.#options(token)));
+        return await this.#persist(() => sendSuccessor(send, this.token, this.#state.isGrouped), 'succeeded');
       } catch (error) {
         if (!isShortage(error) || performance.now() >= until || signal.aborted) throw error;
         if (pause === ACK_RETRY) this.report(error);
@@ -380,12 +382,8 @@ class Delivery {
 
   /** @param {string | Buffer | undefined} result */
   #complete(result) {
-    return this.#settle((token) => this.#context.disque.complete(this.id, result, this.#options(token)));
-  }
-
-  /** @param {(token: number) => Promise<any>} send An acknowledgement. */
-  #settle(send) {
-    return this.#persist(() => acknowledge(send, this.token, this.#state.isGrouped), 'succeeded');
+    const send = () => this.#context.disque.complete(this.id, result, this.#options());
+    return this.#persist(() => unlessCancelled(send(), this.#state.isGrouped), 'succeeded');
   }
 
   /**

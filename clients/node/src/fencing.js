@@ -1,7 +1,7 @@
 // What happens when a worker settles a job with an outdated token.
 //
-// A group needs the refusal to keep its order. Any other job is done once one attempt has succeeded: if late
-// acknowledgements were refused, a job that always outlasts its lease would run forever.
+// A group needs the refusal to keep its order. Any other job is done once one attempt has succeeded. The server knows
+// that too, except for an acknowledgement with a successor.
 
 'use strict';
 
@@ -19,14 +19,18 @@ const isGrouped = (job) => job.token > deliveryNumber(job);
 const isOutdated = (error) => error instanceof Refused && ['STALE', 'CANCELLED'].includes(error.code);
 
 /**
- * Acknowledges with the token, and an ungrouped job without it if that is outdated.
+ * Sends ACKJOB … THEN with the token, and for an ungrouped job without it if that is outdated.
  *
  * @param {(token: number) => Promise<number>} send
  * @param {number} token
  * @param {boolean} grouped
  */
-function acknowledge(send, token, grouped) {
+function sendSuccessor(send, token, grouped) {
   return send(token).catch((error) => (grouped || !isOutdated(error) ? Promise.reject(error) : send(0)));
 }
 
-module.exports = { isGrouped, isOutdated, acknowledge };
+/** Resolves to 0 if an ungrouped job was cancelled. @param {Promise<number>} acknowledging @param {boolean} grouped */
+const unlessCancelled = (acknowledging, grouped) =>
+  acknowledging.catch((error) => (!grouped && error?.code === 'CANCELLED' ? 0 : Promise.reject(error)));
+
+module.exports = { isGrouped, isOutdated, sendSuccessor, unlessCancelled };

@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
+import { Then } from '../src/index.js';
 import { eventually } from './servers.js';
 import { client, infoNumber, latch, single, work } from './setup.js';
 
@@ -48,7 +49,7 @@ describe('compatibility', { concurrency: true, timeout: 60_000 }, () => {
     assert.deepEqual([late.token, current.token], [1, 2]);
     const { token } = late;
     const [grouped] = await twoDeliveries(disque, { group: 'g' });
-    const calls = [() => disque.complete(late.id, 'x', { token }), () => late.nack({ token }), () => late.working()];
+    const calls = [() => disque.chain(late.id, new Then('next', 'x'), { token }), () => late.nack({ token }), () => late.working()];
     for (const call of [...calls, () => grouped.ack(), () => grouped.nack()])
       await assert.rejects(call, { code: 'STALE' });
   });

@@ -1,4 +1,5 @@
-//! Fencing for ACKJOB, NACK and WORKING: with TOKEN, they act only for the worker that got the job last.
+//! Fencing for ACKJOB, NACK and WORKING: with TOKEN, they act only for the worker that got the job last. The exception
+//! is a success outside groups ([`is_any_token_enough`]).
 //!
 //! Only the job's owner can check a token. A node without a replica forwards the command to all other nodes, and the
 //! owner runs it, so a worker may reconnect to any node. If no owner answers, one of the other holders is asked to
@@ -20,11 +21,11 @@ use crate::engine::delivery::groups::tokens::{TokenUse, is_token_current};
 use crate::engine::local::Local;
 use crate::engine::replication::ends::collect;
 use crate::engine::replication::ends::outcome::known_end;
-use crate::engine::runtime::{Gather, Gathered, WaitsFor};
-use crate::engine::store::{Phase, successor_of};
+use crate::engine::runtime::{Event, Gather, Gathered, WaitsFor};
+use crate::engine::store::{Phase, Store, successor_of};
 use crate::engine::timeouts::ACQUIRING_TIMEOUT;
 use crate::types::error_text;
-use crate::types::extras::{self, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
+use crate::types::extras::{self, GROUP, LAST_ERROR, PROGRESS, RESULT, TOKEN, Tag};
 use crate::types::{
     Derivation, EndReason, Extras, JobId, Millis, NodeId, NodeIndex, NodeSet, Span32, UnixMillis,
 };
@@ -144,7 +145,7 @@ impl Forwards {
                 peers(cx.local),
                 cx.out,
             );
-        } else if cx.has_job(&id) {
+        } else if is_any_token_enough(&cx.local.store, request) || cx.has_job(&id) {
             let reply = run(cx, id, Some(request.token), request.act, options);
             cx.out.reply(client, reply);
         } else {
@@ -255,6 +256,13 @@ impl Forwards {
         };
         let stale =
             local.store.tombstones.refusal_for_ended(Some(worker.id), Refusal::Stale, local.store.now);
+        if reply.is_none()
+            && matches!(stale, Reply::Refused(Refusal::Stale))
+            && worker.command.is_ungrouped_success(worker.id)
+        {
+            let result = worker.command.0.get(RESULT).map(Box::from);
+            return local.store.emit(Event::SuccessUnclaimed { job: worker.id, client, result });
+        }
         match (worker.then, reply) {
             (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
@@ -352,6 +360,33 @@ impl Forwards {
     }
 }
 
+/// Whether a command is an ACKJOB that needs neither the current token nor the job's owner.
+///
+/// Only a group needs the refusal, to keep its order. Any other job is done once one attempt has succeeded, or else a job
+/// that always outlasts its lease would run forever. THEN stays fenced, because workers also use it to retry a job.
+fn is_any_token_enough(store: &Store, request: &Fenced<'_>) -> bool {
+    match store.jobs.find_live(&request.id) {
+        Some(job) => {
+            matches!(request.act, FencedAct::Ack { .. }) && store.jobs.extras_at(job).get(GROUP).is_none()
+        }
+        None => {
+            request.is_ungrouped_success() && !store.tombstones.cancelled.contains(&request.id, store.now)
+        }
+    }
+}
+
+/// Runs a forwarded ACKJOB that no holder has answered, as one without a token. That withdraws a dead letter of the job,
+/// and reaches the silent nodes when they return.
+pub(crate) fn acknowledge_unclaimed(
+    cx: &mut Context<'_>,
+    id: JobId,
+    client: ClientId,
+    result: Option<&[u8]>,
+) {
+    let reply = run(cx, id, None, FencedAct::Ack { result }, Options::default());
+    cx.local.rt.blocked.answer(client, reply, cx.out);
+}
+
 /// Runs a worker's command at the job's owner.
 fn run(
     cx: &mut Context<'_>,
@@ -368,7 +403,10 @@ fn run(
     {
         return Reply::Nacked(NackState::AlreadyDead);
     }
-    if token.is_some_and(|token| !job.is_some_and(|job| is_token_current(&local.store, job, token, usage))) {
+    if let Some(token) = token
+        && !is_any_token_enough(&local.store, &Fenced { id, token, act })
+        && !job.is_some_and(|job| is_token_current(&local.store, job, token, usage))
+    {
         return local.store.tombstones.refusal_for_ended(Some(id), Refusal::Stale, local.store.now);
     }
     match act {
@@ -503,6 +541,12 @@ impl WorkerCommand {
             command.set(STATE, b"");
         }
         WorkerCommand(command)
+    }
+
+    fn is_ungrouped_success(&self, id: JobId) -> bool {
+        let ack = |token| Fenced { id, token, act: FencedAct::Ack { result: None } };
+        self.0.get(COMMAND) == Some(b"ack")
+            && self.0.number(TOKEN).map(ack).is_some_and(|ack| ack.is_ungrouped_success())
     }
 
     /// Runs the command on this node. A command that only a later version knows returns `NoJob`.

@@ -9,7 +9,7 @@ use crate::engine::features::history::read;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::query::dashboard;
 use crate::engine::features::topics::fan_out;
-use crate::engine::features::{FeatureSet, overflow, prepared};
+use crate::engine::features::{FeatureSet, fencing, overflow, prepared};
 use crate::engine::local::Local;
 use crate::engine::replication::drain::outcome_transfer;
 use crate::engine::replication::repair::unreadable;
@@ -102,6 +102,7 @@ impl Engine {
             | Event::CommitChecked { .. }
             | Event::SuspendForKey { .. }
             | Event::Followed(_)
+            | Event::SuccessUnclaimed { .. }
             | Event::ResumeSuspended(..) => {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
@@ -289,6 +290,9 @@ fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) 
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
         Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
         Event::Followed(job) => features.note_follower(cx, job),
+        Event::SuccessUnclaimed { job, client, result } => {
+            fencing::acknowledge_unclaimed(cx, job, client, result.as_deref())
+        }
         _ => unreachable!("the caller has handled the others"),
     }
 }

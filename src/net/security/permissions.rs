@@ -22,7 +22,7 @@ use crate::engine::{
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
-use crate::types::{Args, JobId, Span, UnixMillis, after};
+use crate::types::{ArgList, Args, JobId, Span, UnixMillis, after};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
 
@@ -202,6 +202,12 @@ impl Security {
         if let Request::Worker(WorkerRequest::Fenced(fenced, ..)) = &request
             && self.lookups.queue_of(&fenced.id, engine).is_none()
         {
+            if fenced.is_ungrouped_success() {
+                return Ok(Authorized {
+                    request: Request::AckJob { ids: ArgList::EMPTY, result: None },
+                    listing,
+                });
+            }
             return Err(Denial::UnknownJob(fenced.id));
         }
         let is_unknown = |id: &JobId| self.lookups.queue_of(id, engine).is_none();

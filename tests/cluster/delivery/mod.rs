@@ -12,6 +12,7 @@ mod federation;
 mod fetch_costs;
 mod groups;
 mod held_queues;
+mod late_acks;
 mod late_nodes;
 mod limit_order;
 mod limits;

@@ -92,7 +92,7 @@ fn tokens_keep_growing_when_the_counters_of_rc1_are_full() {
     net.run(Millis(5000));
     assert_eq!(net.call(other, &format!("NACK {job} TOKEN 66001 NOCOUNT")), ":1");
     assert_eq!(fetch(&mut net, other), "66002");
-    assert!(net.call(0, &format!("ACKJOB {job} TOKEN 66001")).starts_with("-STALE"));
+    assert!(net.call(0, &format!("NACK {job} TOKEN 66001")).starts_with("-STALE"));
     assert_eq!(net.call(0, &format!("ACKJOB {job} TOKEN 66002")), ":1");
 }
 
@@ -100,9 +100,9 @@ fn tokens_keep_growing_when_the_counters_of_rc1_are_full() {
 fn a_node_that_reaches_no_other_does_not_call_a_token_stale_for_certain() {
     let mut net = Net::cluster(3);
     let job = net.add_job(0, "ADDJOB q x 1000 REPLICATE 1 RETRY 600");
-    let ack = format!("ACKJOB {job} TOKEN {}", fetch(&mut net, 0));
+    let nack = format!("NACK {job} TOKEN {}", fetch(&mut net, 0));
     (0..2).for_each(|other| net.cut(2, other));
     net.run(Millis(30_000));
-    assert!(net.call(2, &ack).contains("did not answer"));
-    assert_eq!(net.call(0, &ack), ":1");
+    assert!(net.call(2, &nack).contains("did not answer"));
+    assert_eq!(net.call(0, &nack), ":1");
 }

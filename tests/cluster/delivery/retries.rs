@@ -207,7 +207,7 @@ fn a_job_that_falls_due_during_an_input_pause_is_queued_when_the_pause_ends() {
 
 #[test]
 fn a_worker_whose_lease_ran_out_cannot_touch_the_next_delivery() {
-    let commands = ["NACK %", "NACK % DEAD", "ACKJOB %", "WORKING %"];
+    let commands = ["NACK %", "NACK % DEAD", "WORKING %"];
     each(pairs(&commands, &[0, 1]), |(command, second_worker)| {
         let mut net = cluster(3);
         net.call_ok(0, "QCONF SET q max-deliveries 2");

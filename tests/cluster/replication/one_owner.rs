@@ -65,10 +65,9 @@ fn a_token_gets_the_same_answer_at_every_node() {
         let ack = format!("ACKJOB {} TOKEN {}", job.id, job.token);
         if is_redelivered {
             net.fetch(1, "FROM q");
-            assert_error(&net.call(place, &ack), "STALE");
-        } else {
-            assert_eq!(net.call(place, &ack), ":1");
+            assert_error(&net.call(place, &format!("NACK {} TOKEN {}", job.id, job.token)), "STALE");
         }
+        assert_eq!(net.call(place, &ack), ":1");
     });
 }
 

@@ -177,11 +177,12 @@ fn a_tenant_cannot_touch_the_jobs_of_others_at_a_node_without_a_replica() {
     let id = text(&holder.run("ADDJOB other x 0 REPLICATE 1"));
     holder.run("GETJOB FROM other");
     let mut try_all = || {
-        for command in ["ACKJOB", "NACK", "WORKING"] {
+        for command in ["NACK", "WORKING"] {
             let reply = text(&tenant.run(&format!("{command} {id} TOKEN 1")));
             assert!(reply.starts_with("STALE"), "{command}: {reply}");
         }
-        for command in [format!("CANCEL {id}"), format!("ENQUEUE {prepared}")] {
+        for command in [format!("ACKJOB {id} TOKEN 1"), format!("CANCEL {id}"), format!("ENQUEUE {prepared}")]
+        {
             assert_eq!(tenant.run(&command), Value::Int(0), "{command}");
         }
     };

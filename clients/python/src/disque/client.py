@@ -92,7 +92,7 @@ class Disque:
         return self._run(self._core.fetch(queues, count, timeout, lease))
 
     def ack(self, *ids: str, token: int = 0) -> int:
-        """The jobs are done. How many of them the node knew. With the `token` of one job: raises `Stale` for a late worker."""
+        """The jobs are done. How many of them the node knew. With the `token` of one job: raises `Stale` for a late worker of a group."""
         return self._run(self._core.ack(ids, token))
 
     def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:

@@ -3,7 +3,7 @@
 use super::Failure;
 use crate::types::{JobId, Millis};
 
-/// A request about one job that takes effect only if the job has not been delivered to another worker since.
+/// A request about one job, which may be refused if the job has been delivered to another worker since.
 #[derive(Debug)]
 pub struct Fenced<'a> {
     /// The job.
@@ -12,6 +12,14 @@ pub struct Fenced<'a> {
     pub token: u64,
     /// The command.
     pub act: FencedAct<'a>,
+}
+
+impl Fenced<'_> {
+    /// Whether this is an ACKJOB for a job without a group, as far as the token says. Outside groups a token is the number
+    /// of a delivery, and in a group it counts microseconds.
+    pub(crate) fn is_ungrouped_success(&self) -> bool {
+        matches!(self.act, FencedAct::Ack { .. }) && u32::try_from(self.token).is_ok()
+    }
 }
 
 /// The commands that take a token.

@@ -275,7 +275,7 @@ class Delivery:
         until, pause = time.monotonic() + SHORTAGE_PATIENCE, SETTLE_RETRY
         while True:
             try:
-                return (yield from self._complete(send))
+                return (yield from self._complete(partial(self._send_successor, send)))
             except (Cancelled, Stale, *OUTAGES):
                 raise
             except Refused as error:
@@ -322,15 +322,18 @@ class Delivery:
         return result
 
     def _complete(self, send: Callable[[int], Call[object]]) -> Call[None]:
-        """A late success counts too, or a job that always outlasts its lease would run forever."""
+        yield from send(self.lease.token)
+        self.settled_as = "succeeded"
+
+    def _send_successor(self, send: Callable[[int], Call[object]], token: int) -> Call[None]:
+        """The server refuses a late THEN, so a step that always outlasts its lease would run forever."""
         try:
-            yield from send(self.lease.token)
+            yield from send(token)
         except Stale:
             # A group needs the refusal to keep its order. Only there is the token more than the number of the attempt.
             if self.job.token > self.job._turn:
                 raise
             yield from send(0)
-        self.settled_as = "succeeded"
 
     def _fail(self, core: Core, error: BaseException) -> Call[None]:
         # During an outage this is called again, and only the command is repeated.

@@ -371,6 +371,7 @@ impl<'a> Model<'a> {
     /// Checks that a token fences off earlier workers, and that the worker that holds the lease is not refused.
     fn check_worker_replies(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let own = job.calls.iter().filter(|call| call.after == Some(delivery.number) && call.answered);
+        self.check_successes(job, own.clone().copied());
         for call in own.filter(|call| {
             !self.timeline.has_fault(self.involved(job, call.finished), delivery.at, call.finished)
         }) {
@@ -387,6 +388,7 @@ impl<'a> Model<'a> {
                 && delivery.token.is_some();
             if let Some(later) =
                 later.filter(|later| later.at + PROPAGATION < at && had_effect && call.has("TOKEN"))
+                && !job.accepts_any_token(call)
             {
                 let text = format!(
                     "n{} accepted {line}, although another worker got the job at {}",
@@ -440,6 +442,16 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Checks that a success outside groups is never stale, whatever has happened to the job or to the nodes.
+    fn check_successes(&self, job: &Tracked<'a>, calls: impl Iterator<Item = &'a Call>) {
+        for call in calls.filter(|call| job.accepts_any_token(call) && !job.has_twin) {
+            if let Some(error) = call.error().filter(|error| error.starts_with("STALE")) {
+                let text = format!("n{} answered {} with {error}", call.node, call.words.join(" "));
+                self.report("late-success-refused", call.sent, &job.body, text);
+            }
+        }
+    }
+
     /// Plain WORKING is refused after half of the TTL, counted from the due time. WORKING … FOR renews until the TTL ends.
     fn may_be_too_late(&self, job: &Tracked<'a>, call: &Call) -> bool {
         let family = self.family(job);
@@ -479,6 +491,11 @@ impl<'a> Model<'a> {
 }
 
 impl Tracked<'_> {
+    /// "An `ACKJOB` without `THEN` ends a job without a group, however late it comes."
+    fn accepts_any_token(&self, call: &Call) -> bool {
+        call.name() == "ACKJOB" && !call.has("THEN") && self.group.is_none()
+    }
+
     fn is_status_check(&self) -> bool {
         self.origins.iter().all(|entry| entry.origin == Origin::StatusCheck && !entry.fanned_out)
     }
