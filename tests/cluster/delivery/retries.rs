@@ -271,3 +271,17 @@ fn another_holder_runs_a_forwarded_command_if_the_responsible_one_is_frozen() {
         },
     );
 }
+
+#[test]
+fn a_search_finds_the_root_cause_of_a_long_trace() {
+    let frames = "\n\tat com.example.shop.Orders.place(Orders.java:42)".repeat(200);
+    let trace =
+        format!("java.lang.RuntimeException: no{frames}\nCaused by: java.net.ConnectException{frames}");
+    each(0..3, |place| {
+        let mut net = cluster(3);
+        net.call_ok(0, "ADDJOB q x 0 REPLICATE 2");
+        let job = net.fetch(0, "FROM q");
+        net.call_ok(place, &format!("NACK {} TOKEN {} DEAD REASON \"{trace}\"", job.id, job.token));
+        assert_eq!(net.call(0, "ENQUEUE IN q STATE dead FIND ConnectException"), ":1");
+    });
+}

@@ -38,9 +38,6 @@ fn a_long_reason_is_cut_between_characters() {
     client.run("GETJOB FROM q");
     client.run(&format!("NACK {id} REASON {}", "€".repeat(2000)));
     let Value::Array(shown) = client.run(&format!("SHOW {id}")) else { panic!("the job exists") };
-    assert!(
-        shown
-            .chunks(2)
-            .any(|pair| text(&pair[0]) == "last-error" && pair[1] == Value::bulk("€".repeat(1365)))
-    );
+    let expected = Value::bulk(format!("{} ... {}", "€".repeat(1022), "€".repeat(341)));
+    assert!(shown.chunks(2).any(|pair| text(&pair[0]) == "last-error" && pair[1] == expected));
 }
