@@ -32,6 +32,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
         nodes.iter_mut().try_for_each(Node::refresh)?;
     }
     let mut faults = find_faults(&mut nodes, &missing)?;
+    let schedules = super::trouble::refused_schedules(&mut nodes[0])?;
     let mut unfinished = Vec::from_iter(nodes.iter().flat_map(handshakes));
     // A member keeps trying a seed that has been retired, which is no fault. A lone node has failed to join.
     if nodes.len() == 1 {
@@ -43,7 +44,7 @@ pub(super) fn check(cluster: &Cluster, address: Option<&String>) -> Result<Exit,
     // A node that is alone has nowhere to drain to.
     let notes = notes.chain(nodes.iter().filter(|_| nodes.len() > 1).filter_map(Node::unreplicated_note));
     let notes = notes.chain(super::zones::notes(&nodes)).chain(unfinished);
-    let notes = notes.chain(nodes.iter().filter_map(Node::leaving_note));
+    let notes = notes.chain(nodes.iter().filter_map(Node::leaving_note)).chain(schedules);
     if cluster.json {
         let leaving = nodes.iter().filter(|node| node.is_leaving());
         let found = json!({

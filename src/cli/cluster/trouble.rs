@@ -151,6 +151,21 @@ pub(super) fn failed_job(cluster: &Cluster, address: Option<&String>, id: JobId)
     Ok(if letter.is_none() && missing.is_empty() { Exit::Success } else { Exit::Refused })
 }
 
+/// Describes each schedule whose due job is being refused, for `check`.
+pub(super) fn refused_schedules(node: &mut Node) -> Result<Vec<String>, Fault> {
+    let list = match node.request(&["CRON", "LIST"]) {
+        // RC1 has no schedules, and a user may lack the permission.
+        Err(Fault::Refused(_)) => return Ok(Vec::new()),
+        list => list?,
+    };
+    let refused = list.elements().unwrap_or_default().iter().filter(|row| field(row, "last-error").is_some());
+    Ok(Vec::from_iter(refused.map(|row| {
+        let removal = hint::for_shell(node.address(), &[b"CRON", b"DEL", bytes(row, "name")]);
+        let (name, why) = (text(row, "name"), readable_line(bytes(row, "last-error")));
+        format!("the schedule {name} adds no jobs: {why}. If it is no longer needed: {removal}")
+    })))
+}
+
 /// Runs SHOW with HISTORY, and falls back to plain SHOW for RC1, which rejects that option.
 fn show_with_history(node: &mut Node, id: &[u8]) -> Result<Reply, Fault> {
     match node.request(&[b"SHOW".as_slice(), id, b"HISTORY"]) {

@@ -146,7 +146,7 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::NotReplicated => NOT_REPLICATED,
         Refusal::GoneBeforeReplicated => GONE_BEFORE_REPLICATED,
         Refusal::QueueTooLong => "MAXLEN Queue is already longer than the specified MAXLEN count",
-        Refusal::QueueFull => QUEUE_FULL,
+        Refusal::QueueFull | Refusal::TicksPileUp => QUEUE_FULL,
         Refusal::TenantFull => TENANT_FULL,
         Refusal::TenantOverheadFull => TENANT_OVERHEAD_FULL,
         Refusal::TenantTooFast => TENANT_TOO_FAST,

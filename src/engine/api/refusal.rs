@@ -66,6 +66,8 @@ pub enum Refusal {
     CannotReplace,
     /// CRON SET has a GROUP, and its queue's policy is at most once.
     ScheduleNeedsLease,
+    /// Too many jobs of a task's schedules wait in its queue.
+    TicksPileUp,
     /// A package has resent a job whose only replica may be on the node that did not reply.
     AtMostOnceResent,
     /// QLEN … GLOBAL lacks the answers of some nodes.
@@ -205,6 +207,7 @@ impl Refusal {
             Refusal::BodyBeingRead => "a spilled body is being read",
             Refusal::Paused => "the queue is paused",
             Refusal::QueueFull | Refusal::QueueTooLong => "the queue is full",
+            Refusal::TicksPileUp => "1,000 scheduled jobs wait for a worker",
             Refusal::TenantFull | Refusal::TenantOverheadFull | Refusal::TenantTooFast => {
                 "the tenant is over its quota"
             }

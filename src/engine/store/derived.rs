@@ -13,6 +13,8 @@ pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
 pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
 /// How the keys begin that the packages make up.
 pub(crate) const RESEND_KEY_PREFIX: &[u8] = b"disque-resend:";
+/// The name of a periodic task follows.
+pub(crate) const TASK_SCHEDULE_PREFIX: &[u8] = b"disque-task:";
 /// The ID of a task follows.
 pub(crate) const CELERY_RESULT_KEY_PREFIX: &[u8] = b"celery-task-meta-";
 const CELERY_RESULTS: &[u8] = b"celery.results";

@@ -21,6 +21,7 @@ mod phases;
 mod prepared;
 mod replay;
 mod replay_order;
+mod schedule_piles;
 mod schedules;
 mod statuses;
 mod successors;

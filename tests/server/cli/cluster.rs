@@ -136,6 +136,23 @@ fn check_of_a_lone_node_says_that_it_is_alone() {
 }
 
 #[test]
+fn check_names_a_schedule_whose_jobs_pile_up() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    client.run(&format!("ADDJOBS q 0 ATTR schedule disque-task:q BODIES{}", " x".repeat(1000)));
+    client.run("CRON SET disque-task:q EVERY 1s QUEUE q BODY x");
+    client.run("CRON SET healthy EVERY 1s QUEUE other BODY x");
+    let check = || cluster(&["check", &address(&server)]);
+    wait_until("a tick is refused", || check().1.starts_with("Note"));
+    let (code, output) = check();
+    let lines = Vec::from_iter(output.lines());
+    assert_eq!((code, lines.len()), (Some(0), 2), "{output}");
+    let cause = "Note: the schedule disque-task:q adds no jobs: 1,000 scheduled jobs wait for a worker.";
+    assert!(lines[0].starts_with(cause), "{output}");
+    assert!(lines[0].ends_with("CRON DEL disque-task:q"), "{output}");
+}
+
+#[test]
 fn create_refuses_the_same_node_twice_and_nodes_of_other_clusters() {
     let servers: [Server; 3] = start();
     let [one, two, three] = [0, 1, 2].map(|n| address(&servers[n]));

@@ -13,7 +13,7 @@ use memchr::{memchr, memmem, memrchr};
 
 use super::envelopes;
 use crate::engine::store::derived::{
-    CELERY_RESULT_KEY_PREFIX, CHECKED_JOB, RESEND_KEY_PREFIX, key_of, predecessor_of,
+    CELERY_RESULT_KEY_PREFIX, CHECKED_JOB, RESEND_KEY_PREFIX, TASK_SCHEDULE_PREFIX, key_of, predecessor_of,
 };
 use crate::engine::store::retained::{REPLAY_ELSEWHERE_KEY_PREFIX, REPLAY_KEY_PREFIX};
 use crate::types::extras::{ATTRIBUTES, LAST_ERROR, Pairs};
@@ -33,8 +33,6 @@ const GENERATED_ATTRIBUTES: [&[u8]; 9] = [
 ];
 /// A number, a colon and the user's key follow.
 const RERUN_KEY_PREFIX: &[u8] = b"disque-rerun:";
-/// The name of a periodic task follows.
-const TASK_SCHEDULE_PREFIX: &[u8] = b"disque-task:";
 const BARRIER: &[u8] = br#"{"$barrier":true}"#;
 /// Begins the list of an object's unset fields.
 const UNSET_FIELDS: &[u8] = br#""$disque.unset":["#;

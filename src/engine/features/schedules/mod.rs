@@ -11,6 +11,7 @@
 
 pub(crate) mod commands;
 pub(crate) mod health;
+mod pile;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -208,6 +209,11 @@ impl Schedules {
         if acts_at > now && !plan.is_catching_up {
             return self.plan_schedule(&mut local.store, name, acts_at.min(now + LOOK_AGAIN));
         }
+        // The first node keeps trying. Any other would only begin a second pile.
+        if delay > Millis(0) && is_piling_up(store, name) {
+            plan.noticed = None;
+            return self.plan_schedule(&mut local.store, name, now + COPIES_TIME);
+        }
         // `due` is the first tick without a job, and `last` is the latest tick that has passed.
         let last = plan.timing.last_until(due, wall_now);
         let is_missed = |time| wall_now.since(time) > IN_TIME.max(Millis(4 * timeout.0));
@@ -231,6 +237,9 @@ impl Schedules {
         out: &mut Effects,
     ) {
         let Some(Known { schedule, .. }) = known_schedule(&local.store, name) else { return };
+        if pile::is_full(&local.store, name, &schedule) {
+            return self.schedule_failed(local, name, Refusal::TicksPileUp, out);
+        }
         let Some(Plan { timing, .. }) = self.plans.get(name) else { return };
         let interval = timing.after(time).map_or(Millis(0), |next| next.since(time));
         // Wait at most half the interval for replicas. The next tick waits for this one, and a schedule that has fallen
@@ -357,9 +366,11 @@ impl Schedules {
             tracing::warn!(schedule = %name.escape_ascii(), reason = why.reason(), "the job of a schedule was refused");
         }
         // Only the first node to be refused publishes its reason, so that nodes do not keep overwriting each other's.
+        // But a pile keeps the others from stepping in, so that reason gives way to any other.
+        let is_outdated = why != Refusal::TicksPileUp && is_piling_up(&local.store, name);
         if let Some(due) = self.plans.get(name).and_then(|plan| plan.due)
             && known_schedule(&local.store, name)
-                .is_some_and(|known| published_refusal(&local.store, name, &known).is_none())
+                .is_some_and(|known| is_outdated || published_refusal(&local.store, name, &known).is_none())
         {
             let value = format!("{} {}", due.0, why.reason()).into_bytes();
             publish::change_schedule(local, name, vec![(REFUSED_FIELD.into(), Some(value.into()))], out);
@@ -372,6 +383,12 @@ fn published_refusal<'a>(store: &'a Store, name: &[u8], known: &Known) -> Option
     let (value, _) = store.queues.policies.schedule(name, REFUSED_FIELD)?;
     let (due, reason) = std::str::from_utf8(value).ok()?.split_once(' ')?;
     (UnixMillis(due.parse().ok()?) > known.settled && !known.is_paused).then_some(reason)
+}
+
+/// Whether some node has refused the due job because too many of the earlier ones wait.
+fn is_piling_up(store: &Store, name: &[u8]) -> bool {
+    known_schedule(store, name)
+        .is_some_and(|known| published_refusal(store, name, &known) == Some(Refusal::TicksPileUp.reason()))
 }
 
 /// Returns the change that deletes a schedule's published refusal, if it has one.
