@@ -58,8 +58,8 @@ fn a_queue_whose_dead_letters_fill_the_nodes_is_refused_first_and_loses_none() {
         net.call_ok(0, "QCONF SET own-queue dead-queue graveyard");
         net.call_ok(0, "QBIND topic other WHERE n=1");
         net.run(Millis(500));
-        let (added, error) =
-            fill(&mut net, queue, |net, id| (queue != "topic").then(|| reject(net, id)).unwrap_or(()));
+        let after_each = if queue == "topic" { |_: &mut Net, _: &str| () } else { reject };
+        let (added, error) = fill(&mut net, queue, after_each);
         assert!(error.contains(CROWDED), "{error}");
         assert!(add(&mut net, 0, &queue.replace('#', "new"), 0).is_err_and(|it| it.contains(CROWDED)));
         assert_others_go_on(&mut net);

@@ -34,6 +34,7 @@ impl<'a> Model<'a> {
             for delivery in &received {
                 self.check_not_ended(job, delivery);
                 self.check_worker_replies(job, delivery);
+                self.check_successes(job, delivery);
             }
             for pair in received.windows(2) {
                 self.check_redelivery(job, pair[0], pair[1]);
@@ -371,7 +372,6 @@ impl<'a> Model<'a> {
     /// Checks that a token fences off earlier workers, and that the worker that holds the lease is not refused.
     fn check_worker_replies(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
         let own = job.calls.iter().filter(|call| call.after == Some(delivery.number) && call.answered);
-        self.check_successes(job, own.clone().copied());
         for call in own.filter(|call| {
             !self.timeline.has_fault(self.involved(job, call.finished), delivery.at, call.finished)
         }) {
@@ -443,8 +443,9 @@ impl<'a> Model<'a> {
     }
 
     /// Checks that a success outside groups is never stale, whatever has happened to the job or to the nodes.
-    fn check_successes(&self, job: &Tracked<'a>, calls: impl Iterator<Item = &'a Call>) {
-        for call in calls.filter(|call| job.accepts_any_token(call) && !job.has_twin) {
+    fn check_successes(&self, job: &Tracked<'a>, delivery: &Delivery<'a>) {
+        let own = job.calls.iter().filter(|call| call.after == Some(delivery.number) && call.answered);
+        for call in own.filter(|call| job.accepts_any_token(call) && !job.has_twin) {
             if let Some(error) = call.error().filter(|error| error.starts_with("STALE")) {
                 let text = format!("n{} answered {} with {error}", call.node, call.words.join(" "));
                 self.report("late-success-refused", call.sent, &job.body, text);
