@@ -67,6 +67,8 @@ type settings struct {
 	concurrency      int
 	grace, timeLimit time.Duration
 	deployWindow     time.Duration
+	// longJob is no option. Tests of the order raise it.
+	longJob time.Duration
 
 	maxAttempts           *int
 	lease, ttl, keep      *time.Duration

@@ -9,8 +9,8 @@ import (
 const (
 	// fetchTimeout is the longest TIMEOUT of GETJOB, and so the time that an idle worker takes to stop.
 	fetchTimeout = time.Second
-	// After a job that took longer than longJob, its task comes last for as long again, up to longestRest.
-	longJob, longestRest = 100 * time.Millisecond, 5 * time.Second
+	// After a job that took longer than defaultLongJob, its task comes last for as long again, up to longestRest.
+	defaultLongJob, longestRest = 100 * time.Millisecond, 5 * time.Second
 	// activeFor is how long after its turn slots are kept for a task.
 	activeFor = 5 * time.Second
 )
@@ -47,7 +47,7 @@ func (s *source) occupy(job *Job, now time.Time) {
 	s.postpone(now)
 }
 
-func (s *source) release(began time.Time) {
+func (s *source) release(began time.Time, longJob time.Duration) {
 	s.running--
 	if took := time.Since(began); took > longJob {
 		s.postpone(time.Now().Add(min(took, longestRest)))

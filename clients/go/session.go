@@ -113,7 +113,7 @@ func (s *session) release(source *source, ended *delivery) {
 	}
 	s.suspects = slices.DeleteFunc(s.suspects, func(suspect *suspect) bool { return suspect.delivery == ended })
 	s.free++
-	source.release(ended.began)
+	source.release(ended.began, s.settings.longJob)
 }
 
 // countStuck adds to the number of stuck jobs, and ends the session if they fill all slots for the grace period.

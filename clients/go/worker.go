@@ -51,7 +51,7 @@ func NewWorker(client *Client, options ...Option) *Worker {
 		return w
 	}
 	w.settings = settings{concurrency: defaultConcurrency, grace: defaultGrace, deployWindow: defaultDeployWindow}
-	w.settings.logger = client.settings.logger
+	w.settings.logger, w.settings.longJob = client.settings.logger, defaultLongJob
 	w.err = w.settings.apply(forWorker, options)
 	return w
 }

@@ -352,6 +352,8 @@ func TestTheWorkerFetchesOnlyForFreeSlots(t *testing.T) {
 func TestPlainQueuesComeFirstAndTasksTakeTurns(t *testing.T) {
 	s := newStage(t)
 	order, worker := make(chan string, 10), NewWorker(s.client, Concurrency(1))
+	// On a loaded machine any job can be long, which would postpone its task's turn.
+	worker.settings.longJob = time.Hour
 	for _, name := range []string{"a", "idle", "b"} {
 		task := NewTask[int, int](name)
 		task.Handle(worker, func(context.Context, int) (int, error) { order <- name; return 0, nil })

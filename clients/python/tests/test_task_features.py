@@ -254,6 +254,8 @@ class Threads(WorkerTest):
         self.assertEqual([handle.result(PATIENCE) for handle in handles], [handle.id for handle in handles])
 
     def test_busy_tasks_take_equal_turns(self):
+        # On a loaded machine any job can be long, which would postpone its task's turn.
+        self.enter(mock.patch("disque._worker._shares.LONG_JOB", 3600))
         self.worker.threads = self.worker.tasks = 1
         order = []
         tasks = [self.worker.task(queue=str(n))(lambda n=n: order.append(n)) for n in range(40)]
