@@ -60,7 +60,8 @@ fn refused_permits_do_not_prolong_a_fetch() {
 #[test]
 fn a_limit_changes_neither_the_order_of_a_pattern_nor_that_of_priorities() {
     // In 7024 and 7111, some queues of a pattern share a limit. In 7219, the limit holds the urgent jobs at another node.
-    [7024, 7111, 7219].into_iter().for_each(|seed| _ = check(Workload::draw(seed)));
+    // In 7226, the last of those are pulled.
+    [7024, 7111, 7219, 7226].into_iter().for_each(|seed| _ = check(Workload::draw(seed)));
 }
 
 #[test]

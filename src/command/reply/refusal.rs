@@ -93,7 +93,7 @@ const TOO_LATE: &str =
 const OLDER_THAN_WORKING_LIMIT: &str =
     "TOOLATE The job is older than the working-limit of its queue: finish it, or let it be delivered again.";
 const OUT_OF_MEMORY: &str = "OOM command not allowed: jobs and queues use more than 95 % of 'maxmemory'; fetch and acknowledge jobs, or raise it";
-const CROWDED: &str = "OOM The node is nearly full of the jobs or dead letters of this queue, and keeps the rest for other queues; finish, redrive or purge them";
+const CROWDED: &str = "OOM The node is nearly full, in memory or on disk, of the jobs or dead letters of this queue, and keeps the rest for other queues; finish, redrive or purge them";
 const JOB_UNANSWERED: &str = "PARTIAL A node that may know the job did not answer; repeat the command later";
 
 /// Returns the error text for a pause of a topic's output. It names the first of the `bound` queues.

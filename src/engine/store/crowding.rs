@@ -1,7 +1,7 @@
 //! Decides which tasks are refused first on a nearly full node, so that the rest of its capacity stays for the others.
 //!
 //! A *task* here is a queue with its partitions, its status checks and their dead letters. It is *large* if it takes a quarter of
-//! what the node holds. A large task is refused if most of its data is dead letters, which never leave by themselves, or if a
+//! what the node holds, or is one of several whose dead letters together do. A large task is refused if most of its data is dead letters, which never leave by themselves, or if a
 //! smaller task has lately added a job. So the backlog of a node's only queue can use all of the node.
 
 use std::collections::BTreeMap;
@@ -11,6 +11,8 @@ use super::derived::{dead_letter_source, derived_suffix};
 use crate::types::{Millis, UnixMillis};
 
 const LARGE_SHARE: u64 = 4;
+/// The least share of one of several failing tasks. A smaller one may be an accident of the sample.
+const FAILING_SHARE: u64 = 32;
 /// How long the sizes of the tasks are used before they are estimated again.
 const ESTIMATE_LIFETIME: Millis = Millis(1000);
 /// For how long room is kept after the job of a smaller task.
@@ -49,7 +51,9 @@ impl Store {
         }
         // A node that is full of results has no large task.
         let total = sizes.values().map(|(all, _)| all).sum::<u64>().max(self.used_memory());
-        let large = sizes.into_iter().filter(|(_, (all, _))| *all >= total / LARGE_SHARE);
+        let are_many_dead = sizes.values().map(|(_, dead)| dead).sum::<u64>() >= total / LARGE_SHARE;
+        let share_of = |all, dead| if are_many_dead && 2 * dead > all { FAILING_SHARE } else { LARGE_SHARE };
+        let large = sizes.into_iter().filter(|(_, (all, dead))| *all >= total / share_of(*all, *dead));
         large.map(|(task, (all, dead))| (task.into(), 2 * dead > all)).collect()
     }
 }

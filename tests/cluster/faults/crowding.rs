@@ -68,6 +68,22 @@ fn a_queue_whose_dead_letters_fill_the_nodes_is_refused_first_and_loses_none() {
 }
 
 #[test]
+fn several_queues_that_fail_together_are_all_refused_first() {
+    each([1, 3], |nodes| {
+        let mut net = small_cluster(nodes);
+        let mut refused = 0;
+        for number in 0..700 {
+            match add(&mut net, 0, &format!("task{}", number % 6), number) {
+                Ok(id) => reject(&mut net, &id),
+                Err(error) => refused += usize::from(error.contains(CROWDED)),
+            }
+        }
+        assert!(refused > 100, "{refused}");
+        assert_others_go_on(&mut net);
+    });
+}
+
+#[test]
 fn a_refused_queue_is_accepted_again_when_its_dead_letters_are_gone() {
     each([1, 3], |nodes| {
         let mut net = small_cluster(nodes);

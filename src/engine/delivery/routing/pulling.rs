@@ -180,10 +180,9 @@ impl Routing {
         peers: Peers,
     ) {
         let (now, queue) = (store.now, store.queues.open(queue_id, store.now));
-        let is_last = queue
-            .suppliers()
-            .iter()
-            .any(|supplier| supplier.node == node && supplier.supply.jobs == pull.likely_jobs());
+        // The report of held jobs outlasts their pull, so their node must correct it.
+        let is_emptied = |it: &Supplier| it.node == node && it.supply.ready_jobs() == pull.likely_jobs();
+        let is_last = queue.suppliers().iter().any(is_emptied);
         let (acknowledged, jobs_out) = (queue.acknowledged(), queue.jobs_out());
         let traffic = queue.traffic_mut(now);
         traffic.suppliers.note_pull(node, pull, acknowledged, jobs_out, now);

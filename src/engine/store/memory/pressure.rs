@@ -59,15 +59,20 @@ impl Store {
     pub(crate) fn is_nearly_full(&self) -> bool {
         let DiskBudget { is_low, is_nearly_low, .. } = self.disk.budget;
         let percent = || if self.membership.is_alone { CRITICAL_PERCENT } else { HIGH_PERCENT };
-        (self.may_be_short_of_memory() && self.is_memory_above(percent() - KEPT_PERCENT))
-            || is_low
-            || is_nearly_low
+        (self.may_be_short_of_memory() && self.stays_near(percent())) || is_low || is_nearly_low
     }
 
     /// Whether this node will soon refuse new jobs, even if other nodes have room for them.
     pub(crate) fn will_refuse_jobs(&self) -> bool {
-        self.disk.budget.is_nearly_low
-            || self.memory.limit > 0 && self.is_memory_above(CRITICAL_PERCENT - KEPT_PERCENT)
+        self.disk.budget.is_nearly_low || self.memory.limit > 0 && self.stays_near(CRITICAL_PERCENT)
+    }
+
+    /// Whether less than the kept part is left below a level, and spilling will not change that.
+    #[inline(never)]
+    fn stays_near(&self, percent: u64) -> bool {
+        let is_near = |percent| self.used_memory() > self.memory.limit / 100 * percent;
+        // At the last level, even a node that is spilling must check each job.
+        is_near(percent - KEPT_PERCENT) && (!self.spill.is_making_room || is_near(CRITICAL_PERCENT))
     }
 
     /// This runs for every request, so it only checks whether an estimate is above a quarter of `maxmemory`. The estimate

@@ -54,6 +54,8 @@ pub(crate) struct Spill {
     limits: Option<SpillLimits>,
     /// `None` until memory is first low, so that tracking costs nothing before then.
     arrivals: Option<Arrivals>,
+    /// Whether bodies are on their way to disk, so that the memory in use is about to shrink.
+    pub(super) is_making_room: bool,
     pub(crate) suspects: Suspects,
     pub(crate) for_filters: for_filters::FilterBodies,
 }
@@ -177,6 +179,18 @@ impl Spiller {
 
     /// Runs one bounded batch of the work that is due.
     pub(crate) fn spill_some(&mut self, store: &mut Store) -> Spilled {
+        let spilled = self.run_batch(store);
+        self.note_progress(store);
+        spilled
+    }
+
+    fn note_progress(&self, store: &mut Store) {
+        let is_searching = store.spill.limits.is_some_and(|limits| self.wants_to_spill(store, &limits));
+        let is_writing = self.pending.iter().any(|new| !new.segment.is_compaction());
+        store.spill.is_making_room = self.retry_at.is_none() && (is_searching || is_writing);
+    }
+
+    fn run_batch(&mut self, store: &mut Store) -> Spilled {
         if let Some(at) = self.pending.iter().position(|new| new.unmoved.is_some()) {
             return Spilled { corrupt: self.assign_bodies(store, at), to_write: None };
         }
@@ -278,6 +292,7 @@ impl Spiller {
         }
         store.memory.segments.set_size(number, None);
         store.memory.segments.set_new(number, false);
+        self.note_progress(store);
     }
 
     /// Gives one batch of owners their references into a durable segment. Returns the bodies found to be corrupt.
