@@ -306,6 +306,18 @@ pub fn join(dir: &Path, others: &[&Server]) -> (Server, Connection) {
 }
 
 #[test]
+fn a_backlog_that_spills_is_not_refused_for_the_sake_of_other_queues() {
+    let dirs: [Scratch; 2] = std::array::from_fn(|_| Scratch::new());
+    let (first, mut producer) = join(dirs[0].path(), &[]);
+    let _second = join(dirs[1].path(), &[&first]);
+    let adds = [format!("ADDJOB import {} 0 REPLICATE 2", "x".repeat(20_000)), "ADDJOB mail x 0".to_owned()];
+    for _ in 0..20 {
+        let replies = pipeline(&mut producer, Vec::from_iter(adds.iter().cycle().take(60).cloned()));
+        assert_eq!(replies.iter().find(|reply| is_oom(reply)).map(text), None);
+    }
+}
+
+#[test]
 fn a_replaced_node_gets_spilled_replicas_and_a_leaving_one_hands_over_all_bodies() {
     let dirs: [Scratch; 3] = std::array::from_fn(|_| Scratch::new());
     let (first, mut producer) = join(dirs[0].path(), &[]);
