@@ -49,7 +49,11 @@ describe('compatibility', { concurrency: true, timeout: 60_000 }, () => {
     assert.deepEqual([late.token, current.token], [1, 2]);
     const { token } = late;
     const [grouped] = await twoDeliveries(disque, { group: 'g' });
-    const calls = [() => disque.chain(late.id, new Then('next', 'x'), { token }), () => late.nack({ token }), () => late.working()];
+    const calls = [
+      () => disque.chain(late.id, new Then('next', 'x'), { token }),
+      () => late.nack({ token }),
+      () => late.working(),
+    ];
     for (const call of [...calls, () => grouped.ack(), () => grouped.nack()])
       await assert.rejects(call, { code: 'STALE' });
   });

@@ -60,7 +60,7 @@ class Disque:
         return await self._run(self._core.fetch(queues, count, timeout, lease))
 
     async def ack(self, *ids: str, token: int = 0) -> int:
-        """Acknowledges jobs, and returns how many the node knew. With a `token`, a late worker of a group gets `Stale`."""
+        """Acknowledges jobs, and returns how many the node knew. A group refuses a late `token` with `Stale`."""
         return await self._run(self._core.ack(ids, token))
 
     async def complete(self, id: str, result: str | bytes, *, token: int = 0) -> int:
