@@ -226,14 +226,14 @@ pub(super) fn parse<T>(
     let (mut at, mut seen) = (first, 0u64);
     let find = |word: &[u8]| rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word));
     while let Some(word) = args.get(at) {
-        let position = rows.iter().position(|row| row.token.as_bytes().eq_ignore_ascii_case(word));
-        let (row, bit) =
-            (position.map(|position| &rows[position]), position.map_or(0, |position| 1 << position));
-        let value = args.get(at + 1);
-        if seen & bit != 0 {
-            row.map_or(Ok(()), |row| check_repeat(row, args, first, at))?;
+        let (row, value) = (find(word), args.get(at + 1));
+        if let Some(row) = row {
+            let bit = 1 << rows.element_offset(row).unwrap_or(0);
+            if seen & bit != 0 {
+                check_repeat(row, args, first, at)?;
+            }
+            seen |= bit;
         }
-        seen |= bit;
         at += 1;
         match (row.map(|row| &row.takes), value) {
             (Some(Takes::Nothing(set)), _) => set(into),
