@@ -7,7 +7,7 @@ use crate::engine::store::disk::DiskBudget;
 /// The percentages of `maxmemory` above which the level is `High` and `Critical`.
 const HIGH_PERCENT: u64 = 75;
 const CRITICAL_PERCENT: u64 = 95;
-/// The last part before either level, which a task that has filled the node leaves to the others (`crowding.rs`).
+/// The last part before either level, which a queue that has filled the node leaves to the others (`crowding.rs`).
 const KEPT_PERCENT: u64 = 4;
 
 /// How much of `maxmemory` is in use.

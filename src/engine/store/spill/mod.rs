@@ -93,7 +93,7 @@ impl Spill {
     /// Sets the limits for spilling. `None` stops the creation of segments.
     pub(crate) fn set_limits(&mut self, limits: Option<SpillLimits>) {
         if self.limits != limits {
-            (self.limits, self.arrivals) = (limits, None);
+            (self.limits, self.arrivals, self.is_making_room) = (limits, None, false);
         }
     }
 
