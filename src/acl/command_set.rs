@@ -32,10 +32,10 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
             bit <<= 1;
         }
     }
-    let hello = table[usize::from(lookup(b"hello").expect("it exists").index)].clone();
+    let declared = table.clone();
     for (forms, spec) in table.iter_mut().zip(&COMMANDS) {
-        if is_part_of_hello(spec) {
-            forms.clone_from(&hello);
+        if let Some(name) = follows_rule_of(spec) {
+            forms.clone_from(&declared[usize::from(lookup(name.as_bytes()).expect("it exists").index)]);
             continue;
         }
         // `None` sorts first, which puts the main form at index 0.
@@ -45,17 +45,20 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
     table
 });
 
-/// Whether a command has no permission of its own, and needs that of HELLO.
+/// Returns the command whose permission this one needs, if it has none of its own.
 ///
-/// The commands of Sentinel mode reveal only the addresses that HELLO lists. Stored users name their commands one
-/// by one, so those of earlier releases would lack a new permission.
-pub(super) fn is_part_of_hello(spec: &CommandSpec) -> bool {
-    matches!(spec.runs, Runs::InShell(ShellCommand::Discovery(_)))
+/// Stored users name their commands one by one, so those of earlier releases would lack a new permission. The commands of Sentinel
+/// mode reveal only the addresses that HELLO lists. DECLARE decides on retries, which a worker can also do for each job.
+pub(super) fn follows_rule_of(spec: &CommandSpec) -> Option<&'static str> {
+    match spec.runs {
+        Runs::InShell(ShellCommand::Discovery(_)) => Some("hello"),
+        _ => (spec.name == "declare").then_some("getjob"),
+    }
 }
 
 /// Returns the commands that have a permission of their own.
 pub(super) fn commands_in_rules() -> impl Iterator<Item = &'static CommandSpec> {
-    COMMANDS.iter().filter(|spec| !is_part_of_hello(spec))
+    COMMANDS.iter().filter(|spec| follows_rule_of(spec).is_none())
 }
 
 /// The bit for the commands of later versions, which only `+@all` allows.
@@ -100,6 +103,9 @@ impl Form {
             [_, Form { subcommand: Some("state"), .. }] => words.nth(2).filter(|_| words.next().is_none()),
             _ => words.nth(1),
         };
+        // CRON DECLARE follows the rule for CRON SET, as DECLARE follows that for GETJOB.
+        let is_declaration = |word: &[u8]| forms[0].name == "cron" && word.eq_ignore_ascii_case(b"declare");
+        let word = word.map(|word| if is_declaration(word) { b"set" } else { word });
         let is_named = |name: &str| word.is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes()));
         forms.iter().find(|form| form.subcommand.is_some_and(is_named)).unwrap_or(&forms[0])
     }

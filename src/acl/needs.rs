@@ -92,6 +92,7 @@ pub(crate) fn needs_of_job<'a>(job: &AddJob<'a>, see: &mut dyn FnMut(Need<'a>)) 
 fn needs_of_queue_request<'a>(request: &'a QueueRequest<'a>, see: &mut dyn FnMut(Need<'a>)) {
     match request {
         QueueRequest::Global(Global::Len(queue) | Global::Queue(queue))
+        | QueueRequest::Declare { queue, .. }
         | QueueRequest::Pause { queue, change: None, broadcast: false } => {
             see(Need::Queue(queue, Right::Read))
         }
@@ -142,6 +143,10 @@ pub(crate) fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMu
     if let CronRequest::Set { schedule, .. } = request {
         see(Need::Queue(schedule.queue(), Right::Write));
     }
+    if let CronRequest::Declare(task) = request {
+        see(Need::Queue(&task.queue, Right::Both));
+        see(Need::Queue(&task.wildcard, Right::Both));
+    }
     // Queue patterns apply to the names of schedules too, so tenants cannot take each other's names.
     schedule_of(request).into_iter().for_each(|(name, right)| see(Need::Queue(name, right)));
 }
@@ -150,7 +155,7 @@ pub(crate) fn needs_of_cron<'a>(request: &'a CronRequest<'a>, see: &mut dyn FnMu
 /// and its current queue.
 pub(crate) fn schedule_of<'a>(request: &CronRequest<'a>) -> Option<(&'a [u8], Right)> {
     match request {
-        CronRequest::List => None,
+        CronRequest::List | CronRequest::Declare(_) => None,
         CronRequest::Get { name } => Some((name, Right::Read)),
         CronRequest::Set { name, .. }
         | CronRequest::Del { name }

@@ -1,7 +1,7 @@
 //! Parses and prints the ACL rules of a user, such as `on >password ~tenant1.* +@produce`.
 
 use super::category::members;
-use super::command_set::{CommandSet, Form, commands_in_rules, is_part_of_hello};
+use super::command_set::{CommandSet, Form, commands_in_rules, follows_rule_of};
 use super::needs::Right;
 use super::redis::{is_only_in_redis, is_sentinel_form};
 use super::user::{PasswordHash, QueueRule, User, hash, hexadecimal};
@@ -169,7 +169,8 @@ fn commands_named(name: &[u8]) -> Result<CommandSet, &'static str> {
     let forms = |form: &Form| form.subcommand.map_or(CommandSet::of(form.spec), |_| CommandSet::only(form));
     Form::named(name).map(forms).or_else(of_redis).ok_or_else(|| {
         match name.split(|byte| *byte == b'|').next().and_then(lookup) {
-            Some(spec) if is_part_of_hello(spec) => "this command follows the rule for hello",
+            Some(spec) if follows_rule_of(spec) == Some("hello") => "this command follows the rule for hello",
+            Some(spec) if follows_rule_of(spec).is_some() => "this command follows the rule for getjob",
             _ => "there is no such command or subcommand",
         }
     })

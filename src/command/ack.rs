@@ -8,6 +8,7 @@ use super::bulk::{self, IN_FORM};
 use super::error::CommandError;
 use super::job::{ID, IDS, parse_addjob};
 use super::options::{self, OptionRow};
+use super::repeats::IN_SUCCESSOR;
 use super::show::{KEY_FORM, is_key_form, queue_and_key};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Repeats, Runs};
 use crate::engine::{
@@ -157,6 +158,7 @@ fn parse_ack_then(args: Args<'_>, then: usize) -> Result<Request<'_>, CommandErr
         return Err(CommandError::ThenForm);
     }
     let mut next = match parse_addjob(args.from(then + 1))? {
+        Request::AddUnique(next) if next.unique.repeat.is_some() => return Err(IN_SUCCESSOR),
         Request::AddUnique(next) => next,
         Request::AddJob(job) => {
             // A successor without a key gets one from the acknowledged job's ID, so that repeating the

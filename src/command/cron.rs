@@ -1,12 +1,18 @@
 //! The specification and parser of CRON, which manages schedules that add recurring jobs.
 
+use std::collections::BTreeMap;
+
 use super::after::begins_members;
+use super::arguments;
+use super::declare::NOT_ONE_QUEUE;
 use super::defaults::begins_default;
 use super::error::CommandError;
 use super::job::{job_option_arity, parse_job_options, yields_to_attributes};
 use super::options::Follows;
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
-use crate::engine::{CronRequest, Missed, QueueRequest, Request, Schedule};
+use crate::engine::{
+    CronRequest, Missed, QueueRequest, Request, Schedule, TASK_SCHEDULE_PREFIX, TaskSchedules,
+};
 use crate::types::{Args, BodyArg, Span};
 
 /// The maximum length of a schedule's name, in bytes.
@@ -17,7 +23,7 @@ const MAX_WORDS: usize = 1024;
 
 const FORM: CommandError = CommandError::Cron(
     "ERR CRON takes SET name \"0 9 * * mon-fri\" [TZ place] QUEUE queue BODY body [MISSED skip|one|all] \
-     [options of ADDJOB], with EVERY duration instead of the schedule if you like, or LIST, or GET, PAUSE, RESUME, RUN \
+     [options of ADDJOB], with EVERY duration instead of the schedule if you like, or DECLARE, or LIST, or GET, PAUSE, RESUME, RUN \
      or DEL and a name",
 );
 const NAME: CommandError = CommandError::Cron("ERR the name of a schedule has 1 to 255 bytes");
@@ -28,6 +34,10 @@ const WITH_AFTER: CommandError =
 const TOO_LONG: CommandError = CommandError::Cron(
     "ERR a schedule with its job has at most 16384 bytes; store a longer body elsewhere and give its place",
 );
+const DECLARE_FORM: CommandError = CommandError::Cron(
+    "ERR CRON DECLARE takes a queue, and for each schedule a name, a count and so many words, as in daily 3 @daily BODY {}",
+);
+const SAME_NAME: CommandError = CommandError::Cron("ERR two schedules of a task have the same name");
 const WRONG_MISSED: CommandError = CommandError::Cron("ERR MISSED must be skip, one or all");
 
 pub(super) const CRON: CommandSpec = CommandSpec {
@@ -39,8 +49,8 @@ pub(super) const CRON: CommandSpec = CommandSpec {
     summary: "Manages cluster-wide schedules that add recurring jobs.",
     complexity: "O(log N) in the number of schedules; O(N) for LIST",
     args: &[
-        ArgDoc::required("subcommand", ArgType::Text, "SET, GET, LIST, PAUSE, RESUME, RUN or DEL"),
-        ArgDoc::optional("name", ArgType::Text, "the schedule's name; omitted for LIST"),
+        ArgDoc::required("subcommand", ArgType::Text, "SET, DECLARE, GET, LIST, PAUSE, RESUME, RUN or DEL"),
+        ArgDoc::optional("name", ArgType::Text, "the schedule's name; for DECLARE a queue; omitted for LIST"),
     ],
     options: &[
         WHEN,
@@ -74,7 +84,8 @@ fn parse_cron(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         3 if is("pause") => CronRequest::Pause { name: args.into_arg(2) },
         3 if is("resume") => CronRequest::Resume { name: args.into_arg(2) },
         3 if is("run") => CronRequest::Run { name: args.into_arg(2) },
-        4.. if is("set") => return parse_set(args),
+        3.. if is("declare") => CronRequest::Declare(parse_declaration(&args)?),
+        4.. if is("set") => CronRequest::Set { schedule: parse_definition(&args)?, name: args.into_arg(2) },
         _ => return Err(FORM),
     };
     Ok(Request::Queue(QueueRequest::Cron(Box::new(request))))
@@ -128,21 +139,21 @@ fn split_options(args: &Args<'_>, mut at: usize) -> Result<SplitOptions, Command
 }
 
 /// Parses CRON SET. Its own options and those of ADDJOB follow the schedule in any order.
-fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
+fn parse_definition(args: &Args<'_>) -> Result<Schedule, CommandError> {
     if args.at(2).is_empty() || args.at(2).len() > MAX_NAME {
         return Err(NAME);
     }
     if args.len() > MAX_WORDS || args.iter().map(<[u8]>::len).sum::<usize>() > MAX_REQUEST_BYTES {
         return Err(TOO_LONG);
     }
-    if (4..args.len()).any(|at| args.at(at).eq_ignore_ascii_case(b"AFTER") && begins_members(&args, at + 1)) {
+    if (4..args.len()).any(|at| args.at(at).eq_ignore_ascii_case(b"AFTER") && begins_members(args, at + 1)) {
         return Err(WITH_AFTER);
     }
     let text = |at: usize| String::from_utf8_lossy(args.get(at).unwrap_or_default()).into_owned();
     let is_every = args.at(3).eq_ignore_ascii_case(b"EVERY");
     let when = if is_every { format!("EVERY {}", text(4)) } else { text(3) };
     let SplitOptions { own: [zone, queue, body, missed], mut job_options } =
-        split_options(&args, if is_every { 5 } else { 4 })?;
+        split_options(args, if is_every { 5 } else { 4 })?;
     let missed = missed.map_or(Ok(Missed::default()), |at| parse_missed(args.at(at)))?;
     let (Some(queue), Some(body)) = (queue, body) else { return Err(FORM) };
     let zone = zone.map(text).unwrap_or_default();
@@ -165,7 +176,36 @@ fn parse_set(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if schedule.bytes().len() > Schedule::MAX_LEN {
         return Err(TOO_LONG);
     }
-    Ok(Request::Queue(QueueRequest::Cron(Box::new(CronRequest::Set { name: args.into_arg(2), schedule }))))
+    Ok(schedule)
+}
+
+/// Parses `CRON DECLARE queue [name count word...]...`. The words are those that follow the name in CRON SET, without QUEUE.
+fn parse_declaration(args: &Args<'_>) -> Result<TaskSchedules, CommandError> {
+    let (queue, mut schedules, mut at) = (args.at(2), BTreeMap::new(), 3);
+    if queue.ends_with(b"*") {
+        return Err(NOT_ONE_QUEUE);
+    }
+    while let Some(own_name) = args.get(at) {
+        let count = args.get(at + 1).and_then(|count| usize::try_from(arguments::integer(count).ok()?).ok());
+        let count = count.filter(|count| (2..=args.len() - at - 2).contains(count)).ok_or(DECLARE_FORM)?;
+        let separator: &[u8] = if own_name.is_empty() { b"" } else { b":" };
+        let name = [TASK_SCHEDULE_PREFIX, queue, separator, own_name].concat();
+        let given = Vec::from_iter((at + 2..at + 2 + count).map(|at| args.at(at)));
+        let (when, options) = given.split_at(1 + usize::from(given[0].eq_ignore_ascii_case(b"EVERY")));
+        let words = [&[&b"CRON"[..], b"SET", &name], when, &[b"QUEUE", queue], options].concat();
+        let mut words = Vec::from_iter(words.into_iter().map(<[u8]>::to_vec));
+        let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
+        let schedule = parse_definition(&Args::new(&spans, &[], &mut words))?;
+        if schedules.insert(name.into(), schedule).is_some() {
+            return Err(SAME_NAME);
+        }
+        at += 2 + count;
+    }
+    Ok(TaskSchedules {
+        queue: queue.into(),
+        wildcard: [TASK_SCHEDULE_PREFIX, queue, b"*"].concat().into(),
+        schedules,
+    })
 }
 
 fn parse_missed(word: &[u8]) -> Result<Missed, CommandError> {

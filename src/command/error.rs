@@ -37,6 +37,8 @@ pub enum CommandError {
     NotAnInteger,
     /// A mistake in LIMIT or in a cost, with its text.
     Limit(&'static str),
+    /// Any other mistake in the options of a command, with its text.
+    Form(&'static str),
     /// A timeout is not an integer.
     TimeoutNotAnInteger,
     /// A timeout is negative.
@@ -340,7 +342,7 @@ impl CommandError {
             CommandError::ResultTooLong => RESULT_LENGTH,
             CommandError::ReplayNameTooLong => "ERR the NAME of a REPLAY has at most 1024 bytes",
             CommandError::TooManyAttributes => TOO_MANY_ATTRIBUTES,
-            CommandError::After(text) | CommandError::Limit(text) => text,
+            CommandError::After(text) | CommandError::Limit(text) | CommandError::Form(text) => text,
             CommandError::BarrierAmongAttributes => {
                 "ERR BARRIER after ATTR would be an attribute; put it before ATTR, or write ATTR BARRIER value"
             }

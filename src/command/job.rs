@@ -13,6 +13,7 @@ use super::defaults;
 use super::error::CommandError;
 use super::limit;
 use super::options::{self, OptionRow};
+use super::repeats::{ONLY_IN_ADDJOB, RepeatOptions};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{AddJob, AddJobs, AddUnique, BatchKeys, Replication, Request, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
@@ -104,6 +105,7 @@ struct AddJobOptions {
     first_body: usize,
     is_keyed: bool,
     costs: Vec<u32>,
+    repeats: RepeatOptions,
 }
 
 impl AddJobOptions {
@@ -121,6 +123,7 @@ impl AddJobOptions {
         first_body: 0,
         is_keyed: false,
         costs: Vec::new(),
+        repeats: RepeatOptions::NONE,
     };
 
     #[inline(always)]
@@ -320,6 +323,32 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
     OptionRow::flag("WITHSTATE", "withstate", "also return whether the job is `new` or `known`", |options| {
         options.unique().with_state = true;
     }),
+    OptionRow::<AddJobOptions>::value(
+        "ONCE",
+        "token",
+        ArgType::Text,
+        "a random text; if the command is sent again within two minutes, or within WINDOW, return the first job's ID",
+        |options, value| options.repeats.set_token(value),
+    )
+    .in_upper_case_after_pairs(),
+    OptionRow::<AddJobOptions>::flag(
+        "RERUN",
+        "rerun",
+        "with DEDUP: a run begins after this command, even if a worker has the job with this key",
+        |options| options.repeats.reruns = true,
+    )
+    .yielding_to_pairs(),
+    OptionRow::value(
+        "TASKFORMAT",
+        "version",
+        ArgType::Integer,
+        "mark the job as a task's, which gives it the defaults of tasks; the version of its body's format is 1",
+        |options, value| {
+            let version = arguments::integer(value).ok().filter(|version| (1..=255).contains(version));
+            options.extras.set(extras::TASK_FORMAT, &version.ok_or(TASK_FORMAT_RANGE)?.to_le_bytes());
+            Ok(())
+        },
+    ),
     OptionRow::value(
         "PREPARED",
         "duration",
@@ -369,12 +398,14 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
 ];
 
 /// How many options ADDJOB has.
-const ADDJOB_OPTION_COUNT: usize = 23;
+const ADDJOB_OPTION_COUNT: usize = 26;
+
+const TASK_FORMAT_RANGE: CommandError = CommandError::Form("ERR TASKFORMAT must be a number from 1 to 255");
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
-/// The options of ADDJOBS: those of ADDJOB plus its own three, without the three about one key, which it refuses.
-static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] =
-    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE"]);
+/// The options of ADDJOBS: those of ADDJOB plus its own three, without the five about one key, which it refuses.
+static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 2] =
+    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE", "ONCE", "RERUN"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     // The options start at argument 4, after `ADDJOB queue body ms-timeout`.
@@ -385,6 +416,9 @@ pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> 
     options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], &args, 4, &mut options, options::refuse)?;
     check_barrier(&args, 4, &options.extras)?;
     check_after(&options.extras, 1)?;
+    if options.repeats.exist() {
+        options.repeats.apply(options.unique.get_or_insert_default(), &mut options.extras)?;
+    }
     addjob_request(args, options)
 }
 
@@ -414,6 +448,9 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     // The options start at argument 3, after `ADDJOBS queue ms-timeout`.
     options::parse(&ADDJOB_OPTIONS, &args, 3, &mut options, options::refuse)?;
     check_barrier(&args, 3, &options.extras)?;
+    if options.repeats.exist() {
+        return Err(ONLY_IN_ADDJOB);
+    }
     let first = options.first_body;
     let words_per_job = 1 + usize::from(options.is_keyed);
     if first == 0 || !(args.len() - first).is_multiple_of(words_per_job) {
@@ -482,6 +519,9 @@ pub(super) fn parse_job_options(
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], args, first, &mut options, options::refuse)?;
     check_barrier(args, first, &options.extras)?;
+    if options.repeats.exist() {
+        return Err(ONLY_IN_ADDJOB);
+    }
     let replication = options.replication()?;
     let AddJobOptions { replicate, ttl, retry, delay, at, maxlen, extras, unique, .. } = options;
     if unique.as_ref().is_some_and(|unique| unique.key.is_empty()) {
@@ -493,123 +533,4 @@ pub(super) fn parse_job_options(
 }
 
 #[cfg(test)]
-mod tests {
-    use crate::command::testing::{BAD_ID, ID, UNKNOWABLE_ID, check_parsing};
-
-    const SYNC_AND_ASYNC: &str =
-        "-ERR SYNC waits until the job is on disks, and ASYNC for nothing; give one of them";
-
-    const DEFAULTS: &str = "AddJob { queue: \"q\", body: \"b\", timeout: 0, replicate: None, ttl: None, \
-                            retry: None, delay: 0, maxlen: None, replication: Sync }";
-
-    /// Returns `DEFAULTS` with another value for one field.
-    fn with(field: &str, value: &str) -> String {
-        let (head, tail) = DEFAULTS.split_once(field).expect("a field of ADDJOB");
-        let end = tail.find([',', '}']).expect("a field has an end");
-        format!(
-            "{head}{field}: {value}{}{}",
-            if tail[end..].starts_with('}') { " " } else { "" },
-            &tail[end..]
-        )
-    }
-
-    #[test]
-    fn addjob_reads_its_options() {
-        for (line, expected) in [
-            ("ADDJOB q b 0", DEFAULTS.to_owned()),
-            ("addjob q b 0", DEFAULTS.to_owned()),
-            ("ADDJOB q b ''", DEFAULTS.to_owned()),
-            ("ADDJOB q b +5", with("timeout", "5")),
-            ("ADDJOB q b 9223372036854775807", with("timeout", "0")),
-            ("ADDJOB '' '' 0", DEFAULTS.replace("\"q\"", "\"\"").replace("\"b\"", "\"\"")),
-            ("ADDJOB q b 0 REPLICATE 1", with("replicate", "Some(1)")),
-            ("ADDJOB q b 0 replicate 65535", with("replicate", "Some(65535)")),
-            ("ADDJOB q b 0 TTL 5", with("ttl", "Some(5000)")),
-            ("ADDJOB q b 0 TTL +5", with("ttl", "Some(5000)")),
-            ("ADDJOB q b 0 TTL 5 TTL 7", with("ttl", "Some(7000)")),
-            ("ADDJOB q b 0 TTL 250ms", with("ttl", "Some(250)")),
-            ("ADDJOB q b 0 TTL 7d", with("ttl", "Some(604800000)")),
-            ("ADDJOB q b 0 TTL 2147483648", with("ttl", "Some(2147483647000)")),
-            ("ADDJOB q b 0 TTL 4294967296", with("ttl", "Some(2147483647000)")),
-            ("ADDJOB q b 0 RETRY 0", with("retry", "Some(0)")),
-            ("ADDJOB q b 0 RETRY ''", with("retry", "Some(0)")),
-            ("ADDJOB q b 0 RETRY 1500ms", with("retry", "Some(1500)")),
-            ("ADDJOB q b 0 RETRY 9999999999", with("retry", "Some(2147483647000)")),
-            ("ADDJOB q b 0 DELAY 9", with("delay", "9000")),
-            ("ADDJOB q b 0 DELAY 4294967296", with("delay", "2147483647000")),
-            ("ADDJOB q b 0 MAXLEN 1", with("maxlen", "Some(1)")),
-            ("ADDJOB q b 0 ASYNC", with("replication", "Async")),
-            ("ADDJOB q b 0 aSyNc ASYNC", with("replication", "Async")),
-            ("ADDJOB q b 0 SYNC sync", with("replication", "OnDisk")),
-            (
-                "ADDJOB q b 0 TTL 1000 DELAY 2000",
-                with("ttl", "Some(1000000)").replace("delay: 0", "delay: 2000000"),
-            ),
-        ] {
-            check_parsing(line, &expected);
-        }
-    }
-
-    #[test]
-    fn addjob_refuses_with_the_published_texts_in_the_published_order() {
-        for (line, expected) in [
-            ("ADDJOB q b", "-ERR wrong number of arguments for 'addjob' command"),
-            ("ADDJOB q b -1", "-ERR timeout is negative"),
-            ("ADDJOB q b abc", "-ERR timeout is not an integer or out of range"),
-            ("ADDJOB q b 5x", "-ERR timeout is not an integer or out of range"),
-            ("ADDJOB q b abc NOSUCH", "-ERR syntax error"),
-            ("ADDJOB q b abc REPLICATE 2 RETRY 0", "-ERR timeout is not an integer or out of range"),
-            ("ADDJOB q b -1 TTL 0", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL 0 REPLICATE 0", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL 0 TTL 5", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 REPLICATE", "-ERR syntax error"),
-            ("ADDJOB q b 0 TTL", "-ERR syntax error"),
-            ("ADDJOB q b 0 RETRY", "-ERR syntax error"),
-            ("ADDJOB q b 0 DELAY", "-ERR syntax error"),
-            ("ADDJOB q b 0 MAXLEN", "-ERR syntax error"),
-            ("ADDJOB q b 0 ASYNC 1", "-ERR syntax error"),
-            ("ADDJOB q b 0 SYNC 1", "-ERR syntax error"),
-            ("ADDJOB q b 0 SYNC ASYNC", SYNC_AND_ASYNC),
-            ("ADDJOB q b abc ASYNC SYNC", SYNC_AND_ASYNC),
-            ("ADDJOB q b 0 ''", "-ERR syntax error"),
-            ("ADDJOB q b 0 REPLICATE 0", "-ERR REPLICATE must be between 1 and 65535"),
-            ("ADDJOB q b 0 REPLICATE -1", "-ERR REPLICATE must be between 1 and 65535"),
-            ("ADDJOB q b 0 REPLICATE 65536", "-ERR REPLICATE must be between 1 and 65535"),
-            ("ADDJOB q b 0 REPLICATE TTL", "-ERR REPLICATE must be between 1 and 65535"),
-            ("ADDJOB q b 0 REPLICATE ''", "-ERR REPLICATE must be between 1 and 65535"),
-            ("ADDJOB q b 0 TTL ''", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL -1", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL 1.5", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL 0ms", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 TTL 9223372036854775808", "-ERR TTL must be a number > 0"),
-            ("ADDJOB q b 0 RETRY -1", "-ERR RETRY time must be a non negative number"),
-            ("ADDJOB q b 0 RETRY soon", "-ERR RETRY time must be a non negative number"),
-            ("ADDJOB q b 0 DELAY -1", "-ERR DELAY time must be a non negative number"),
-            ("ADDJOB q b 0 DELAY later", "-ERR DELAY time must be a non negative number"),
-            ("ADDJOB q b 0 MAXLEN 0", "-ERR MAXLEN must be a positive number"),
-            ("ADDJOB q b 0 MAXLEN -1", "-ERR MAXLEN must be a positive number"),
-            ("ADDJOB q b 0 MAXLEN x", "-ERR MAXLEN must be a positive number"),
-        ] {
-            check_parsing(line, expected);
-        }
-    }
-
-    #[test]
-    fn commands_on_single_jobs_check_the_shape_of_ids_first() {
-        for (line, expected) in [
-            (format!("SHOW {ID}"), format!("Show {{ id: Some({ID}), worker: false, history: false }}")),
-            (format!("SHOW {ID} worker"), format!("Show {{ id: Some({ID}), worker: true, history: false }}")),
-            (format!("SHOW {ID} x"), "-ERR wrong number of arguments for 'show' command".to_owned()),
-            (format!("SHOW {UNKNOWABLE_ID}"), "Show { id: None, worker: false, history: false }".to_owned()),
-            (format!("SHOW {BAD_ID}"), "-BADID Invalid Job ID format.".to_owned()),
-            ("SHOW ''".to_owned(), "-BADID Invalid Job ID format.".to_owned()),
-            ("SHOW a b".to_owned(), "-ERR wrong number of arguments for 'show' command".to_owned()),
-            ("DELJOB".to_owned(), "DelJob { ids: [] }".to_owned()),
-            (format!("DELJOB {ID} {ID}"), format!("DelJob {{ ids: [{ID:?}, {ID:?}] }}")),
-            (format!("DELJOB {ID} {BAD_ID}"), "-BADID Invalid Job ID format.".to_owned()),
-            ("LOADJOB x".to_owned(), "-ERR LOADJOB is a special command only processed from AOF".to_owned()),
-        ] {
-            check_parsing(&line, &expected);
-        }
-    }
-}
+mod tests;

@@ -189,7 +189,7 @@ enum SourceList {
     Pairs(usize),
 }
 
-static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
+static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 14] = [
     OptionRow::flag("NOHANG", "nohang", "return null instead of blocking", |options| options.no_hang = true),
     OptionRow::<GetJobOptions>::value(
         "TIMEOUT",
@@ -227,6 +227,12 @@ static GETJOB_OPTIONS: [OptionRow<GetJobOptions>; 13] = [
     OptionRow::flag("WITHATTEMPT", "withattempt", "include the number of this attempt, from 1", |options| {
         options.with.attempt = true;
     }),
+    OptionRow::flag(
+        "WITHTASKFORMAT",
+        "withtaskformat",
+        "include the job's TASKFORMAT, or 0 if it has none",
+        |options| options.with.task_format = true,
+    ),
     OptionRow::value(
         "LEASE",
         "duration",
@@ -282,7 +288,7 @@ fn begin_pairs(options: &mut GetJobOptions, first: usize) {
     options.sources = Some(SourceList::Pairs(first - 1));
 }
 
-static GETJOB_DOCS: [ArgDoc; 13] = options::docs(&GETJOB_OPTIONS);
+static GETJOB_DOCS: [ArgDoc; 14] = options::docs(&GETJOB_OPTIONS);
 
 fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut options = GetJobOptions {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::types::Args;
 
-const COUNT: usize = 63;
+const COUNT: usize = 64;
 
 /// All commands. The first 32 are those of Disque 1.0-rc1 in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; COUNT] = ROWS;
@@ -79,6 +79,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     sentinel::UNSUBSCRIBE,
     sentinel::PUNSUBSCRIBE,
     super::limit::LIMIT,
+    super::declare::DECLARE,
 ]);
 
 /// Sets the `index` of each row to its position.
@@ -96,11 +97,11 @@ const _: () = assert!(
     matches!(ROWS[cluster::HELLO_INDEX as usize].with_arguments, Some(row) if row.index == cluster::HELLO_INDEX)
 );
 
-/// The size of the hash table, which uses linear probing. It is less than half full, so most lookups need one
+/// The size of the hash table, which uses linear probing. It is at most half full, so most lookups need one
 /// probe.
 const SLOTS: usize = 128;
 const VACANT: u8 = u8::MAX;
-const _: () = assert!(COUNT < SLOTS / 2 && COUNT < VACANT as usize);
+const _: () = assert!(COUNT <= SLOTS / 2 && COUNT < VACANT as usize);
 
 /// An entry of the hash table.
 #[derive(Clone, Copy)]

@@ -50,6 +50,7 @@ pub use api::input::{
     ChangedUser, ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Persistence, UnresolvedSeeds,
     UserRules, UsersChange, Via,
 };
+pub(crate) use api::policy::declaration::{DECLARED_FAIR, DECLARED_LEASE};
 pub use api::policy::{PolicyField, policy_manual};
 pub use api::refusal::{PartialCause, Refusal};
 pub(crate) use api::reply::StatusReport;
@@ -60,6 +61,7 @@ pub use api::reply::{
 pub use api::request::ShowPurpose;
 pub use api::request::pages::AskPages;
 pub(crate) use api::request::pages::{FoundQueues, PAGE_TIMEOUT};
+pub use api::request::repeats::Repeat;
 pub use api::request::{
     ActiveJob, AddJob, AddJobs, AddUnique, Attempt, Binder, Chunk, ClusterRequest, Failure, Fenced,
     FencedAct, GetFromSources, GetJob, Global, JScan, JScanReply, JobState, JobStates, KeyRequest,
@@ -68,8 +70,9 @@ pub use api::request::{
     WaitJob, With, WorkerRequest,
 };
 pub(crate) use api::request::{BatchKeys, JobKey, ShowGlobal};
+pub(crate) use api::schedule::TASK_SCHEDULE_PREFIX;
 pub use api::schedule::{
-    CronRequest,
+    CronRequest, TaskSchedules,
     definition::{Missed, Schedule},
     timing::TimingError,
 };

@@ -21,6 +21,9 @@ const LATEST: usize = 4;
 const MAX_REASON: usize = 256;
 const _: () = assert!(LINE_BYTES <= MAX_REASON);
 
+/// The reason of a lease that has expired after its worker's connection has closed.
+pub(crate) const CRASH: &[u8] = b"the worker has disconnected";
+
 /// How an attempt failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum FailureCause {
@@ -66,6 +69,13 @@ pub(crate) fn is_snoozed(nacks: u64, extras: &Extras<'_>) -> bool {
     let last_failure = entries(extras.get(HISTORY).unwrap_or_default()).last();
     failures == 0
         || last_failure.is_some_and(|last| u64::from(last.attempt) < failures.saturating_add(snoozes))
+}
+
+/// Returns how many of the latest failures in a history are crashes, without another failure in between.
+pub(crate) fn crashes_in_a_row(history: &[u8]) -> u32 {
+    let is_crash =
+        |failure: FailedAttempt<'_>| failure.cause == FailureCause::Timeout && failure.reason == CRASH;
+    entries(history).fold(0, |count, failure| if is_crash(failure) { count + 1 } else { 0 })
 }
 
 /// Estimates for how long a job with this many failures has been failing, without the time in which it waited for a

@@ -19,6 +19,12 @@ pub const MAX_PASSWORD_LEN: usize = 512;
 
 /// Longest retry period that is chosen by default: five minutes.
 pub const DEFAULT_RETRY_MAX: Millis = Millis(300_000);
+/// How the key of a job with ONCE begins. The token follows.
+pub const ONCE_KEY_PREFIX: &[u8] = b"disque-once:";
+/// For how long a job with ONCE is recognized, unless it has a WINDOW.
+pub const ONCE_WINDOW: Millis = Millis(120_000);
+/// How the key of a job with RERUN begins if another job has the key that follows.
+pub const SECOND_RUN_KEY_PREFIX: &[u8] = b"disque-rerun:1:";
 
 /// The default number of replicas, if the cluster is large enough.
 pub const DEFAULT_REPLICATE_MAX: u16 = 3;

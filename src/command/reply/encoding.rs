@@ -7,7 +7,9 @@ use super::{ReplyContext, details, job_and_worker_with};
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
-use crate::types::extras::{COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TOKEN, Tag};
+use crate::types::extras::{
+    COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TASK_FORMAT, TOKEN, Tag,
+};
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
 /// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
@@ -107,7 +109,8 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             let numbers = 2 * usize::from(with.counters)
                 + usize::from(with.token)
                 + usize::from(with.attempt)
-                + usize::from(with.chunk);
+                + usize::from(with.chunk)
+                + usize::from(with.task_format);
             // Queue, ID and body, and then a name and a value for each further field.
             write::array(bytes, 3 + 2 * (numbers + extras));
         }
@@ -154,6 +157,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
         if with.chunk {
             write::bulk(out.bytes_mut(), b"cost");
             write::int(out.bytes_mut(), effects.extras(row).integer(COST).unwrap_or(1));
+        }
+        if with.task_format {
+            write::bulk(out.bytes_mut(), b"task-format");
+            write::int(out.bytes_mut(), effects.extras(row).integer(TASK_FORMAT).unwrap_or(0));
         }
     }
 }

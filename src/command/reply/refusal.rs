@@ -182,6 +182,9 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::Acked => "ACKED Job already acknowledged, it will not be delivered again.",
         Refusal::OutOfMemory => OUT_OF_MEMORY,
         Refusal::Crowded => CROWDED,
+        Refusal::ScheduleOfOtherQueue => "ERR A schedule of another queue has that name; choose another",
+        // Workers of 0.13.0 change no schedule after this code, and ask again later.
+        Refusal::SchedulesDeclared => "LOADING Newer workers declare the schedules of this task",
         Refusal::DiskLow => return Cow::Owned(CommandError::AofBroken(DISK_LOW.to_owned()).text().to_vec()),
         Refusal::DiskFails => "MISCONF Errors writing to the AOF file: the last write has failed",
         Refusal::HandOffsUnwritten => HAND_OFFS_UNWRITTEN,

@@ -115,7 +115,14 @@ fn jobs_are_lists_of_three_or_with_counters_of_seven() {
     check(
         &Reply::Jobs {
             rows,
-            with: With { chunk: false, counters: true, token: false, extras: false, attempt: false },
+            with: With {
+                chunk: false,
+                counters: true,
+                token: false,
+                extras: false,
+                attempt: false,
+                task_format: false,
+            },
         },
         &effects,
         &format!("*2|*7|$1|q|$40|{ID}|$4|body|{}*7|$0||$40|{ID}|$0||{}", counters(0, 0), counters(3, 65535)),
@@ -134,7 +141,14 @@ fn a_long_body_is_not_copied() {
     let head = format!("*1|*7|$1|q|$40|{ID}|${}|{text}|", Body::SHARED_FROM);
     let reply = Reply::Jobs {
         rows,
-        with: With { chunk: false, counters: true, token: false, extras: false, attempt: false },
+        with: With {
+            chunk: false,
+            counters: true,
+            token: false,
+            extras: false,
+            attempt: false,
+            task_format: false,
+        },
     };
     check(&reply, &effects, &format!("{head}$5|nacks|:1|$21|additional-deliveries|:2|"));
     let shown = Reply::Job(Box::new(JobDetails { body: Some(body.clone()), ..details() }));

@@ -25,7 +25,9 @@ use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
 use crate::types::after::{awaited, is_awaiting};
-use crate::types::extras::{AFTER, BARRIER, DEAD_LETTER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, PREPARED};
+use crate::types::extras::{
+    AFTER, BARRIER, DEAD_LETTER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, OWN_LEASE, PREPARED, TASK_FORMAT,
+};
 use crate::types::ttl::{NO_TTL, is_unlimited};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
 
@@ -85,9 +87,14 @@ pub(crate) fn admit(
 ) -> Result<Draft, Refusal> {
     let Spec { mut job, id, source, batch, queues_per_job } = spec;
     let is_nearly_full = check_node(&mut local.store, &job, origin, source)?;
-    resolve_options(&local.store, &mut job);
     let name = local.store.queues.find(job.queue);
-    let policy = local.store.queues.policy_by_name(name, job.queue);
+    let mut policy = local.store.queues.policy_by_name(name, job.queue);
+    if policy.pause.input && origin.obeys_limits() {
+        // A node that is behind reads requests before it does its background work.
+        local.policies.end_timed_pauses(&mut local.store);
+        policy = local.store.queues.policy_by_name(name, job.queue);
+    }
+    resolve_options(&local.store, &mut job, &policy, source.is_none());
     let spilled = source.and_then(|source| local.store.jobs[source].body().spilled());
     let mut terms = terms(local, &job, &policy, source);
     let is_stored_locally = origin.replaces_source()
@@ -179,20 +186,26 @@ fn charge(
     Ok(())
 }
 
-/// Converts the time of AT into a delay, applies a default KEEP, and saves the delay of a prepared or waiting job in its
-/// extras.
+/// Converts the time of AT into a delay, applies a default KEEP, marks a stated lease, and saves the delay of a prepared or
+/// waiting job in its extras. A job that is not `is_original` has the options of its source.
 #[inline(always)]
-fn resolve_options(store: &Store, job: &mut AddJob<'_>) {
+fn resolve_options(store: &Store, job: &mut AddJob<'_>, policy: &Policy, is_original: bool) {
     if let Some(at) = job.at {
         // A time in the past means no delay.
         job.delay = Span32::new(at.since(store.wall_now()));
+    }
+    if job.retry.is_some()
+        && is_original
+        && (policy.declared.is_some() || job.extras.get(TASK_FORMAT).is_some())
+    {
+        job.extras.set(OWN_LEASE, b"");
     }
     if job.extras.is_empty() {
         return;
     }
     let tags = TagSet::of(&job.extras);
-    if tags.has(DEFAULT_KEEP) {
-        defaults::resolve_keep(store, job);
+    if tags.has(DEFAULT_KEEP) || tags.has(TASK_FORMAT) && is_original {
+        defaults::resolve_keep(store, job, policy);
     }
     if tags.has_any(&[PREPARED, AFTER]) {
         // The commit or release needs the original delay, and a later replica gets only the time until it is next due
@@ -235,8 +248,12 @@ pub(super) fn would_wait_for_peers(
 
 /// Whether the job would be delivered at most once if it were added to `queue`.
 pub(super) fn is_at_most_once_in(local: &Local, queue: &[u8], job: &AddJob<'_>) -> bool {
-    let policy = local.store.queues.policy_named(queue);
-    terms(local, job, &policy, None).retry.is_zero()
+    terms_in(local, queue, job).retry.is_zero()
+}
+
+/// Returns the terms that a client's job would get in `queue`.
+pub(super) fn terms_in(local: &Local, queue: &[u8], job: &AddJob<'_>) -> Terms {
+    terms(local, job, &local.store.queues.policy_named(queue), None)
 }
 
 /// Builds the request for a job that is derived from `source`, with the source's body and default options.

@@ -1,12 +1,13 @@
-//! Applies `DEFAULT KEEP` and `DEFAULT RETRY` to a new job. The other two defaults stay in the job, and
-//! `features/retry.rs` weighs them against the policy at each failure.
+//! Gives a new job its default `keep` and lease: those of `DEFAULT`, or else those of tasks. `store/precedence.rs` decides on
+//! the other options at each failure.
 
 use super::admit::{default_retry, is_at_most_once_in};
-use crate::engine::api::{AddJob, PolicyField, Unique};
+use crate::engine::api::policy::declaration::{TASK_KEEP, TASK_LEASE};
+use crate::engine::api::{AddJob, Policy, PolicyField, Unique};
 use crate::engine::local::Local;
 use crate::engine::store::Store;
 use crate::engine::store::derived::RESEND_KEY_PREFIX;
-use crate::types::extras::{DEFAULT_KEEP, DEFAULT_RETRY, KEEP};
+use crate::types::extras::{DEFAULT_KEEP, DEFAULT_RETRY, KEEP, TASK_FORMAT};
 use crate::types::{Extras, Millis, Span32};
 
 /// The window of the key with which a task resends its job. An outbox, which must deliver in any case, has a longer one.
@@ -18,15 +19,19 @@ pub(super) fn is_unsafe_resend(local: &Local, job: &AddJob<'_>, unique: &Unique)
     unique.with_state
         && unique.key.starts_with(RESEND_KEY_PREFIX)
         && unique.window <= Some(RESEND_WINDOW)
-        && job.extras.get(DEFAULT_RETRY).is_some()
+        && default_lease(job).is_some()
         && is_at_most_once_in(local, job.queue, job)
 }
 
 /// Turns a default KEEP into the job's own, unless the job or its queue states one.
-pub(super) fn resolve_keep(store: &Store, job: &mut AddJob<'_>) {
-    let Some(keep) = job.extras.number(DEFAULT_KEEP) else { return };
+pub(super) fn resolve_keep(store: &Store, job: &mut AddJob<'_>, policy: &Policy) {
+    let keep = job.extras.number(DEFAULT_KEEP).unwrap_or(TASK_KEEP.0);
     job.extras.remove(DEFAULT_KEEP);
-    if job.extras.get(KEEP).is_none() && !store.queues.policies.is_set(job.queue, PolicyField::Keep) {
+    let is_declared = policy.declared.is_some_and(|declared| declared.keep.is_some());
+    if job.extras.get(KEEP).is_none()
+        && !is_declared
+        && !store.queues.policies.is_set(job.queue, PolicyField::Keep)
+    {
         job.extras.set(KEEP, &keep.to_le_bytes());
     }
 }
@@ -35,10 +40,18 @@ pub(super) fn resolve_keep(store: &Store, job: &mut AddJob<'_>) {
 /// like the server's own, so that a short TTL leaves time for another attempt.
 #[inline(always)]
 pub(super) fn retry(job: &AddJob<'_>, ttl: Millis) -> Span32 {
-    match job.extras.number(DEFAULT_RETRY) {
+    match default_lease(job) {
         None => default_retry(ttl),
-        Some(retry) => Span32::new(Millis(retry).min(Millis(ttl.0 / 10).max(default_retry(ttl).millis()))),
+        Some(retry) => Span32::new(retry.min(Millis(ttl.0 / 10).max(default_retry(ttl).millis()))),
     }
+}
+
+#[inline(always)]
+fn default_lease(job: &AddJob<'_>) -> Option<Millis> {
+    if job.extras.is_empty() {
+        return None;
+    }
+    job.extras.number(DEFAULT_RETRY).map(Millis).or_else(|| job.extras.get(TASK_FORMAT).map(|_| TASK_LEASE))
 }
 
 /// Removes the default RETRY, once the job's lease and those for its bound queues are known.

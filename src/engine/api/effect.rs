@@ -484,6 +484,13 @@ impl Effects {
         self.rows.push(JobRow { id, nacks, additional_deliveries, queue, body, extras });
     }
 
+    /// Sets an extra in the row that was added last, for a value that the job has from its queue.
+    pub(crate) fn set_extra_of_last_row(&mut self, tag: crate::types::extras::Tag, value: &[u8]) {
+        let Some(last) = self.rows.len().checked_sub(1) else { return };
+        let extras = self.extras(&self.rows[last]).to_static().with(tag, value);
+        self.rows[last].extras = self.add_bytes(extras.bytes());
+    }
+
     /// Adds a job that is to be sent, or stored.
     pub(crate) fn add_image(
         &mut self,

@@ -95,6 +95,11 @@ pub enum Input<'a> {
         /// The deliveries.
         jobs: &'a [HandedJob],
     },
+    /// The connection that has fetched these jobs has closed, and their leases still run.
+    WorkerLeft {
+        /// The deliveries.
+        jobs: &'a [HandedJob],
+    },
     /// A link that the engine requested is connected. Messages on it arrive unless it breaks.
     LinkUp {
         /// The link.

@@ -109,8 +109,12 @@ pub enum Refusal {
     Acked,
     /// More memory is used than `maxmemory` allows.
     OutOfMemory,
-    /// The task of the job has nearly filled the node, and the rest is kept for other tasks.
+    /// The queue of the job has nearly filled the node, and the rest is kept for other queues.
     Crowded,
+    /// CRON DECLARE: a schedule of another queue has one of the names.
+    ScheduleOfOtherQueue,
+    /// A worker of 0.13.0 is about to set schedules that a later one has declared.
+    SchedulesDeclared,
     /// Only the reserve of the disk is left.
     DiskLow,
     /// The append-only file cannot be written.
@@ -201,6 +205,8 @@ impl Refusal {
     pub(crate) fn reason(self) -> &'static str {
         match self {
             Refusal::OutOfMemory | Refusal::FanOutTooLarge => "out of memory",
+            Refusal::ScheduleOfOtherQueue => "a schedule of another queue has that name",
+            Refusal::SchedulesDeclared => "newer workers declare the schedules",
             Refusal::Crowded => "the queue has nearly filled the node",
             Refusal::DiskLow => "the disk is nearly full",
             Refusal::DiskFails => "the AOF cannot be written",

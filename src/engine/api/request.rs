@@ -7,6 +7,7 @@
 pub(crate) mod fenced;
 pub(crate) mod nested;
 pub(crate) mod pages;
+pub(crate) mod repeats;
 pub(crate) mod restriction;
 pub(crate) mod scans;
 mod sources;
@@ -16,6 +17,7 @@ pub(crate) mod topics;
 use std::net::IpAddr;
 use std::num::{NonZeroU16, NonZeroU64};
 
+use self::repeats::Repeat;
 use super::policy::PolicyField;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, LimitAct, Millis, NodeId, Span32, UnixMillis};
 
@@ -199,6 +201,8 @@ pub struct Unique {
     /// Whether the server made the key to identify an event that happens only once: an ACKJOB … THEN, the
     /// replay of one job, or one run of a schedule. The job for such a key is never created a second time.
     pub is_cause: bool,
+    /// Whether the request has ONCE or RERUN.
+    pub repeat: Option<Repeat>,
     /// The action to take once the job exists.
     pub once_added: Option<OnceAdded>,
 }
@@ -323,6 +327,8 @@ pub struct With {
     pub attempt: bool,
     /// The job's cost, because a source has CHUNK.
     pub chunk: bool,
+    /// The format of a task's body.
+    pub task_format: bool,
 }
 
 /// The arguments of WAITJOB.

@@ -104,7 +104,7 @@ impl Patterns {
         let Store { queues, jobs, now, .. } = store;
         let is_in_line = queues.queue(queue_id).and_then(Queue::requester).is_some_and(Requester::is_in_line);
         let wildcard = || [prefix, b"*"].concat();
-        if queues.policy(queue_id).fair && queues.policies.policy_of(&wildcard()).fair
+        if queues.policy(queue_id).takes_turns() && queues.policies.policy_of(&wildcard()).takes_turns()
             || is_in_line && queues.policies.draws_of(&wildcard()).have_rivals()
         {
             self.last_turn = Ctime(self.last_turn.0 + 1).max(Ctime::at(*now));

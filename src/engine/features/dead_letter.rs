@@ -6,8 +6,8 @@
 
 use rand::Rng as _;
 
+use super::prepared;
 use super::schedules::health;
-use super::{prepared, retry};
 use crate::bus::Counts;
 use crate::engine::admission::admit::{self, Spec, default_retry};
 use crate::engine::admission::costs::check_fan_out_capacity;
@@ -181,7 +181,7 @@ pub(super) fn dead_letter_expired(
     let is_expected = is_unchecked
         || local.store.queues.policy(job.queue).dead_letters_expired(extras, job.is_spent())
         || extras.get(DEAD_LETTER_PENDING).is_some();
-    let is_limited = retry::retry_rules(&local.store, index).is_limited();
+    let is_limited = local.store.retry_rules(index).limit.count().is_some();
     // A topic job never fails at a worker. Its `nacks` field has another meaning.
     let has_failed = local.store.jobs.failures(index) > 0 && job.phase != Phase::AwaitingFanOut;
     let is_wanted = (is_expected || is_limited && (has_failed || job.stage() == Stage::Leased))

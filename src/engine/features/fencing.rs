@@ -264,7 +264,10 @@ impl Forwards {
             return local.store.emit(Event::SuccessUnclaimed { job: worker.id, client, result });
         }
         match (worker.then, reply) {
-            (None, None | Some(Reply::Refused(Refusal::Stale))) if worker.was_silent => {
+            // No silent node can have run the command on a job that is known to be cancelled.
+            (None, None | Some(Reply::Refused(Refusal::Stale)))
+                if worker.was_silent && matches!(stale, Reply::Refused(Refusal::Stale)) =>
+            {
                 local.rt.blocked.answer(client, Reply::Refused(Refusal::OwnerUnanswered), out)
             }
             (None, reply) => local.rt.blocked.answer(client, reply.unwrap_or(stale), out),
@@ -565,6 +568,7 @@ impl WorkerCommand {
             b"working" => FencedAct::Working { lease: span },
             replacing::SUSPEND => return replacing::suspend(&mut cx.local.store, &id),
             replacing::FOLLOW => return replacing::mark_followed(cx, id),
+            replacing::SUPERSEDE => return replacing::mark_superseded(cx, id),
             replacing::RESUME => return replacing::resume(&mut cx.local.store, &id),
             replacing::RESCHEDULE => {
                 return replacing::reschedule(&mut cx.local.store, &id, span.unwrap_or(Millis(0)));

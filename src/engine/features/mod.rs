@@ -7,6 +7,7 @@ pub(crate) mod bulk;
 mod catch_up;
 pub(crate) mod commits;
 pub(crate) mod dead_letter;
+pub(crate) mod declarations;
 pub(crate) mod fencing;
 pub(crate) mod history;
 pub(crate) mod job_commands;

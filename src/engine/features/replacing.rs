@@ -19,6 +19,7 @@ pub(super) const SUSPEND: &[u8] = b"suspend";
 pub(super) const RESUME: &[u8] = b"resume";
 pub(super) const RESCHEDULE: &[u8] = b"reschedule";
 pub(super) const FOLLOW: &[u8] = b"follow";
+pub(super) const SUPERSEDE: &[u8] = b"supersede";
 
 /// The results of SUSPEND. For a postponed job the result is `POSTPONED` plus the milliseconds that the job had left,
 /// which nodes before 0.5.2 read as `HELD`.
@@ -39,6 +40,11 @@ impl FeatureSet {
     /// Tells the owner of the running `job` that another job now follows it.
     pub(crate) fn note_follower(&mut self, cx: &mut Context<'_>, job: JobId) {
         self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, FOLLOW, None);
+    }
+
+    /// Tells the owner of `job` that a job with RERUN waits behind it.
+    pub(crate) fn note_superseded(&mut self, cx: &mut Context<'_>, job: JobId) {
+        self.forwards.run_at_owner(cx, &mut self.commands, job, Caller::Nobody, SUPERSEDE, None);
     }
 
     /// Undoes a suspension, if it has changed anything and is still in effect.
@@ -83,6 +89,16 @@ pub(super) fn mark_followed(cx: &mut Context<'_>, id: JobId) -> Reply {
             cx.local.store.record_failure(index, FOLLOWED, &1u64.to_le_bytes())
         }
         _ => _ = cx.replicator.cancel(cx.local, &[id], cx.out),
+    }
+    Reply::Int(1)
+}
+
+/// Like [`mark_followed`], but a job that has yet to fail may still have one attempt.
+pub(super) fn mark_superseded(cx: &mut Context<'_>, id: JobId) -> Reply {
+    match cx.local.store.jobs.find_live(&id).filter(|index| cx.local.store.jobs.failures(*index) == 0) {
+        Some(index) if cx.local.store.jobs.extras_at(index).get(FOLLOWED).is_some() => {}
+        Some(index) => cx.local.store.record_failure(index, FOLLOWED, &1u64.to_le_bytes()),
+        None => return mark_followed(cx, id),
     }
     Reply::Int(1)
 }

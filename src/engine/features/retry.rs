@@ -1,8 +1,8 @@
 //! Handles failed deliveries: a worker sends NACK, or its lease expires.
 //!
 //! The job is retried after a growing backoff. It is dead-lettered when it has used up its deliveries, when a worker
-//! rejects it permanently, or when its time to live would end before the next attempt. A job with neither a delivery
-//! limit nor a time to live is dead-lettered when it has been failing for a day.
+//! rejects it permanently, or when its time to live would end before the next attempt. A job that states neither a delivery
+//! limit nor a time to live is dead-lettered when it has been failing for a day. `store/precedence.rs` finds the limit.
 //!
 //! Only a job's owner handles its failures.
 
@@ -11,41 +11,24 @@ use rand::Rng as _;
 use super::dead_letter::{self, DeadLetterReason};
 use crate::engine::admission::unique::following;
 use crate::engine::api::Effects;
-use crate::engine::api::PolicyField;
 use crate::engine::api::policy::values::Backoff;
 use crate::engine::api::reply::NackState;
 use crate::engine::api::request::{Attempt, Failure};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::JobIndex;
+use crate::engine::store::crashes::Crash;
+use crate::engine::store::precedence::DeliveryLimit;
 use crate::engine::store::{Cause, JobFlags, Phase, Store, successor_of};
 use crate::types::attempts::{FailedAttempt, FailureCause};
 use crate::types::error_text;
-use crate::types::extras::{
-    BACKOFF, DEFAULT_BACKOFF, DEFAULT_MAX_DELIVERIES, DELIVERIES, HISTORY, LAST_ERROR, MAX_DELIVERIES,
-    TIMEOUTS,
-};
-use crate::types::value::Value as _;
+use crate::types::extras::{DELIVERIES, HISTORY, LAST_ERROR, TIMEOUTS};
 use crate::types::{Derivation, EndReason, ExpBackoff, JobId, Millis, attempts, extras};
 
 /// How long a job may keep failing if it has neither a TTL nor a delivery limit.
 const MAX_FAILING_TIME: Millis = Millis(86_400_000);
-
-/// How often a job is tried, and how long it waits in between.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct RetryRules {
-    /// Zero means no limit.
-    pub(crate) max_deliveries: u32,
-    /// The limit of `DEFAULT MAXDELIVERIES`, if neither the job nor its queue states one.
-    default_limit: Option<u32>,
-    backoff: Backoff,
-}
-
-impl RetryRules {
-    pub(super) fn is_limited(self) -> bool {
-        self.max_deliveries > 0 || self.default_limit.is_some()
-    }
-}
+/// A crash among other suspects is no reason for a dead letter, unless the job has had so many in a row.
+const MAX_DOUBTFUL_CRASHES: u32 = 5;
 
 /// Applies NACK to one job.
 pub(crate) fn nack_job(
@@ -98,7 +81,7 @@ pub(crate) fn nack_job(
 
 /// A worker that decides on the retries itself ends the last of a job's default attempts with DEAD.
 fn reason_for_rejection(store: &Store, index: JobIndex) -> DeadLetterReason {
-    match retry_rules(store, index).default_limit == Some(store.jobs.failures_with(index, true)) {
+    match store.retry_rules(index).limit == DeliveryLimit::Default(store.jobs.failures_with(index, true)) {
         true => DeadLetterReason::MaxDeliveries,
         false => DeadLetterReason::Rejected,
     }
@@ -174,8 +157,22 @@ pub(super) fn on_lease_expired(
     out: &mut Effects,
 ) {
     local.store.queues.open(local.store.jobs[index].queue, local.store.now).count_time_out();
-    record_attempt(&mut local.store, index, FailureCause::Timeout, b"");
-    try_again_later(local, replicator, index, Cause::Timer, None, out);
+    let crash = local.store.take_crash(index);
+    record_attempt(&mut local.store, index, FailureCause::Timeout, crash.map_or(b"", |_| attempts::CRASH));
+    if crash != Some(Crash::AmongOthers) || !deserves_own_attempt(&local.store, index) {
+        try_again_later(local, replicator, index, Cause::Timer, None, out);
+    } else if end_if_cancelled(local, replicator, index, out).is_none() {
+        local.store.count_postponement(index);
+        requeue(&mut local.store, index, Cause::Timer, Millis(0));
+    }
+}
+
+/// Whether a job's last attempt is repeated after a crash that another job may have caused. A job with one attempt must not run twice.
+fn deserves_own_attempt(store: &Store, index: JobIndex) -> bool {
+    let limit = store.retry_rules(index).limit;
+    limit.count() > Some(1)
+        && limit.is_reached(store.jobs.failures_with(index, true))
+        && store.crashes_in_a_row(index) < MAX_DOUBTFUL_CRASHES
 }
 
 /// Dead-letters a job whose backoff has ended if it has used up its deliveries, and returns whether it did. This is
@@ -186,27 +183,9 @@ pub(super) fn dead_letter_if_exhausted(
     index: JobIndex,
     out: &mut Effects,
 ) -> bool {
-    // The range starts at 1 because a limit of 0 means no limit.
-    (1..=local.store.jobs.failures(index)).contains(&retry_rules(&local.store, index).max_deliveries)
+    let failures = local.store.jobs.failures(index);
+    matches!(local.store.retry_rules(index).limit, DeliveryLimit::Stated(count) if failures >= count)
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::Exhausted, out)
-}
-
-/// Returns the job's own retry rules, falling back to those of its queue, and then to the job's defaults.
-pub(super) fn retry_rules(store: &Store, index: JobIndex) -> RetryRules {
-    let job = &store.jobs[index];
-    let (extras, policy) = (store.jobs.extras(job), store.queues.policy(job.queue));
-    let is_unset = |field| !store.queues.policies.is_set(store.queues.name(job.queue), field);
-    let limit = |tag| extras.number(tag).and_then(|count| u32::try_from(count).ok());
-    let backoff = |tag| extras.get(tag).and_then(|text| Backoff::parse(&[text]).ok());
-    RetryRules {
-        max_deliveries: limit(MAX_DELIVERIES).unwrap_or(policy.max_deliveries),
-        default_limit: limit(DEFAULT_MAX_DELIVERIES).filter(|count| {
-            *count > 0 && limit(MAX_DELIVERIES).is_none() && is_unset(PolicyField::MaxDeliveries)
-        }),
-        backoff: backoff(BACKOFF)
-            .or_else(|| backoff(DEFAULT_BACKOFF).filter(|_| is_unset(PolicyField::Backoff)))
-            .unwrap_or(policy.backoff),
-    }
 }
 
 /// Retries, backs off or dead-letters a job after a failed delivery. `requested_delay` is the delay that the worker
@@ -224,10 +203,8 @@ fn try_again_later(
     }
     // The count includes the delivery that has just failed.
     let (failures, rules) =
-        (local.store.jobs.failures_with(index, true).max(1), retry_rules(&local.store, index));
-    // A worker that names a delay overrules a default limit, since its task may state a higher one.
-    let is_at_default_limit = rules.default_limit == Some(failures) && requested_delay.is_none();
-    if ((1..=failures).contains(&rules.max_deliveries) || is_at_default_limit)
+        (local.store.jobs.failures_with(index, true).max(1), local.store.retry_rules(index));
+    if rules.limit.is_reached(failures)
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::MaxDeliveries, out)
     {
         return NackState::Dead;
@@ -235,8 +212,8 @@ fn try_again_later(
     if following::has_follower(&local.store, index) {
         return give_way(local, replicator, index, out);
     }
-    if rules.max_deliveries == 0
-        && rules.default_limit.is_none_or(|limit| failures > limit)
+    if rules.limit != DeliveryLimit::Unlimited
+        && rules.limit.count().is_none_or(|limit| failures > limit)
         && !local.store.jobs[index].has_ttl(local.store.now)
         && attempts::failing_time(failures, local.store.jobs.extras_at(index)) >= MAX_FAILING_TIME
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::KeptFailing, out)
@@ -246,28 +223,33 @@ fn try_again_later(
     let delay =
         requested_delay.unwrap_or_else(|| backoff_after(local, index, rules.backoff, cause, failures));
     // Without any of these, the job follows the rules of Disque 1.0 RC1 and simply expires.
-    let is_configured = rules.is_limited() || rules.backoff != Backoff::Default || requested_delay.is_some();
+    let is_configured =
+        rules.limit.count().is_some() || rules.backoff != Backoff::Default || requested_delay.is_some();
     if is_configured
         && local.store.now + delay >= local.store.jobs[index].expires_at()
         && dead_letter::dead_letter(local, replicator, index, DeadLetterReason::OutOfTime, out)
     {
         return NackState::Dead;
     }
-    if rules.is_limited() && !local.store.jobs[index].is_at_most_once() {
+    if rules.limit.count().is_some() && !local.store.jobs[index].is_at_most_once() {
         begin_counting_deliveries(&mut local.store, index, failures);
     }
     if cause == Cause::Timer {
         record_timeout(&mut local.store, index);
     }
-    let is_retried = if delay > Millis(0) {
-        local.store.back_off(index, cause, delay)
-    } else if cause == Cause::Timer && local.store.policy_of(index).pause.input {
-        local.store.suspend(index, cause);
+    if requeue(&mut local.store, index, cause, delay) { NackState::Retrying } else { NackState::Unchanged }
+}
+
+/// Returns a failed job to its queue after `delay`. Returns false if it cannot be delivered again.
+fn requeue(store: &mut Store, index: JobIndex, cause: Cause, delay: Millis) -> bool {
+    if delay > Millis(0) {
+        store.back_off(index, cause, delay)
+    } else if cause == Cause::Timer && store.policy_of(index).pause.input {
+        store.suspend(index, cause);
         true
     } else {
-        local.store.queue(index, cause)
-    };
-    if is_retried { NackState::Retrying } else { NackState::Unchanged }
+        store.queue(index, cause)
+    }
 }
 
 /// Returns the backoff after `failures` failures.

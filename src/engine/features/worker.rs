@@ -70,6 +70,7 @@ pub(crate) fn working(
         }
         _ => {}
     }
+    let lease = lease.or_else(|| local.store.declared_lease(index));
     let seconds = lease.unwrap_or(job.retry().millis()).secs_ceil() as i64;
     // No worker can have a prepared job, and RC1 holders would treat WORKING as its commit.
     if job.phase != Phase::Replicating && job.is_owned() && !local.store.jobs.is_parked_job(index) {

@@ -27,8 +27,9 @@ impl Local {
     }
 
     /// Like [`Local::job_details`], with these extras in place of the job's.
-    pub(crate) fn job_details_with(&self, job: &Job, extras: Extras<'static>) -> JobDetails {
+    pub(crate) fn job_details_with(&self, job: &Job, mut extras: Extras<'static>) -> JobDetails {
         let queue = self.store.queues.name_of(job);
+        queue.into_iter().for_each(|queue| self.store.show_retry_rules(queue, &mut extras));
         let next_requeue = time_to_requeue(job, self.store.now);
         let remaining_ttl = job.expires_at().since(self.store.now);
         // Disque 1.0-rc1 reports confirmations only while it collects them.

@@ -132,7 +132,7 @@ impl Policies {
 
     /// Resumes queues whose timed pauses have elapsed. A wildcard may match many queues, so it ends the
     /// batch.
-    pub(super) fn end_timed_pauses(&mut self, store: &mut Store) {
+    pub(crate) fn end_timed_pauses(&mut self, store: &mut Store) {
         const BATCH_SIZE: usize = 64;
         for _ in 0..BATCH_SIZE {
             let Some(name) = store.queues.policies.end_due_pause(store.wall_now()) else { return };

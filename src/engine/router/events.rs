@@ -102,6 +102,7 @@ impl Engine {
             | Event::CommitChecked { .. }
             | Event::SuspendForKey { .. }
             | Event::Followed(_)
+            | Event::Superseded(_)
             | Event::SuccessUnclaimed { .. }
             | Event::ResumeSuspended(..) => {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
@@ -145,7 +146,7 @@ impl Engine {
     pub(crate) fn broadcast(&mut self, event: &Lifecycle, out: &mut Effects) {
         self.replicator.on_lifecycle(&mut self.local, event, out);
         self.delivery.on_lifecycle(&mut self.local, event, out);
-        self.searches.on_lifecycle(event);
+        self.searches.on_lifecycle(event, self.local.store.now);
         self.features.on_lifecycle(&mut self.local, event, out);
     }
 
@@ -290,6 +291,7 @@ fn command_event(features: &mut FeatureSet, cx: &mut Context<'_>, event: Event) 
         Event::SuspendForKey { key, job } => features.suspend_for_key(cx, key, job),
         Event::ResumeSuspended(job, how) => features.resume_suspended(cx, job, how),
         Event::Followed(job) => features.note_follower(cx, job),
+        Event::Superseded(job) => features.note_superseded(cx, job),
         Event::SuccessUnclaimed { job, client, result } => {
             fencing::acknowledge_unclaimed(cx, job, client, result.as_deref())
         }

@@ -40,6 +40,7 @@ fn check(local: &mut Local, request: &Request<'_>) -> Result<(), Refusal> {
         }
         Request::Queue(
             QueueRequest::QConf(_)
+            | QueueRequest::Declare { .. }
             | QueueRequest::Pause { .. }
             | QueueRequest::PauseFor { .. }
             | QueueRequest::Topic(..)

@@ -14,7 +14,7 @@ use crate::engine::admission::add;
 use crate::engine::admission::unique::KeyLookups;
 use crate::engine::api::input::{Control, Input};
 use crate::engine::api::request::nested::AddRequest;
-use crate::engine::api::request::{QConf, Query, QueueRequest};
+use crate::engine::api::request::{KeyRequest, QConf, Query, QueueRequest};
 use crate::engine::api::{ClientId, Effects, EngineSettings, PolicyField, Refusal, Reply, Request};
 use crate::engine::delivery::Delivery;
 use crate::engine::delivery::limits::list_limits;
@@ -25,13 +25,17 @@ use crate::engine::features::history::replay::ReplayCommand;
 use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::publish;
 use crate::engine::features::query::{inspect, scan};
-use crate::engine::features::{FeatureSet, partition_names, qconf, timers, topics, versions, worker};
+use crate::engine::features::schedules::declared::may_set_undeclared;
+use crate::engine::features::{
+    FeatureSet, declarations, partition_names, qconf, timers, topics, versions, worker,
+};
 use crate::engine::local::Local;
 use crate::engine::local::users::Source;
 use crate::engine::replication::{Replicator, ownership};
 use crate::engine::runtime::{Runtime, WaitsFor};
 use crate::engine::store::Phase;
 use crate::engine::store::restore::Requeueing;
+use crate::engine::store::schedule_record::task_of_record;
 use crate::types::{NodeId, UnixMillis};
 
 /// One node's jobs, queues and knowledge of the cluster.
@@ -251,6 +255,7 @@ impl Engine {
             Input::Request { client, request } => self.request(client, request, out),
             Input::ClientGone { client } => self.client_gone(client, out),
             Input::NotReached { jobs } => jobs.iter().for_each(|job| self.local.store.take_back(job)),
+            Input::WorkerLeft { jobs } => self.local.store.note_worker_left(jobs),
             Input::LinkUp { link } => self.in_cluster(out, |nodes, step| nodes.link_opened(link, step)),
             Input::LinkDown { link } => self.in_cluster(out, |nodes, step| nodes.link_closed(link, step)),
             Input::LinkRefused { link } => self.in_cluster(out, |nodes, step| nodes.link_refused(link, step)),
@@ -342,6 +347,12 @@ impl Engine {
             Request::AddJob(job) => return self.add(client, AddRequest::Job(job), out),
             Request::AddJobs(jobs) => return self.add(client, AddRequest::Batch(*jobs), out),
             Request::AddUnique(job) => return self.add(client, AddRequest::Unique(*job), out),
+            Request::Key(KeyRequest::Show { queue, key })
+                if let Some(task) = task_of_record(queue, key)
+                    && !may_set_undeclared(&mut self.local, task, out) =>
+            {
+                Reply::Refused(Refusal::SchedulesDeclared)
+            }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.local, client, &request),
             Request::WaitJob(request, restriction) => {
                 return self.features.end_waits.wait_job(
@@ -437,6 +448,7 @@ impl Engine {
             {
                 return features.purge(local, client, queue, Purge::SetPolicy(values), guard, out);
             }
+            QueueRequest::Declare { queue, options } => declarations::declare(local, queue, &options, out),
             QueueRequest::ListLimits => list_limits(&local.store),
             QueueRequest::Limit(request) => return self.delivery.limit_command(local, client, request, out),
             QueueRequest::QConf(request) => qconf::qconf(local, request, out),

@@ -58,6 +58,8 @@ pub(crate) enum Event {
     ResumeSuspended(JobId, Suspension),
     /// A job with REPLACE was added that follows this running one.
     Followed(JobId),
+    /// A job with RERUN was added after this one, which is therefore not retried.
+    Superseded(JobId),
     /// No holder has answered the ACKJOB that `client` has sent with a token, for a job without a group.
     SuccessUnclaimed { job: JobId, client: ClientId, result: Option<Box<[u8]>> },
     /// This node was silent for so long that a member may have counted it as lost.

@@ -13,8 +13,6 @@ pub(crate) const CHECK_SUFFIX: &[u8] = b".check";
 pub(crate) const CHECKED_JOB: &[u8] = b"prepared-job";
 /// How the keys begin that the packages make up.
 pub(crate) const RESEND_KEY_PREFIX: &[u8] = b"disque-resend:";
-/// The name of a periodic task follows.
-pub(crate) const TASK_SCHEDULE_PREFIX: &[u8] = b"disque-task:";
 /// The ID of a task follows.
 pub(crate) const CELERY_RESULT_KEY_PREFIX: &[u8] = b"celery-task-meta-";
 const CELERY_RESULTS: &[u8] = b"celery.results";
@@ -62,9 +60,10 @@ pub(crate) fn key_of<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     extras.get(KEY)?.get(KEY_MARK_LEN..)
 }
 
-/// Whether the key is a random one that a package has made up, so that it can send ADDJOB again after a lost reply.
+/// Whether the key is a random one that a producer has made up, so that it can send ADDJOB again after a lost reply.
 pub(crate) fn is_resend_key(extras: &Extras<'_>) -> bool {
-    key_of(extras).is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX))
+    key_of(extras)
+        .is_some_and(|key| key.starts_with(RESEND_KEY_PREFIX) || key.starts_with(limits::ONCE_KEY_PREFIX))
 }
 
 /// Whether the value of `KEY` is a resend key without a label. A label follows a further `:`, and Django's backend

@@ -80,10 +80,13 @@ impl Store {
         self.record_failure(index, POSTPONED, &count.to_le_bytes());
     }
 
-    /// Counts the delivery of a job that has extras, if the job's deliveries are being counted. Returns whether they
-    /// are.
+    /// Counts the delivery of a job that has extras, if the job's deliveries are being counted, and watches a suspect.
+    /// Returns whether they are counted.
     #[inline(never)]
     pub(super) fn count_delivery(&mut self, index: JobIndex) -> bool {
+        if self.jobs[index].additional_deliveries() > 0 {
+            self.watch_if_suspect(index);
+        }
         let Some(before) = self.jobs.extras_at(index).number(DELIVERIES) else { return false };
         self.record_failure(index, DELIVERIES, &before.saturating_add(1).to_le_bytes());
         true

@@ -11,6 +11,7 @@ pub(crate) mod agenda;
 pub(crate) mod audit;
 pub(crate) mod budgets;
 mod calendar;
+pub(crate) mod crashes;
 mod creation_clock;
 mod crowding;
 mod delayed;
@@ -37,6 +38,7 @@ pub(crate) mod outcomes;
 pub(crate) mod phase;
 pub(crate) mod policy;
 mod pool;
+pub(crate) mod precedence;
 mod profile;
 pub(crate) mod progress;
 pub(crate) mod queue;
@@ -45,7 +47,7 @@ pub(crate) mod recently_removed;
 pub(crate) mod replica_set;
 pub(crate) mod restore;
 pub(crate) mod retained;
-mod schedule_record;
+pub(crate) mod schedule_record;
 pub(crate) mod sequence;
 pub(crate) mod sharded;
 mod slab;
@@ -124,6 +126,7 @@ pub(crate) struct Store {
     pub(crate) last_new_job_at: UnixMillis,
     pub(crate) statistics: Statistics,
     crowding: crowding::Crowding,
+    crashes: crashes::Crashes,
 }
 
 /// Counters and timings for operators. No decision depends on them.
@@ -173,6 +176,7 @@ impl Store {
             last_new_job_at: UnixMillis(0),
             statistics: Statistics::default(),
             crowding: Default::default(),
+            crashes: Default::default(),
         }
     }
 

@@ -363,7 +363,7 @@ impl QueueTable {
         let queue = self.queue_mut(id)?;
         let before = queue.policy.clone();
         queue.set_policy(policy, jobs);
-        if before.fair && !queue.policy.fair {
+        if before.takes_turns() && !queue.policy.takes_turns() {
             // Patterns serve the queue by the age of its jobs again.
             queue.note_turn(Ctime(0));
             self.update_prefixes(id, jobs);

@@ -21,6 +21,8 @@ pub(in crate::net) struct Closed {
     pub(in crate::net) unread: Vec<HandedJob>,
     /// The other jobs that did not reach the client.
     pub(in crate::net) lost: Vec<HandedJob>,
+    /// The recent deliveries, whose leases may still run. An HTTP session has none, because its end is no sign of a crash.
+    pub(in crate::net) delivered: Vec<HandedJob>,
 }
 
 impl Connections {
@@ -65,7 +67,11 @@ impl Connections {
             requests: client.pending_requests().collect(),
             unread: Vec::new(),
             lost: Vec::new(),
+            delivered: Vec::new(),
         };
+        if client.details.relayed.is_none() {
+            closed.delivered.extend(client.delivered.latest_first().map(|(job, _)| job));
+        }
         if client.delivered.is_empty() {
             return closed;
         }

@@ -344,6 +344,14 @@ impl Security {
             {
                 Err(Denied::Queue(partitions))
             }
+            // So does its declaration.
+            Request::Queue(QueueRequest::Declare { queue: task, .. })
+                if let partitions = [task, &b"/*"[..]].concat()
+                    && !user.has_right(&partitions, Right::Read)
+                    && (engine.policies().has_partitions(task) || self.has_user_of_partitions(task)) =>
+            {
+                Err(Denied::Queue(partitions))
+            }
             // An existing schedule also needs the permission for the queue to which it adds jobs.
             Request::Queue(QueueRequest::Cron(cron)) => acl::schedule_of(cron)
                 .and_then(|(name, right)| Some((engine.policies().queue_of_schedule(name)?, right)))

@@ -442,6 +442,9 @@ impl Server {
         if !closed.lost.is_empty() {
             self.step(Input::NotReached { jobs: &closed.lost });
         }
+        if !closed.delivered.is_empty() {
+            self.step(Input::WorkerLeft { jobs: &closed.delivered });
+        }
     }
 
     /// Whether the start barrier is closed: the node has just started, joined or stalled, and serves no

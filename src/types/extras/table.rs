@@ -96,6 +96,10 @@ extras! {
     16: pub(crate) REPLACED_BY, Dropped, Individual, shown(25, "replaced-by", Text, 40, Observers);
     /// What a delivery of the job counts against `cost-rate`, in eight bytes.
     17: pub(crate) COST, Inherited, Individual, shown(26, "cost", Integer, 8, Observers);
+    /// The job is a task's, and its body has the format with this number.
+    18: pub(crate) TASK_FORMAT, Inherited, Common, shown(27, "task-format", Integer, 8, Observers);
+    /// The job has stated its RETRY, so the lease that its workers declare does not apply.
+    19: pub(crate) OWN_LEASE, Inherited, Common;
     /// In a job that was added to a topic: the queues that each get a job, with their retry times.
     20: pub TARGETS, Dropped, Common, shown(12, "targets", Pairs, MAX_TARGETS, Observers);
     /// In a prepared job that is not committed yet, and in its outcome: the time until its transaction status check.
@@ -110,6 +114,8 @@ extras! {
     25: pub PLACE, Inherited, Individual;
     /// The fencing token of a grouped job's last delivery, in eight bytes.
     26: pub TOKEN, Dropped, Individual;
+    /// Only in replies about a task's job: the limit on its deliveries that applies now, or 0 for none.
+    27: pub(crate) DELIVERY_LIMIT, Dropped, Common, shown(28, "delivery-limit", Integer, 8, Observers);
     /// How many leases of the job have expired, in eight bytes.
     30: pub(crate) TIMEOUTS, Dropped, Common;
     /// The producer's original DELAY, in a prepared or waiting job and in a replica that was sent with a shorter

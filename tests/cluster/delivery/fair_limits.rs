@@ -367,3 +367,19 @@ fn a_pause_by_the_key_of_a_customer_acts_at_a_node_that_does_not_know_its_partit
         assert_eq!(crew.deliveries.len(), 2);
     });
 }
+
+#[test]
+fn a_limit_by_the_key_of_a_customer_acts_at_a_node_that_does_not_know_its_partition() {
+    each(["api/acme.com", "embed/acme.com"], |name| {
+        let mut net = cluster(3, "rate 100/s");
+        ["embed/acme%2Ecom", "embed/gold"].into_iter().for_each(|queue| add(&mut net, 0, queue, "", 10));
+        net.call_ok(1, &format!("QCONF SET {name} rate 1/m"));
+        net.run(Millis(100));
+        let mut crew = crew(&net);
+        crew.run(&mut net, Millis(3000));
+        assert_eq!(Vec::from_iter(crew.jobs_by_queue()), [("embed/acme%2Ecom", 1), ("embed/gold", 10)]);
+        net.call_ok(1, &format!("QCONF DEL {name} rate"));
+        crew.run(&mut net, Millis(3000));
+        assert_eq!(crew.deliveries.len(), 20);
+    });
+}

@@ -8,7 +8,8 @@
 //! free.
 //!
 //! The packages give each task a random key, so that they can send ADDJOB again after a lost reply. No other node can
-//! know such a key when it is first sent, so none is asked. The packages mark a repetition with WITHSTATE.
+//! know such a key when it is first sent, so none is asked. The packages mark a repetition with WITHSTATE. A Redis library
+//! repeats its command unchanged, which `once.rs` handles.
 //!
 //! The job gets a random ID like any other, so the end of an earlier job with the same key cannot be mistaken
 //! for its end. Only a job from THEN or REPLAY has an ID that is derived from its cause, so that it is added
@@ -25,16 +26,19 @@
 //! `add_unique`, `ask_about_key` and `resolve_key` queue a waiter. The router calls `start_ready_searches` at
 //! the end of the same step. `asking.rs` then asks the other nodes, and `resolve.rs` acts on the result.
 //! `conflicts.rs` handles a key that is taken between the search and the arrival of the replicas, and
-//! `backpressure.rs` delays the job while the other nodes are full. `following.rs` handles REPLACE during a run.
+//! `backpressure.rs` delays the job while the other nodes are full. `following.rs` handles REPLACE during a run,
+//! and `rerun.rs` RERUN.
 
 pub(crate) mod asking;
 mod backpressure;
 pub(crate) mod conflicts;
 pub(crate) mod following;
 mod lookup;
+mod once;
 mod queries;
 mod repeats;
 mod replies;
+mod rerun;
 pub(crate) mod resolve;
 pub(crate) mod show;
 
@@ -43,6 +47,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::{admit, defaults, targets};
 use crate::bus::KeyStage;
 use crate::engine::api::request::ShowGlobal;
+use crate::engine::api::request::repeats::Repeat;
 use crate::engine::api::{AddJob, AddUnique, ClientId, Effects, OnceAdded, Refusal, Reply, Unique};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -70,6 +75,8 @@ pub(super) enum KeyOperation {
     Show(Option<Box<ShowGlobal>>),
     /// Cancel the job that has the key.
     Cancel,
+    /// Keep the job that has the key from being retried.
+    Supersede(rerun::Newer),
 }
 
 impl KeyOperation {
@@ -204,6 +211,11 @@ pub(super) struct Search {
 }
 
 impl Search {
+    /// Returns the first waiting request, if it is to add a job.
+    fn addition(&self) -> Option<&AddRequest> {
+        if let KeyOperation::Add(addition) = &self.waiters.front()?.operation { Some(addition) } else { None }
+    }
+
     /// Records that a node has reported a job that does not resolve the search. If that job has the ID that
     /// the new one would get, the ID is used.
     fn note_other_job(&mut self, id: JobId) {
@@ -222,7 +234,8 @@ pub(crate) struct KeyLookups {
     last_request_id: u64,
     /// Until this time, even a new key is searched for.
     searches_all_until: UnixMillis,
-
+    /// Until this time, the replicas of a repeated job may go to other nodes than those of the first.
+    placement_varies_until: UnixMillis,
     /// How many jobs were added that had a key, and how often there was one already.
     pub(crate) totals: KeyTotals,
 }
@@ -291,7 +304,10 @@ impl Waiter {
     fn bytes(&self) -> usize {
         let job = match &self.operation {
             KeyOperation::Add(addition) => size_of::<AddRequest>() + addition.job.body.len(),
-            KeyOperation::Commit { .. } | KeyOperation::Show(_) | KeyOperation::Cancel => 0,
+            KeyOperation::Commit { .. }
+            | KeyOperation::Show(_)
+            | KeyOperation::Cancel
+            | KeyOperation::Supersede(_) => 0,
         };
         size_of::<Waiter>() + job
     }
@@ -523,10 +539,15 @@ impl KeyLookups {
                 return self.refuse_front(local, key, Refusal::NotReplicated, out);
             }
             KeyOperation::Add(addition) => addition.derived_id(local, &search.queue),
-            KeyOperation::Commit { .. } | KeyOperation::Show(_) | KeyOperation::Cancel => None,
+            KeyOperation::Commit { .. }
+            | KeyOperation::Show(_)
+            | KeyOperation::Cancel
+            | KeyOperation::Supersede(_) => None,
         };
         let is_used = derived_id.is_some_and(|id| is_id_used(&local.store, &id));
-        let is_new = matches!(&waiter.operation, KeyOperation::Add(addition) if addition.has_new_key())
+        let is_once = search.addition().is_some_and(|addition| addition.unique.repeat == Some(Repeat::Once));
+        let is_new = (search.addition().is_some_and(AddRequest::has_new_key)
+            || is_once && self.would_meet_first_job(local, key))
             && derived_id.is_none()
             && self.searches_all_until <= local.store.now;
         self.last_request_id += 1;
@@ -545,8 +566,8 @@ impl KeyLookups {
         }
     }
 
-    /// Drops all searches when the node's jobs are flushed.
-    pub(crate) fn on_lifecycle(&mut self, event: &Lifecycle) {
+    /// Drops all searches when the node's jobs are flushed, and notes the changes of the cluster.
+    pub(crate) fn on_lifecycle(&mut self, event: &Lifecycle, now: UnixMillis) {
         match *event {
             Lifecycle::Flushed => self.clear(),
             Lifecycle::Restored
@@ -558,8 +579,8 @@ impl KeyLookups {
             | Lifecycle::Removed
             | Lifecycle::NodeFailed(_)
             | Lifecycle::CoordinatorsChanged
-            | Lifecycle::Leaving(_)
-            | Lifecycle::PolicyChanged => {}
+            | Lifecycle::Leaving(_) => self.note_change_of_placement(now),
+            Lifecycle::PolicyChanged => {}
         }
     }
 }
@@ -567,6 +588,7 @@ impl KeyLookups {
 /// Whether a request only adds a job: it neither prepares it, nor replaces or follows another.
 fn is_plain_add(job: &AddJob<'_>, unique: &Unique) -> bool {
     !unique.replace
+        && unique.repeat != Some(Repeat::Rerun)
         && matches!(unique.once_added, None | Some(OnceAdded::BatchPart { .. }))
         && job.extras.get(PREPARED).is_none()
 }

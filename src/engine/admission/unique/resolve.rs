@@ -19,6 +19,7 @@ use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
 use crate::engine::admission::origin::Origin;
 use crate::engine::api::refusal::PartialCause;
+use crate::engine::api::request::repeats::Repeat;
 use crate::engine::api::{
     AddJob, AddUnique, ClientId, Effects, Hold, OnceAdded, Refusal, Replication, Reply, Unique,
 };
@@ -43,7 +44,9 @@ impl KeyLookups {
             Some(KeyOperation::Add(_)) if search.derived_id == Some(known.id) => return true,
             Some(KeyOperation::Add(addition)) => addition,
             Some(KeyOperation::Commit { is_successor, .. }) => return blocks_commit(known, *is_successor),
-            Some(KeyOperation::Show(_) | KeyOperation::Cancel) | None => return true,
+            Some(KeyOperation::Show(_) | KeyOperation::Cancel | KeyOperation::Supersede(_)) | None => {
+                return true;
+            }
         };
         // A successor may take the key over from its predecessor, although an ended job still reserves it. So
         // remember the ended job, and keep searching for the predecessor.
@@ -84,7 +87,7 @@ impl KeyLookups {
                     addition.unique.replace && search.derived_id != Some(id),
                 ),
                 KeyOperation::Commit { job, replace, .. } => (false, *replace && *job != id),
-                KeyOperation::Show(_) | KeyOperation::Cancel => (true, false),
+                KeyOperation::Show(_) | KeyOperation::Cancel | KeyOperation::Supersede(_) => (true, false),
             };
             if search.stage == SearchStage::Ready && !is_met {
                 return;
@@ -97,8 +100,16 @@ impl KeyLookups {
             if replaces && self.plan_replacement(key, known) {
                 return self.continue_search(local, replicator, key, out);
             }
+            let is_rerun = |search: &&Search| {
+                search.addition().is_some_and(|it| it.unique.repeat == Some(Repeat::Rerun))
+            };
+            let rerun_in = self.by_key.get(&key).filter(is_rerun).map(|search| search.queue.clone());
             let (client, operation) = self.pop_front(local, key);
             match operation {
+                KeyOperation::Add(addition) if let Some(queue) = &rerun_in => {
+                    self.add_second_run(local, replicator, (client, queue), *addition, id, out)
+                }
+                KeyOperation::Supersede(newer) => newer.supersede(local, id, job),
                 KeyOperation::Add(addition)
                     if !is_own
                         && let Some(why) =
@@ -378,6 +389,7 @@ impl KeyLookups {
         if let KeyOperation::Add(addition) = operation {
             note_successor(local, &addition, id);
             once_added(local, replicator, &addition.unique, id, out);
+            self.supersede_other_run(local, &addition.unique, id);
             answer_key(client, key_reply(&addition.unique, id, true), out);
         }
 

@@ -43,6 +43,10 @@ pub(crate) fn image_of_details(store: &Store, details: JobDetails, out: &mut Eff
 /// know it.
 pub(crate) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetails {
     let is_over = image.extras.get(ENDED).is_some();
+    let mut extras = image.extras.to_static();
+    if !is_over {
+        store.show_retry_rules(&image.queue, &mut extras);
+    }
     JobDetails {
         id: image.id,
         queue: (!is_over).then(|| (*image.queue).into()),
@@ -59,7 +63,7 @@ pub(crate) fn details_of_image(store: &Store, image: &JobImage<'_>) -> JobDetail
         next_requeue: None,
         next_awake: None,
         body: (!is_over).then(|| image.body.clone().into_body()),
-        extras: image.extras.to_static(),
+        extras,
         in_flight: false,
     }
 }

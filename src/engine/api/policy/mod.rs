@@ -5,6 +5,7 @@
 //! docs`.
 
 pub(crate) mod binding;
+pub(crate) mod declaration;
 pub(crate) mod purge;
 pub(crate) mod values;
 
@@ -13,6 +14,7 @@ use crate::types::extras::{BARRIER, KEEP};
 use crate::types::ttl::Ttl;
 use crate::types::value::{ByteSize, Value, ValueError, one};
 use crate::types::{Extras, Millis, Span32, UnixMillis};
+use declaration::Declaration;
 use purge::Purge;
 use values::{
     Backoff, DEFAULT_BURST, DeadQueue, GroupOrder, Overflow, QueueOrder, Rate, SharedLimit, Unmatched,
@@ -48,6 +50,8 @@ macro_rules! fields {
             pub(crate) has_admission_work: bool,
             /// Whether the queue is a partition of a task that has a `rate`, a `cost-rate` or an `in-flight` limit.
             pub(crate) has_task_limit: bool,
+            /// What the workers of the queue, or of the task whose partition it is, have declared.
+            pub(crate) declared: Option<Declaration>,
         }
 
         /// The name of a field.
@@ -94,6 +98,7 @@ macro_rules! fields {
                 has_tenant_rate: false,
                 has_admission_work: false,
                 has_task_limit: false,
+                declared: None,
             };
 
             /// Formats the value of `field` for QCONF GET.
@@ -367,6 +372,16 @@ impl Policy {
         if !self.keep.is_zero() && extras.get(KEEP).is_none() {
             extras.set(KEEP, &self.keep.millis().0.to_le_bytes());
         }
+    }
+
+    /// Whether the queue takes turns with the others of a pattern.
+    pub(crate) fn takes_turns(&self) -> bool {
+        self.fair || self.declared.is_some_and(|declared| declared.is_fair)
+    }
+
+    /// The cost of a job that has none of its own.
+    pub(crate) fn default_cost(&self) -> u32 {
+        self.declared.and_then(|declared| declared.cost).unwrap_or(1)
     }
 
     /// Whether the queue may draw on a budget, so that its deliveries need permits.

@@ -9,7 +9,7 @@ use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
 use crate::types::search::Search;
 use crate::types::value::Value as _;
-use crate::types::{ArgList, Filter, JobId, Millis};
+use crate::types::{ArgList, Extras, Filter, JobId, Millis};
 
 /// A request to add jobs. `FeatureSet::add` handles it. Its forms are at the top level of `Request`, because ADDJOB has
 /// a fast path there.
@@ -78,6 +78,13 @@ pub enum QueueRequest<'a> {
     },
     /// QCONF: reads or changes queue policies.
     QConf(QConf<'a>),
+    /// DECLARE: states the options of a worker's task.
+    Declare {
+        /// The task's queue.
+        queue: &'a [u8],
+        /// The options, as `policy/declaration.rs` encodes them.
+        options: Extras<'static>,
+    },
     /// QPURGE … KEYS: ends the windows of the keys of a queue's finished jobs, on all nodes.
     ReleaseKeys {
         /// The queue's name, or a prefix followed by `*`.

@@ -3,7 +3,23 @@
 pub(crate) mod definition;
 pub(crate) mod timing;
 
+use std::collections::BTreeMap;
+
 use definition::Schedule;
+
+/// How the names of the schedules of tasks begin. The task's queue follows.
+pub(crate) const TASK_SCHEDULE_PREFIX: &[u8] = b"disque-task:";
+
+/// All schedules of a task, as its workers declare them.
+#[derive(Debug)]
+pub struct TaskSchedules {
+    /// The task's queue.
+    pub queue: Box<[u8]>,
+    /// A name with `*` that covers all schedules which the task can have.
+    pub wildcard: Box<[u8]>,
+    /// The definitions, by their full names.
+    pub schedules: BTreeMap<Box<[u8]>, Schedule>,
+}
 
 /// CRON's subcommands. `name` is that of a schedule.
 #[derive(Debug)]
@@ -15,6 +31,8 @@ pub enum CronRequest<'a> {
         /// Its definition.
         schedule: Schedule,
     },
+    /// CRON DECLARE.
+    Declare(TaskSchedules),
     /// CRON DEL.
     Del {
         /// Its name.

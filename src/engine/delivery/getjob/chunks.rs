@@ -13,6 +13,7 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::queue::rules::cost_of;
 use crate::engine::store::{Queue, Store};
 use crate::types::Millis;
+use crate::types::extras::COST;
 
 /// Each failure of a job divides the size of its chunks by this.
 const SHRINKAGE: u32 = 4;
@@ -99,6 +100,7 @@ impl Delivery {
         let (mark, size) = (out.rows_mark(), chunk.size.get());
         let mut terms = Terms { lease, prefix, permits: size };
         let (mut jobs, mut cost) = (Vec::new(), 0);
+        let default_cost = local.store.queues.policy(queue_id).default_cost();
         while self.deliver_one(local, queue_id, u64::from(size) - jobs.len() as u64, terms, out) {
             let (store, rows) = (&local.store, out.rows_since(mark));
             let last = out
@@ -107,9 +109,13 @@ impl Delivery {
                 .and_then(|row| store.jobs.find(&row.id))
                 .expect("it was just delivered");
             jobs.push(last);
-            cost += u64::from(cost_of(&store.jobs, last));
+            let own_cost = u64::from(cost_of(&store.jobs, last, default_cost));
+            cost += own_cost;
+            if default_cost != 1 {
+                out.set_extra_of_last_row(COST, &own_cost.to_le_bytes());
+            }
             let next = store.queues.queue(queue_id).and_then(|queue| queue.likely_next(&store.jobs));
-            let next_cost = next.map_or(0, |job| u64::from(cost_of(&store.jobs, job)));
+            let next_cost = next.map_or(0, |job| u64::from(cost_of(&store.jobs, job, default_cost)));
             let is_too_costly = chunk.max_cost.is_some_and(|most| cost + next_cost > most.get().into());
             let size_with = |job| call_size(store, queue_id, job, size);
             let is_full = jobs.len() >= size_with(last) as usize;

@@ -194,12 +194,12 @@ fn urgency_of(queue: &Queue, jobs: &JobTable, now: UnixMillis) -> Option<(Urgenc
 /// may stand while no client waits. Returns `None` if the queue has no `cost-rate`, or no job on this node.
 fn estimate_cost(queue: &Queue, wanted_jobs: u32, jobs: &JobTable) -> Option<u32> {
     let requester = queue.requester().filter(|requester| requester.draws.have(Meter::CostRate))?;
+    let cost_of = |job| cost_of(jobs, job, queue.policy().default_cost());
     if queue.has_groups() {
-        return queue.likely_next(jobs).map(|job| cost_of(jobs, job));
+        return queue.likely_next(jobs).map(cost_of);
     }
     let sample =
         queue.iter(jobs).take(wanted_jobs.max(requester.jobs_per_call).min(MAX_COST_SAMPLE) as usize);
-    let (count, sum) =
-        sample.fold((0, 0), |(count, sum), job| (count + 1, sum + u64::from(cost_of(jobs, job))));
+    let (count, sum) = sample.fold((0, 0), |(count, sum), job| (count + 1, sum + u64::from(cost_of(job))));
     (count > 0).then(|| sum.div_ceil(count) as u32)
 }

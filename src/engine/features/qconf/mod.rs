@@ -11,6 +11,7 @@ pub(crate) mod resuming;
 pub(crate) mod transfers;
 
 use crate::engine::api::policy::binding::is_binding_field;
+use crate::engine::api::policy::declaration::{DECLARED, Declaration};
 use crate::engine::api::policy::purge::is_purge_field;
 use crate::engine::api::policy::values::QueueOrder;
 use crate::engine::api::request::topics::TopicRequest;
@@ -22,7 +23,9 @@ use crate::engine::local::Local;
 use crate::engine::local::policies::FieldValue;
 use crate::engine::store::policy::map::timed_pauses::{is_of_timed_pause, timed_pause_fields};
 use crate::engine::store::policy::map::topic_pauses::is_pause_mark;
-use crate::engine::store::policy::map::{PolicyMap, Resumption, Source, VALUE_BYTES, is_of_schedule};
+use crate::engine::store::policy::map::{
+    PolicyMap, Resumption, SCHEDULE_FIELDS, Source, VALUE_BYTES, is_of_schedule,
+};
 use crate::engine::store::{Cost, Purpose, Store};
 use crate::types::Millis;
 use crate::types::value::Value as _;
@@ -48,9 +51,16 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             Reply::Ok
         }
         QConf::Del { queue, fields } => delete(local, queue, &fields, out),
-        QConf::Get { queue, fields } => {
-            get(&local.store, queue, if fields.is_empty() { PolicyField::ALL } else { &fields }, out)
+        QConf::Get { queue, fields } if fields.is_empty() => {
+            let mut reply = get(&local.store, queue, PolicyField::ALL, out);
+            if let (Reply::Words(rows), Some((task, Declaration { cost: Some(cost), .. }))) =
+                (&mut reply, local.store.queues.policies.declaration_of(queue))
+            {
+                rows.push(vec![b"cost".into(), cost.show(), Source::DeclaredFor(task).text()]);
+            }
+            reply
         }
+        QConf::Get { queue, fields } => get(&local.store, queue, &fields, out),
         QConf::List => {
             let rows = local.store.queues.policies.rows();
             let rows = rows.filter(|row| {
@@ -59,6 +69,7 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
                     && !is_of_schedule(row.field)
                     && !is_binding_field(row.field)
                     && !is_pause_mark(row.field)
+                    && row.field != DECLARED
             });
             let rows = rows.filter_map(|row| {
                 let value = if publish::is_pause(row.field) {
@@ -145,7 +156,7 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
     };
     let mut names = local.store.queues.policies.fields_of(queue);
     names.retain(|name| is_deleted(name));
-    let count = names.len() as i64;
+    let count = names.iter().filter(|name| ***name != *DECLARED).count() as i64;
     if deletes_unknown_values(local, queue) {
         let all = PolicyField::ALL.iter().map(|field| field.name().as_bytes());
         names.extend(all.filter(|name| is_deleted(name)).map(Box::from));
@@ -284,7 +295,7 @@ impl Stored<'_> {
 /// Returns what a request takes of the memory and of its user's share of the policy map, or `None` if it needs neither.
 ///
 /// Resuming or purging needs neither if the queue exists, or if the request replaces a value.
-pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stored<'a>> {
+pub(crate) fn stored_by<'a>(local: &Local, request: &'a Request<'a>) -> Option<Stored<'a>> {
     let policies = &local.store.queues.policies;
     let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
     // Whether a resume or a purge is free: it replaces a value, or it concerns existing queues and fits in the map.
@@ -335,7 +346,20 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &Request<'a>) -> Option<Stor
                 &topics::binding(&local.store, topic, queue, filter.as_ref(), *binder),
             ),
         ),
+        // A declaration that replaces another takes little more.
+        Request::Queue(QueueRequest::Declare { queue, options })
+            if policies.value(queue, DECLARED).is_none() =>
+        {
+            (*queue, row(queue, options.bytes().len()))
+        }
         Request::Queue(QueueRequest::Cron(cron)) => match &**cron {
+            CronRequest::Declare(task) => {
+                let new = task
+                    .schedules
+                    .iter()
+                    .filter(|(name, _)| policies.value(name, SCHEDULE_FIELDS[0]).is_none());
+                (&*task.queue, new.map(|(name, it)| row(name, it.bytes().len()) + 2 * row(name, 0)).sum())
+            }
             // The schedule's state and its last run take one row each.
             CronRequest::Set { name, schedule } => {
                 (*name, row(name, schedule.bytes().len()) + 2 * row(name, 0))
@@ -353,6 +377,7 @@ impl Source {
         match self {
             Source::Default => b"default".to_vec(),
             Source::SetFor(name) => [&b"set for "[..], &name].concat(),
+            Source::DeclaredFor(name) => [&b"declared for "[..], &name].concat(),
             Source::PausedHere(name) => [&b"paused on this node: "[..], &name].concat(),
             Source::PausedUntil(end, name) => {
                 [format!("paused until {}: ", end.0).as_bytes(), &name].concat()

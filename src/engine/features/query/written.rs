@@ -12,8 +12,9 @@
 use memchr::{memchr, memmem, memrchr};
 
 use super::envelopes;
+use crate::engine::api::schedule::TASK_SCHEDULE_PREFIX;
 use crate::engine::store::derived::{
-    CELERY_RESULT_KEY_PREFIX, CHECKED_JOB, RESEND_KEY_PREFIX, TASK_SCHEDULE_PREFIX, key_of, predecessor_of,
+    CELERY_RESULT_KEY_PREFIX, CHECKED_JOB, RESEND_KEY_PREFIX, key_of, predecessor_of,
 };
 use crate::engine::store::retained::{REPLAY_ELSEWHERE_KEY_PREFIX, REPLAY_KEY_PREFIX};
 use crate::types::extras::{ATTRIBUTES, LAST_ERROR, Pairs};

@@ -1,5 +1,6 @@
 //! The CRON command: sets, shows, pauses, resumes and deletes schedules, or runs one immediately.
 
+use super::declared::has_declared_schedules;
 use super::{COPIES_TIME, Schedules};
 use crate::engine::admission::unique::KeyLookups;
 use crate::engine::admission::{add, admit, targets};
@@ -35,6 +36,9 @@ impl Schedules {
     ) {
         let reply = match request {
             CronRequest::Set { name, schedule } => self.set_schedule(local, name, schedule, out),
+            CronRequest::Declare(task) => {
+                self.declare(local, task, out).map_or_else(Reply::Refused, |()| Reply::Ok)
+            }
             CronRequest::Run { name } => {
                 return run_schedule_now(local, replicator, searches, client, name, out);
             }
@@ -46,10 +50,7 @@ impl Schedules {
             CronRequest::Del { name } => {
                 let existed = schedules::known_schedule(&local.store, name).is_some();
                 if existed || deletes_unknown_values(local, name) {
-                    let values = SCHEDULE_FIELDS.map(|field| (field.into(), None));
-                    let values =
-                        values.into_iter().chain(schedules::end_of_refusal(&local.store, name)).collect();
-                    self.update_schedule(local, name, values, out);
+                    self.delete(local, name, out);
                     local.save_policies(out);
                 }
                 Reply::Int(i64::from(existed))
@@ -68,29 +69,44 @@ impl Schedules {
         schedule: &Schedule,
         out: &mut Effects,
     ) -> Reply {
-        let job = schedule.job(COPIES_TIME);
-        match admit::validate(local, &job) {
-            Err(Refusal::GroupUnconfirmed)
-                if job.retry.is_none() && job.replication != Replication::Async =>
-            {
-                return Reply::Refused(Refusal::ScheduleNeedsLease);
-            }
-            Err(refusal) => return Reply::Refused(refusal),
-            Ok(()) => {}
+        if let Err(refusal) = check_definition(local, name, schedule) {
+            return Reply::Refused(refusal);
         }
-        if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
-            if let Err(refusal) = targets::check_options(&local.store, &job, schedule.unique().as_ref()) {
-                return Reply::Refused(refusal);
-            }
-            if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {
-                return Reply::Refused(Refusal::PoliciesFull);
-            }
-            let [definition_field, ..] = SCHEDULE_FIELDS;
-            let values = vec![(definition_field.into(), Some(schedule.bytes().into()))];
-            self.update_schedule(local, name, values, out);
-        }
+        self.define(local, name, schedule, false, out);
         local.save_policies(out);
         Reply::Ok
+    }
+
+    /// Stores a definition, unless the schedule has it already. A deleted schedule keeps its pause only if it `is_restored`.
+    pub(super) fn define(
+        &mut self,
+        local: &mut Local,
+        name: &[u8],
+        schedule: &Schedule,
+        is_restored: bool,
+        out: &mut Effects,
+    ) {
+        let (known, [definition, state, _]) =
+            (schedules::known_schedule(&local.store, name), SCHEDULE_FIELDS);
+        if known.as_ref().is_none_or(|known| known.schedule != *schedule) {
+            let mut values = vec![(definition.into(), Some(schedule.bytes().into()))];
+            if known.is_none() && !is_restored && local.store.queues.policies.schedule(name, state).is_some()
+            {
+                values.push((state.into(), None));
+            }
+            self.update_schedule(local, name, values, out);
+        }
+    }
+
+    /// Deletes a schedule. The pause of a declared one stays, because running workers may restore the schedule.
+    pub(super) fn delete(&mut self, local: &mut Local, name: &[u8], out: &mut Effects) {
+        let keeps_pause = schedules::known_schedule(&local.store, name).is_some_and(|known| {
+            known.is_paused && has_declared_schedules(&local.store, known.schedule.queue())
+        });
+        let fields = SCHEDULE_FIELDS.into_iter().filter(|field| !keeps_pause || *field != SCHEDULE_FIELDS[1]);
+        let values =
+            fields.map(|field| (field.into(), None)).chain(schedules::end_of_refusal(&local.store, name));
+        self.update_schedule(local, name, values.collect(), out);
     }
 
     /// Runs CRON PAUSE or CRON RESUME. `state` is `paused` or `active`.
@@ -130,6 +146,24 @@ impl Schedules {
             schedule: refusal.and_then(|why| with_error(&known.schedule, why)).unwrap_or(known.schedule),
         })
     }
+}
+
+/// Checks that a schedule could add its jobs, and that there is space for it.
+pub(super) fn check_definition(local: &Local, name: &[u8], schedule: &Schedule) -> Result<(), Refusal> {
+    let job = schedule.job(COPIES_TIME);
+    match admit::validate(local, &job) {
+        Err(Refusal::GroupUnconfirmed) if job.retry.is_none() && job.replication != Replication::Async => {
+            return Err(Refusal::ScheduleNeedsLease);
+        }
+        result => result?,
+    }
+    if schedules::known_schedule(&local.store, name).is_none_or(|known| known.schedule != *schedule) {
+        targets::check_options(&local.store, &job, schedule.unique().as_ref())?;
+        if !local.store.queues.policies.has_capacity_for(name.len() + schedule.bytes().len()) {
+            return Err(Refusal::PoliciesFull);
+        }
+    }
+    Ok(())
 }
 
 /// Runs CRON RUN: adds the schedule's job now, and replies as ADDJOB does.

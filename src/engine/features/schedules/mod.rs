@@ -10,6 +10,7 @@
 //! Ticks are times of the wall clock, and timers those of the engine (`store/calendar.rs`).
 
 pub(crate) mod commands;
+pub(crate) mod declared;
 pub(crate) mod health;
 mod pile;
 

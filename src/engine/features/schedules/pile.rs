@@ -2,10 +2,10 @@
 //!
 //! A schedule of the operator has MAXLEN for that, and one with a key has only one job at a time.
 
+use crate::engine::api::schedule::TASK_SCHEDULE_PREFIX;
 use crate::engine::api::schedule::definition::Schedule;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::Store;
-use crate::engine::store::derived::TASK_SCHEDULE_PREFIX;
 use crate::types::extras::{ATTRIBUTES, Pairs};
 
 /// How many scheduled jobs may wait in a queue. The reason of `Refusal::TicksPileUp` names this number.

@@ -83,7 +83,11 @@ impl Store {
     #[inline]
     fn dequeue(&mut self, name: QueueId, taker: Taker) -> Option<JobIndex> {
         // Rare states in which a job may have to be skipped, or the queue's cached policy may be outdated.
-        if self.disk.fails || self.queues.sweep.is_some() || self.spill.suspects.exist() {
+        if self.disk.fails
+            || self.queues.sweep.is_some()
+            || self.spill.suspects.exist()
+            || self.crashes.may_hold_back()
+        {
             return self.dequeue_with_checks(name, taker, None);
         }
         let job = self.dequeue_unchecked(name, taker)?;
@@ -104,6 +108,9 @@ impl Store {
         for _ in 0..MAX_SKIPPED_PER_FETCH {
             if prefix.is_some_and(|prefix| self.queues.hides_next_job(prefix, name, &self.jobs)) {
                 break;
+            }
+            if taker == Taker::Worker && self.crashes.may_hold_back() && self.hold_back_suspect(name) {
+                continue;
             }
             let job = self.dequeue_unchecked(name, taker)?;
             if self.suspend_if_unrecordable(job) {
@@ -166,7 +173,10 @@ impl Store {
 
     /// Leases the job to a worker and adds it to the reply. The lease starts now, so that the job is not requeued
     /// before its whole retry period has passed, however long it waited in the queue.
-    fn hand_to_worker(&mut self, index: JobIndex, lease: Option<Millis>, out: &mut Effects) {
+    fn hand_to_worker(&mut self, index: JobIndex, mut lease: Option<Millis>, out: &mut Effects) {
+        if self.queues.policies.has_had_declaration {
+            lease = lease.or_else(|| self.declared_lease(index));
+        }
         if self.statistics.timing.is_on {
             self.statistics.timing.time_delivery(&self.jobs, &mut self.queues, index, self.now);
         }

@@ -434,7 +434,7 @@ impl Discipline {
         if taker == Taker::Worker
             && let Some(limiter) = &mut self.limiter
         {
-            limiter.requester.use_permit(cost_of(jobs, job), now);
+            limiter.requester.use_permit(cost_of(jobs, job, self.rules.default_cost), now);
         }
         Some(job)
     }

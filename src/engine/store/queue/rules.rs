@@ -22,6 +22,8 @@ pub(super) struct Rules {
     pub(super) pause: PauseState,
     pub(super) capacity: Capacity,
     pub(super) is_limited: bool,
+    /// What a job without a cost counts against the limits.
+    pub(super) default_cost: u32,
     /// How many jobs of a group workers may have at a time. Zero: any number.
     pub(super) group_in_flight: u16,
     group_order: GroupOrder,
@@ -46,6 +48,7 @@ impl Rules {
             pause: policy.pause,
             capacity: Capacity::of(policy),
             is_limited: policy.is_limited(),
+            default_cost: if policy.is_limited() { policy.default_cost() } else { 1 },
             group_in_flight: policy.group_in_flight,
             group_order: policy.group_order,
             is_fair: policy.fair,
@@ -56,8 +59,8 @@ impl Rules {
     /// Whether both rules put jobs and groups in the same order.
     pub(super) fn orders_like(self, other: Rules) -> bool {
         // Compare all fields except these, which do not affect the order.
-        let Rules { pause, capacity, is_limited, watches_workers, .. } = self;
-        self == Rules { pause, capacity, is_limited, watches_workers, ..other }
+        let Rules { pause, capacity, is_limited, default_cost, watches_workers, .. } = self;
+        self == Rules { pause, capacity, is_limited, default_cost, watches_workers, ..other }
     }
 
     /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's
@@ -100,7 +103,7 @@ pub(super) fn priority_of(jobs: &JobTable, job: JobIndex) -> i64 {
     jobs.extras_at(job).integer(PRIORITY).unwrap_or(0)
 }
 
-/// Returns the cost that the producer set, or 1.
-pub(crate) fn cost_of(jobs: &JobTable, job: JobIndex) -> u32 {
-    jobs.extras_at(job).number(COST).map_or(1, |cost| cost.min(u32::MAX.into()) as u32)
+/// Returns the cost that the producer set, or else `default`.
+pub(crate) fn cost_of(jobs: &JobTable, job: JobIndex, default: u32) -> u32 {
+    jobs.extras_at(job).number(COST).map_or(default, |cost| cost.min(u32::MAX.into()) as u32)
 }

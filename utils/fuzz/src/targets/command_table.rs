@@ -225,6 +225,11 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         }
         Request::Queue(QueueRequest::Cron(request)) => cron(request),
         Request::Queue(QueueRequest::Limit(request)) => limit(request),
+        Request::Queue(QueueRequest::Declare { queue, .. }) => {
+            let mut words = Words::new("DECLARE");
+            words.bytes(queue);
+            words
+        }
         Request::Queue(QueueRequest::ListLimits) => {
             let mut words = Words::new("LIMIT");
             words.add("LIST");
@@ -573,6 +578,7 @@ fn cron(request: &CronRequest<'_>) -> Words {
         CronRequest::Resume { name } => ("RESUME", Some(name)),
         CronRequest::Run { name } => ("RUN", Some(name)),
         CronRequest::Set { name, .. } => ("SET", Some(name)),
+        CronRequest::Declare(task) => ("DECLARE", Some(&&*task.queue)),
     };
     words.add(word);
     name.into_iter().for_each(|name| words.bytes(name));

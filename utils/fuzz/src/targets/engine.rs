@@ -260,8 +260,7 @@ impl World {
             Wait::For(span) => self.now + span,
             Wait::No | Wait::Moment | Wait::Forever => UnixMillis::NEVER,
         };
-        let with =
-            With { chunk: false, counters: input.ratio(1, 2)?, token: false, extras: false, attempt: false };
+        let with = With { counters: input.ratio(1, 2)?, ..With::default() };
         let asked = Asked::Jobs { queues: queues.clone(), count, no_wait: wait == Wait::No, deadline };
         let (buffer, spans) = laid_out(&queues);
         let queues = Args::new(&spans, &buffer, &mut []).list_from(0);

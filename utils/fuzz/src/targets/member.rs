@@ -314,7 +314,7 @@ impl World {
                 queues,
                 count,
                 wait,
-                with: With { chunk: false, counters: true, token: false, extras: true, attempt: false },
+                with: With { counters: true, extras: true, ..With::default() },
                 lease: None,
             }),
         );

@@ -12,6 +12,7 @@ use super::pauses::OwnPause;
 use super::{QueuePolicy, Rank, rank_of};
 use crate::engine::api::policy::ForPartitions;
 use crate::engine::api::policy::binding::{BIND, Binding};
+use crate::engine::api::policy::declaration::{DECLARED, Declaration};
 use crate::engine::api::policy::purge::Purge;
 use crate::engine::api::{Policy, PolicyField};
 use crate::types::{Stamp, UnixMillis};
@@ -142,6 +143,10 @@ impl Entry {
 
     pub(super) fn drop_cached_policies(&mut self) {
         (self.resolved, self.resolved_for_partitions) = Default::default();
+    }
+
+    pub(super) fn declaration(&self) -> Option<Declaration> {
+        Declaration::read(self.value(DECLARED)?)
     }
 
     /// Applies the values of a task's entry to the policy of a partition.

@@ -13,6 +13,7 @@ use super::pauses::{Scope, pause_from};
 use super::topic_pauses::covers;
 use super::{Name, PolicyMap, Rank, split};
 use crate::engine::api::policy::ForPartitions;
+use crate::engine::api::policy::declaration::Declaration;
 use crate::engine::api::policy::purge::KEYS_RELEASED;
 use crate::engine::api::policy::values::Rate;
 use crate::engine::api::{PauseState, Policy, PolicyField};
@@ -124,6 +125,8 @@ pub(crate) enum Source {
     Default,
     /// Set for this name, which may end with `*`.
     SetFor(Vec<u8>),
+    /// Declared by the workers of this task.
+    DeclaredFor(Vec<u8>),
     /// PAUSE, without BCAST, for this name.
     PausedHere(Vec<u8>),
     /// PAUSE with FOR, for this name.
@@ -182,6 +185,9 @@ impl PolicyMap {
     /// Adds what the rows of other names mean for a queue to the policy of its own name and its prefixes.
     fn linked_policy(&self, queue: &[u8]) -> QueuePolicy {
         let mut policy = self.cached_policy(queue);
+        for (field, value) in self.lent_values(queue).into_iter().flat_map(|(_, values)| values) {
+            policy = policy.with(|resolved| _ = resolved.policy.set(field, value));
+        }
         let topic = self.topic_pauses.held.get(queue).cloned().map(PausedBy::Topic);
         let limit = || self.paused_limit(queue, &policy).or_else(|| self.paused_spelling(queue, &policy));
         if let Some(cause) = topic.or_else(|| limit().map(PausedBy::Limit)) {
@@ -219,6 +225,7 @@ impl PolicyMap {
         let (mut resolved, matches) = (Resolved::DEFAULT, self.matches_with_parents(queue, false));
         for found in &matches {
             found.apply(&mut resolved.policy);
+            resolved.policy.declared = found.entry.declaration().or(resolved.policy.declared);
             if found.is_parent {
                 continue;
             }
@@ -230,6 +237,10 @@ impl PolicyMap {
         }
         let policy = &mut resolved.policy;
         policy.pause = pause_from(matches.iter().map(|found| found.entry), Scope::Node);
+        if let Some(declared) = &mut policy.declared {
+            declared.is_fair &= matches.iter().all(|found| found.value(PolicyField::Fair).is_none());
+            policy.keep = declared.keep.unwrap_or(policy.keep);
+        }
         policy.has_admission_work = !policy.keep.is_zero() || resolved.is_topic || !policy.tenants.is_empty();
         QueuePolicy((*policy != Policy::DEFAULT).then(|| Arc::new(resolved)))
     }
@@ -300,6 +311,21 @@ impl PolicyMap {
                 }
             }
         }
+        if let Some((task, declared)) = self.declaration_of(name) {
+            for (field, explained) in fields.iter().zip(&mut values) {
+                let default = || declared.default_of(*field).filter(|_| explained.1 == Source::Default);
+                if let Some(value) = declared.stated(*field).or_else(default) {
+                    *explained = (value, Source::DeclaredFor(task.clone()));
+                }
+            }
+        }
+        if let Some((lender, lent)) = self.lent_values(name) {
+            for (field, explained) in fields.iter().zip(&mut values) {
+                if let Some((_, value)) = lent.iter().find(|(it, _)| it == field) {
+                    *explained = (value.to_vec(), Source::SetFor(lender.to_vec()));
+                }
+            }
+        }
         if let Some(at) = fields.iter().position(|field| *field == PolicyField::Pause) {
             let untimed = self.untimed_pause(name);
             let mut state = untimed;
@@ -309,6 +335,12 @@ impl PolicyMap {
             values[at].0 = state.word().into();
         }
         values
+    }
+
+    /// Returns the declaration that applies to a queue, and the name of its task.
+    pub(crate) fn declaration_of(&self, queue: &[u8]) -> Option<(Vec<u8>, Declaration)> {
+        let matches = self.matches_with_parents(queue, false);
+        matches.iter().rev().find_map(|found| Some((found.name(), found.entry.declaration()?)))
     }
 
     /// The paused queues that have an entry of their own, and those that a paused topic holds back.

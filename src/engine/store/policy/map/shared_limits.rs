@@ -89,6 +89,9 @@ impl PolicyMap {
     fn shared_draw(&self, name: &[u8]) -> Draw {
         let mut policy = Policy::DEFAULT;
         self.matches_in_limit(name).for_each(|found| found.apply(&mut policy));
+        for (field, value) in self.lent_values(name).into_iter().flat_map(|(_, values)| values) {
+            _ = policy.set(field, value);
+        }
         let burst = self.policy_of(name).burst.millis();
         Draw { name: name.into(), limits: Limits { burst, ..Limits::of(&policy) }, unit: Unit::Calls }
     }
