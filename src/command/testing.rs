@@ -181,6 +181,7 @@ fn show(request: &Request<'_>) -> String {
             | QueueRequest::ShowGlobal(_)
             | QueueRequest::Limit(_)
             | QueueRequest::ListLimits
+            | QueueRequest::Declare { .. }
             | QueueRequest::ReleaseKeys { .. }
             | QueueRequest::CheckPurge(_)
             | QueueRequest::CheckedPurge(_)

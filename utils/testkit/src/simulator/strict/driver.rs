@@ -105,8 +105,10 @@ impl Driver {
         let settled = self.operator.timeline.settled(self.cluster.now());
         self.run_while(|driver| driver.cluster.now() < settled);
         // Delete the schedules, which would otherwise add jobs forever.
-        self.for_each_call(|call| {
-            (call.name() == "CRON" && call.word(1) == "SET").then(|| format!("CRON DEL {}", call.word(2)))
+        self.for_each_call(|call| match (call.name(), call.word(1)) {
+            ("CRON", "SET") => Some(format!("CRON DEL {}", call.word(2))),
+            ("CRON", "DECLARE") => Some(format!("CRON DEL disque-task:{}:{}", call.word(2), call.word(3))),
+            _ => None,
         });
         let timeline = &self.operator.timeline;
         let repaired =

@@ -255,7 +255,13 @@ impl<'a> Model<'a> {
                 && self.with_key(family).any(|last| {
                     last.id == family.call().word(1) && (last.id == job.id || !lives || is_rival(last))
                 });
+            // ONCE recognizes a command that is "sent again" unchanged, not one that overtakes its first sending.
+            let may_be_unlike =
+                |field| self.policies.values(family.queue, field, other.sent, at).set().next().is_some();
+            let is_no_repetition =
+                family.has("ONCE") && (other.finished >= family.sent || may_be_unlike("replicate"));
             (lives || is_in_window)
+                && !is_no_repetition
                 && has_key
                 && !passes_key_on
                 && other.id.is_some()

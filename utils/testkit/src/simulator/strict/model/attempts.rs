@@ -4,8 +4,8 @@
 //! twin* if another job has the same ID; such jobs are skipped, because a command could mean either. Quotations are
 //! from the manual in `docs/`.
 
-use super::super::history::{Call, Reply};
-use super::{Model, Tracked};
+use super::super::history::{Call, Reply, duration};
+use super::{Model, SKEW, Tracked};
 
 /// The length limit of a history, which keeps the first failure and the last four.
 const MOST_ENTRIES: usize = 5;
@@ -49,10 +49,18 @@ impl<'a> Model<'a> {
         let with_cause = |cause: &'static str| {
             entries.iter().filter(move |entry| field(entry, "cause").and_then(Reply::text) == Some(cause))
         };
+        // A snooze that would outlast the TTL "fails the attempt".
+        let outlasts_ttl = |job: &Tracked<'a>, nack: &Call| {
+            nack.option("DELAY")
+                .is_some_and(|delay| nack.finished.saturating_add(duration(delay) + SKEW) >= job.expires)
+        };
         // A job inherits the failures of the job that it has replaced. NOCOUNT has no effect on an at-most-once job.
         let mut reasons: Vec<Option<&str>> = self
             .members(job.family)
-            .flat_map(|job| job.effective(&["NACK"]).filter(move |nack| is_failure(nack) || job.retry == 0))
+            .flat_map(|job| {
+                job.effective(&["NACK"])
+                    .filter(move |nack| is_failure(nack) || job.retry == 0 || outlasts_ttl(job, nack))
+            })
             .map(|nack| nack.option("REASON"))
             .collect();
         // Each entry uses up the reason of one NACK, so that no NACK explains two entries.

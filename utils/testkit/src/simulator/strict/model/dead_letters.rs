@@ -18,7 +18,7 @@ impl<'a> Model<'a> {
         // it may apply.
         let rejected = job.effective(&["NACK"]).find(|call| call.has("DEAD")).map(|call| call.sent);
         let own_limit = self.family(job).option("MAXDELIVERIES").and_then(|limit| limit.parse().ok());
-        let limit = own_limit.into_iter().chain(policy("max-deliveries").lowest()).min();
+        let limit = own_limit.into_iter().chain(self.delivery_limits(job, job.born(), by).lowest()).min();
         let exhausted =
             limit.and_then(|limit: usize| job.deliveries.get(limit - 1)).map(|delivery| delivery.at);
         let overflowed = self.may_overflow(&job.queue, job.born(), by, &["dead"]).then(|| job.born());
@@ -38,10 +38,9 @@ impl<'a> Model<'a> {
         // A job is dead-lettered early if its next attempt would fall after its TTL.
         let backoff = self.longest_backoff(job, by);
         let too_late = job.deliveries.iter().find(|delivery| {
-            let renewal_ends = job
-                .effective(&["WORKING", "NACK"])
-                .map(|call| call.sent + call.option("FOR").map_or(job.retry, duration));
-            let lease_end = renewal_ends.fold(delivery.at + job.lease(delivery), u64::max);
+            let renewal_ends =
+                job.effective(&["WORKING", "NACK"]).map(|call| call.sent + self.lease_by(job, call).1);
+            let lease_end = renewal_ends.fold(delivery.at + self.lease_by(job, delivery.call).1, u64::max);
             // If the delivering node is down when the lease ends, it plans the next attempt only after its restart.
             let outages = self
                 .timeline
@@ -57,23 +56,6 @@ impl<'a> Model<'a> {
             .flatten()
             .filter(|at| *at <= by)
             .min()
-    }
-
-    /// Returns the backoff ranges that may apply, each as its first and longest delay. `None` is the default.
-    pub(super) fn backoffs(&self, job: &Tracked<'a>, from: u64, to: u64) -> Vec<Option<(u64, u64)>> {
-        let range =
-            |text: &str| text.split_once("..").map(|(first, longest)| (duration(first), duration(longest)));
-        let mut values = self.policies.values(&job.queue, "backoff", from, to).0;
-        if let Some(own) = self.family(job).option("BACKOFF") {
-            // The option overrides the policy for the job that the producer added, and for its copies in bound queues.
-            // A default applies only without a policy. For jobs that were derived later, the model allows either.
-            match (self.family(job).has("DEFAULT"), job.is_first_hand()) {
-                (true, true) => values.iter_mut().for_each(|value| *value = value.or(Some(own))),
-                (false, true) => values = vec![Some(own)],
-                (_, false) => values.push(Some(own)),
-            }
-        }
-        values.into_iter().map(|value| value.and_then(range)).collect()
     }
 
     /// Returns the longest wait between two attempts that the job may have had up to `by`, with 10 % added for
@@ -109,8 +91,7 @@ impl<'a> Model<'a> {
             .values(&job.queue, "dead-expired", job.expires - SKEW, job.gone())
             .must_be(&["yes"]);
         let in_backoff = self.last_nack(job).is_some_and(|nack| {
-            let is_limited =
-                self.policies.values(&job.queue, "max-deliveries", nack.sent, nack.sent).highest().is_some();
+            let is_limited = self.delivery_limits(job, nack.sent, nack.sent).highest().is_some();
             is_limited && nack.sent + self.shortest_backoff(job, nack) > job.expires + SKEW
         });
         // An at-most-once job (`retry` 0) is finished by its first delivery.

@@ -10,7 +10,7 @@ use disque::aof::SyncPolicy;
 
 use super::super::SECOND;
 use super::super::disruption::{ALL_NODES, Disruption, Kind, PROPAGATION};
-use super::super::history::{Call, Reply, duration, ms};
+use super::super::history::{Call, Reply, ms};
 use super::super::scenario::{Nodes, nodes_in};
 use super::families::Source;
 use super::origins::Origin;
@@ -271,11 +271,11 @@ impl<'a> Model<'a> {
 
     /// Returns when a delivery's lease ends, given the renewals up to `by`.
     pub(super) fn lease_end(&self, job: &Tracked<'a>, delivery: &Delivery<'a>, by: u64) -> u64 {
-        let mut end = delivery.at + job.lease(delivery);
+        let mut end = delivery.at + self.lease_by(job, delivery.call).0;
         for call in
             job.effective(&["WORKING"]).filter(|call| self.settled(call) >= delivery.at && call.sent <= by)
         {
-            let renewed = call.sent + call.option("FOR").map_or(job.retry, duration);
+            let renewed = call.sent + self.lease_by(job, call).0;
             let is_own =
                 call.after == Some(delivery.number) && call.succeeded() && call.sent + PROPAGATION < end;
             // Only this worker's timely renewal certainly replaces the lease. Any other may shorten it.
@@ -469,7 +469,7 @@ impl<'a> Model<'a> {
         let own_limit = self.family(job).option("MAXDELIVERIES");
         let limit = match own_limit {
             Some(limit) => limit.parse().ok().filter(|_| job.is_first_hand()),
-            None => self.policies.values(&job.queue, "max-deliveries", job.born(), last.at).highest(),
+            None => self.delivery_limits(job, job.born(), last.at).highest(),
         };
         let is_dead_letter = job.queue.ends_with(".dead") || job.may_be_from(Origin::DeadLetter);
         // An operator's command can cause further deliveries.

@@ -35,6 +35,23 @@ impl<'a> Model<'a> {
         })
     }
 
+    /// Whether a MOVE may have released a job that waited for this one, which has then made a full queue drop the moved job
+    /// before the census could see it. "`MOVE` waits for room", but a later arrival may displace its job like any other.
+    pub(super) fn is_displaced_after_move(&self, job: &Tracked<'a>, at: u64) -> bool {
+        self.moves(job, at).iter().any(|(call, queue)| {
+            let routes = self.policies.routes(queue, &job.attributes, call.sent, at);
+            self.jobs.iter().any(|released| {
+                (released.queue == **queue || routes.may.contains(&*released.queue))
+                    && released
+                        .samples
+                        .iter()
+                        .any(|sample| sample.queued != 0 && (call.sent..=at).contains(&sample.at))
+                    && self.awaited_by(released).any(|member| member.index == job.index)
+                    && self.may_overflow(&released.queue, call.sent, at, &["drop-newest", "drop-expiring"])
+            })
+        })
+    }
+
     /// Returns when the last replica of the job's members and their successors was removed: 0 without members, and `None` if one remains.
     pub(super) fn members_gone(&self, job: &Tracked<'a>) -> Option<u64> {
         let last =

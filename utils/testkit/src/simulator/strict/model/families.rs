@@ -88,12 +88,25 @@ impl<'a> Family<'a> {
         self.calls[self.calls.len() - 1]
     }
 
+    /// Returns the value of an option, also of one that ONCE or RERUN implies.
     pub fn option(&self, keyword: &str) -> Option<&'a str> {
-        option(self.options, keyword)
+        let given = |keyword| option(self.options, keyword);
+        given(keyword).or_else(|| match keyword {
+            "DEDUP" => given("ONCE"),
+            "WINDOW" => given("ONCE").map(|_| "2m"),
+            "GROUP" => given("DEDUP").filter(|_| self.has("RERUN")),
+            _ => None,
+        })
     }
 
     pub fn has(&self, keyword: &str) -> bool {
-        self.options.iter().any(|word| word == keyword)
+        let is_given = |keyword| self.options.iter().any(|word| word == keyword);
+        is_given(keyword)
+            || match keyword {
+                "DEDUP" | "WINDOW" => is_given("ONCE"),
+                "GROUP" | "REPLACE" => is_given("RERUN"),
+                _ => false,
+            }
     }
 
     /// The earliest time at which the job may be due.
@@ -133,6 +146,11 @@ pub fn of(history: &History) -> Vec<Family<'_>> {
             // The generator gives such a batch one job, with a key of its own.
             ("ADDJOBS", ..) if let Some(at) = find("KEYED") => {
                 families.push(Family::new(Source::Batch(0), call, &words[1], &words[at + 2], &words[3..at]));
+            }
+            // The generator declares one schedule at a time.
+            ("CRON", ..) if call.word(1) == "DECLARE" => {
+                let body = call.option("BODY").unwrap_or_default();
+                families.push(Family::new(Source::Schedule, call, call.word(2), body, &words[5..]));
             }
             ("CRON", ..) if call.word(1) == "SET" => {
                 let (queue, body) =

@@ -15,6 +15,7 @@ mod admission;
 mod attempts;
 mod barriers;
 mod dead_letters;
+mod declarations;
 mod deliveries;
 mod dependencies;
 mod ends;
@@ -35,7 +36,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use super::disruption::{ALL_NODES, Timeline};
-use super::history::{Call, History, Job, Reply, duration, is_id};
+use super::history::{Call, History, Job, Reply, is_id};
 use super::{MS, Violation};
 use families::{Family, Source};
 use filters::passes;
@@ -89,11 +90,6 @@ impl<'a> Tracked<'a> {
     fn was_queued(&self) -> bool {
         self.samples.iter().any(|sample| sample.queued != 0) || !self.deliveries.is_empty()
     }
-
-    /// Returns the length of the delivery's lease, without renewals.
-    fn lease(&self, delivery: &Delivery<'_>) -> u64 {
-        delivery.call.option("LEASE").map_or(self.retry, duration)
-    }
 }
 
 struct Model<'a> {
@@ -129,6 +125,7 @@ pub fn check(history: &History) -> (Vec<Violation>, BTreeMap<&'static str, u64>)
     model.check_failure_lists();
     model.check_progress();
     model.check_tasks();
+    model.check_declarations();
     (model.violations.into_inner(), ends)
 }
 

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use super::super::disruption::{Disruption, Kind, Timeline};
 use super::super::history::{Call, History, duration};
+use super::declarations::{Effect, effect_of, fields_of};
 use super::matches;
 use super::timed_pauses::{TimedPauses, is_timed};
 
@@ -137,6 +138,14 @@ impl<'a> Policies<'a> {
                     // model does not decide which, and records both as possible.
                     if call.has("none") {
                         push(queue, "pause", None, call.has("bcast"));
+                    }
+                }
+                ("DECLARE", queue)
+                    if let effect = effect_of(history, call)
+                        && effect != Effect::Nothing =>
+                {
+                    for (field, value) in fields_of(call) {
+                        push(queue, &field, value, effect == Effect::Replaces);
                     }
                 }
                 ("QBIND" | "QUNBIND", topic) => {

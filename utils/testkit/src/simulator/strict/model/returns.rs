@@ -41,9 +41,9 @@ impl<'a> Model<'a> {
     pub(super) fn latest_return(&self, job: &Tracked<'a>, number: usize) -> u64 {
         let delivery = &job.deliveries[number];
         let received = delivery.call.finished.min(self.history.end);
-        let mut due = self.after_backoff(job, received + job.lease(delivery), None);
+        let mut due = self.after_backoff(job, received + self.lease_by(job, delivery.call).1, None);
         // The earliest time at which the lease may have ended, and a backoff begun.
-        let mut leased_until = delivery.at + job.lease(delivery);
+        let mut leased_until = delivery.at + self.lease_by(job, delivery.call).0;
         for call in job.effective(&["WORKING", "NACK", "DEQUEUE"]) {
             // The job had to be back before this call, so the call cannot excuse a delay.
             if call.sent > self.queueing_deadline(job, due) {
@@ -53,11 +53,11 @@ impl<'a> Model<'a> {
             let next = match call.name() {
                 "NACK" => self.after_backoff(job, finished, Some(call)),
                 _ => {
-                    let lease = call.option("FOR").map_or(job.retry, duration);
+                    let (shortest, lease) = self.lease_by(job, call);
                     // "The new lease then lasts at least until the backoff ends."
                     let is_late = call.name() == "WORKING" && finished >= leased_until;
                     if call.sent >= delivery.at {
-                        leased_until = call.sent + lease;
+                        leased_until = call.sent + shortest;
                     }
                     self.after_backoff(job, (finished + lease).max(if is_late { due } else { 0 }), None)
                 }

@@ -66,7 +66,7 @@ impl<'a> Model<'a> {
         let (set, begin) = (family.call(), self.settled(family.call()));
         let changes = self.effective("CRON").filter(|call| {
             !std::ptr::eq(*call, set)
-                && ["SET", "PAUSE", "RESUME", "DEL"].contains(&call.word(1))
+                && ["SET", "DECLARE", "PAUSE", "RESUME", "DEL"].contains(&call.word(1))
                 && call.word(2) == set.word(2)
                 // A new definition does not end a pause.
                 && (self.settled(call) >= set.sent || call.word(1) == "PAUSE")
@@ -149,7 +149,7 @@ impl<'a> Model<'a> {
     fn retained_ack(&self, job: &Tracked<'a>, from: u64, to: u64) -> Option<&'a Call> {
         let enders: Vec<&Call> = job.effective(&["ACKJOB", "FASTACK", "CANCEL", "DELJOB"]).collect();
         let [ack] = enders[..] else { return None };
-        let by_policy = self.policies.values(&job.queue, "keep", job.admitted(), job.born()).certain();
+        let by_policy = self.keeps(job).certain();
         let keep = self.family(job).option("KEEP").or(by_policy).filter(|_| job.is_root()).map(duration)?;
         let is_plain = ack.name() == "ACKJOB"
             && ack.reply() == Some(&Reply::Int(1))
