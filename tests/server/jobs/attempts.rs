@@ -3,6 +3,7 @@
 use disque::resp::Value;
 
 use crate::limits::memory_relief::ids_of;
+use crate::security::acl::all_text;
 use crate::support::{Connection, Server};
 use crate::tools::text;
 
@@ -40,4 +41,14 @@ fn a_long_reason_is_cut_between_characters() {
     let Value::Array(shown) = client.run(&format!("SHOW {id}")) else { panic!("the job exists") };
     let expected = Value::bulk(format!("{} ... {}", "€".repeat(1022), "€".repeat(341)));
     assert!(shown.chunks(2).any(|pair| text(&pair[0]) == "last-error" && pair[1] == expected));
+}
+
+#[test]
+fn a_lease_that_expires_after_its_connection_has_closed_is_recorded_as_a_crash() {
+    let server = Server::start(&[]);
+    let mut client = server.connect();
+    let id = ids_of(&client.run("ADDJOB q x 0 RETRY 1 TASKFORMAT 1 BACKOFF 1ms..1ms")).remove(0);
+    server.connect().run("GETJOB FROM q");
+    client.run("GETJOB FROM q");
+    assert!(all_text(&client.run(&format!("SHOW {id} HISTORY"))).contains("the worker has disconnected"));
 }
