@@ -184,7 +184,8 @@ fn plain_jobs_with_aof(items: u64) {
 fn typed_tasks(items: u64, nodes: usize, persistence: Persistence) {
     let mut cluster = Cluster::new(nodes, persistence);
     let replicas = nodes.to_string();
-    let options = ["REPLICATE", &replicas, "KEEP", "3600", "MAXDELIVERIES", "5"].map(str::as_bytes);
+    cluster.ask(&encode_request(&["DECLARE", "emails"]));
+    let options = ["REPLICATE", &replicas, "TASKFORMAT", "1"].map(str::as_bytes);
     let add = encode_request(&[&[&b"ADDJOB"[..], b"emails", &BODY, b"0"][..], &options].concat());
     let get = encode_request(&["GETJOB", "NOHANG", "WITHTOKEN", "FROM", "emails"]);
     for _ in 0..items {

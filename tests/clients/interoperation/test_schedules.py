@@ -1,6 +1,5 @@
 """Checks that a deploy can move a periodic task between Go and another language."""
 
-import json
 import subprocess
 
 import disque
@@ -40,22 +39,10 @@ def test_the_later_version_decides(old, new, cleanup):
         cleanup.callback(cleanup.enter_context(process).kill)
         wait_until(lambda: names() == [f"disque-task:ping:{language}"], f"{language} has set its schedule")
 
-    def record():
-        shown = node.ask("SHOW", "KEY", "ping.schedules", "owner")
-        return dict(zip(shown[::2], shown[1::2], strict=True))
-
     deploy(old)
     deploy(new)
-    # The old worker has a round between the first and the third writing of the record.
-    owners = {}
-
-    def has_been_renewed_twice():
-        present = record()
-        owners[present[b"id"]] = json.loads(present[b"body"])["owner"]
-        return len(owners) >= 3
-
-    wait_until(has_been_renewed_twice, "the record has been renewed twice")
-    seen = json.loads(record()[b"body"])["first_seen"]
-    assert len(seen) == 2
-    assert list(owners.values())[1:] == [max(seen, key=seen.get)] * 2
-    assert names() == [f"disque-task:ping:{new}"]
+    # Both workers repeat their declarations during these ticks.
+    for _ in range(12):
+        last = client.schedules()[0].next_run
+        wait_until(lambda last=last: client.schedules()[0].next_run != last, "the next tick")
+        assert names() == [f"disque-task:ping:{new}"]

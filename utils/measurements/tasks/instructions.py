@@ -19,7 +19,7 @@ RESULT = '{"sent": true}'
 
 def run_pipeline(client: Client) -> None:
     """Adds, fetches and acknowledges DEPTH tasks, with one command per task and step."""
-    add = ("ADDJOB", "q", BODY, 0, "REPLICATE", 3, "KEEP", 3600, "MAXDELIVERIES", 5, "WINDOW", 60, "DEDUP")
+    add = ("ADDJOB", "q", BODY, 0, "REPLICATE", 3, "TASKFORMAT", 1, "WINDOW", 60, "DEDUP")
     client.pipeline((*add, f"disque-resend:{secrets.token_hex(8)}") for _ in range(DEPTH))
     replies = client.pipeline([("GETJOB", "WITHTOKEN", "FROM", "q")] * DEPTH)
     client.pipeline(("ACKJOB", job[1], "TOKEN", job[-1], "RESULT", RESULT) for [job] in replies)
