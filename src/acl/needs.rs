@@ -171,6 +171,7 @@ fn needs_of_qconf<'a>(request: &'a QConf<'a>, see: &mut dyn FnMut(Need<'a>)) {
         // The shell filters the reply.
         QConf::List => {}
         QConf::Get { queue, .. } => see(Need::Queue(queue, Right::Read)),
+        QConf::DelDeclared { queue } => see(Need::Queue(queue, Right::Both)),
         QConf::Del { queue, fields } => {
             needs_of_policy_change(queue, fields.iter().map(|field| (*field, None)), see)
         }

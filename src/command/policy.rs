@@ -148,6 +148,9 @@ fn parse_qconf(args: Args<'_>) -> Result<Request<'_>, CommandError> {
             let fields = args.iter().skip(3).map(field).collect::<Result<_, _>>()?;
             QConf::Get { queue: args.into_arg(2), fields }
         }
+        4 if is("del") && args.at(3).eq_ignore_ascii_case(b"declared") => {
+            QConf::DelDeclared { queue: args.into_arg(2) }
+        }
         3.. if is("del") => {
             let fields = args.iter().skip(3).map(field).collect::<Result<_, _>>()?;
             QConf::Del { queue: args.into_arg(2), fields }

@@ -171,6 +171,9 @@ fn show(request: &Request<'_>) -> String {
             format!("QPurge {{ queue: {} }}", text(queue))
         }
         Request::Cancel { ids } => format!("Cancel {{ ids: {} }}", list(ids)),
+        Request::Queue(QueueRequest::QConf(QConf::DelDeclared { queue })) => {
+            format!("DelDeclared {}", text(queue))
+        }
         Request::Queue(QueueRequest::QConf(QConf::List)) => "List".to_owned(),
         Request::Worker(request @ (WorkerRequest::Working { .. } | WorkerRequest::Fenced(..))) => {
             format!("{request:?}")

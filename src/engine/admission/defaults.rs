@@ -40,10 +40,11 @@ pub(super) fn resolve_keep(store: &Store, job: &mut AddJob<'_>, policy: &Policy)
 /// like the server's own, so that a short TTL leaves time for another attempt.
 #[inline(always)]
 pub(super) fn retry(job: &AddJob<'_>, ttl: Millis) -> Span32 {
-    match default_lease(job) {
-        None => default_retry(ttl),
-        Some(retry) => Span32::new(retry.min(Millis(ttl.0 / 10).max(default_retry(ttl).millis()))),
-    }
+    let Some(retry) = default_lease(job) else { return default_retry(ttl) };
+    // A TTL that the job states includes its DELAY.
+    let delay = if job.ttl.is_some() && job.at.is_none() { job.delay.millis() } else { Millis(0) };
+    let ttl = Millis(ttl.0.saturating_sub(delay.0));
+    Span32::new(retry.min(Millis(ttl.0 / 10).max(default_retry(ttl).millis())))
 }
 
 #[inline(always)]

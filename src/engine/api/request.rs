@@ -455,6 +455,11 @@ pub enum QConf<'a> {
         /// The fields. An empty list means all.
         fields: Vec<PolicyField>,
     },
+    /// QCONF DEL with the word `declared`: removes what the queue's workers have declared.
+    DelDeclared {
+        /// The queue.
+        queue: &'a [u8],
+    },
     /// QCONF LIST: returns all values that were set.
     List,
 }

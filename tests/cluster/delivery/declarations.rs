@@ -10,7 +10,7 @@ use crate::support::{assert_error, cluster, each, pairs, values};
 fn deliveries(net: &mut Net) -> Option<usize> {
     (1..=100).find(|_| {
         let job = net.fetch(0, "FROM q");
-        net.call(0, &format!("NACK {} DELAY 1ms WITHSTATE", job.id)).contains("dead")
+        net.call(0, &format!("NACK {} DELAY 1ms TOKEN {} WITHSTATE", job.id, job.token)).contains("dead")
     })
 }
 
@@ -44,11 +44,14 @@ fn the_job_goes_before_the_declaration_the_policy_and_the_defaults() {
 
 #[test]
 fn a_requested_delay_does_not_lift_a_default_limit() {
-    each([(" DEFAULT MAXDELIVERIES 2", Some(2)), (" TASKFORMAT 1", Some(14)), ("", None)], |(job, expected)| {
-        let mut net = cluster(1);
-        net.call_ok(0, &format!("ADDJOB q x 1000{job}"));
-        assert_eq!(deliveries(&mut net), expected);
-    });
+    each(
+        [(" DEFAULT MAXDELIVERIES 2", Some(2)), (" TASKFORMAT 1", Some(14)), ("", None)],
+        |(job, expected)| {
+            let mut net = cluster(1);
+            net.call_ok(0, &format!("ADDJOB q x 1000{job}"));
+            assert_eq!(deliveries(&mut net), expected);
+        },
+    );
 }
 
 #[test]
@@ -57,14 +60,20 @@ fn a_job_without_a_limit_may_fail_for_more_than_a_day() {
     net.call_ok(0, "ADDJOB q x 1000 TASKFORMAT 1 MAXDELIVERIES 0 BACKOFF 1h..1h");
     for _ in 0..30 {
         let job = net.fetch(0, "FROM q");
-        assert!(net.call(0, &format!("NACK {} WITHSTATE", job.id)).contains("retrying"));
+        assert!(net.call(0, &format!("NACK {} TOKEN {} WITHSTATE", job.id, job.token)).contains("retrying"));
         net.skip_seconds(3700);
     }
 }
 
 #[test]
 fn a_declared_lease_applies_to_every_job_without_its_own() {
-    let jobs = [("", "2"), (" TASKFORMAT 1", "2"), (" DEFAULT RETRY 60", "2"), (" TASKFORMAT 1 RETRY 60", "60"), (" RETRY 7", "7")];
+    let jobs = [
+        ("", "2"),
+        (" TASKFORMAT 1", "2"),
+        (" DEFAULT RETRY 60", "2"),
+        (" TASKFORMAT 1 RETRY 60", "60"),
+        (" RETRY 7", "7"),
+    ];
     each(pairs(&[true, false], &jobs), |(is_backlog, (options, expected))| {
         let mut net = cluster(3);
         let mut commands = ["DECLARE q RETRY 2".to_owned(), format!("ADDJOB q x 1000{options}")];
@@ -74,6 +83,18 @@ fn a_declared_lease_applies_to_every_job_without_its_own() {
         net.run(Millis(5000));
         assert_eq!(net.waiting("q").len(), usize::from(expected == "2"));
     });
+}
+
+#[test]
+fn the_default_lease_is_at_most_a_tenth_of_the_time_that_a_delay_leaves() {
+    each(
+        [("", "60"), (" TTL 300", "30"), (" DELAY 7200 TTL 7500", "30"), (" DELAY 7200", "60")],
+        |(options, expected)| {
+            let mut net = cluster(1);
+            let id = net.add_job(0, &format!("ADDJOB q x 1000 TASKFORMAT 1{options}"));
+            assert_eq!(net.field_of(0, &format!("SHOW {id}"), "retry").as_deref(), Some(expected));
+        },
+    );
 }
 
 #[test]
@@ -119,7 +140,9 @@ fn a_newer_version_wins_at_once_and_an_older_one_when_that_has_stopped() {
     let limit = |net: &mut Net| net.field_of(2, "QCONF GET q", "max-deliveries").expect("a value");
     let repeat = |net: &mut Net, seconds: u64, versions: &[usize]| {
         for _ in 0..seconds / 5 {
-            versions.iter().for_each(|it| drop(net.call_ok(it % 2, &format!("DECLARE q MAXDELIVERIES {it}"))));
+            versions
+                .iter()
+                .for_each(|it| drop(net.call_ok(it % 2, &format!("DECLARE q MAXDELIVERIES {it}"))));
             net.run(Millis(5000));
         }
     };
@@ -146,7 +169,9 @@ fn a_declaration_survives_restarts_and_stays_apart_from_the_policy() {
         assert!(rows.chunks(3).any(|it| it == row), "{rows:?}");
     }
     assert_eq!(values(&net.call(place, "QCONF LIST")), ["q", "max-deliveries", "9"]);
-    net.call_ok(place, "QCONF DEL q");
+    assert_eq!(net.call(place, "QCONF DEL q"), ":1");
+    assert_eq!(net.field_of(place, "QCONF GET q", "max-deliveries").as_deref(), Some("3"));
+    assert_eq!(net.call(place, "QCONF DEL q declared"), ":1");
     assert!(!net.call(place, "QCONF GET q").contains("declared"));
 }
 
@@ -167,7 +192,9 @@ fn the_marker_reaches_a_worker_at_another_node_and_returns_from_the_dead_letters
 #[test]
 fn a_wrong_declaration_is_refused() {
     let mut net = cluster(1);
-    for words in ["q*", "q RETRY 0", "q COST x", "q FAIR FAIR", "q DEFAULT KEEP 1h", "q BACKOFF 2s..1s", "q TTL 5"] {
+    for words in
+        ["q*", "q RETRY 0", "q COST x", "q COST 1 COST 2", "q DEFAULT KEEP 1h", "q BACKOFF 2s..1s", "q TTL 5"]
+    {
         let refusal = net.try_send(0, &format!("DECLARE {words}")).expect_err(words);
         assert_error(&format!("-{refusal}"), "ERR");
     }

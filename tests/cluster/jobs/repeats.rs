@@ -45,14 +45,20 @@ fn a_repeat_adds_no_second_job_after_the_first_node_is_lost() {
 }
 
 #[test]
-fn two_sendings_at_the_same_moment_add_one_job() {
-    each([3, 7], |nodes| {
+fn a_node_that_gets_to_the_first_sending_only_after_the_repeat_returns_the_same_job() {
+    each(pairs(&[3, 7], &[200, 10_000]), |(nodes, pause)| {
         let mut net = calm(nodes);
-        for token in 0..20 {
-            let sent = [token % nodes, (token + 1) % nodes]
-                .map(|place| (place, net.send(place, &format!("ADDJOB q x 5000 ONCE {token}"))));
-            let [first, second] = sent.map(|(place, client)| net.await_answer(place, client, Millis(6000)));
-            assert_eq!(first, second);
+        (1..nodes).for_each(|other| net.buffer(0, other));
+        let add = |token| format!("ADDJOB q x 0 ONCE {token}");
+        let first = Vec::from_iter((0..20).map(|token| net.send(0, &add(token))));
+        net.stall(0);
+        net.run(Millis(pause));
+        let ids = Vec::from_iter((0..20).map(|token| net.call_within(1, &add(token), Millis(6000))));
+        net.heal();
+        net.thaw(0);
+        net.run(Millis(5000));
+        for (client, id) in first.into_iter().zip(ids) {
+            assert_eq!(net.answer(0, client), Some(id));
         }
         assert_eq!(net.waiting("q").len(), 20);
     });
@@ -64,7 +70,9 @@ fn a_token_needs_no_search_in_a_calm_cluster() {
         let mut net = calm(nodes);
         let [once, keyed] = ["ONCE", "WINDOW 2m DEDUP"].map(|option| {
             let before = net.traffic().0;
-            (0..100).for_each(|token| drop(net.call(token % nodes, &format!("ADDJOB q x 1000 {option} {token}"))));
+            (0..100).for_each(|token| {
+                drop(net.call(token % nodes, &format!("ADDJOB q x 1000 {option} {token}")))
+            });
             (net.traffic().0 - before) as f64 / 100.0
         });
         println!("{nodes} nodes: {once} messages per add with ONCE, {keyed} with a random key");
@@ -92,7 +100,10 @@ fn the_latest_rerun_begins_after_the_running_job() {
         }
         assert_eq!(net.try_fetch(0, "FROM q"), None);
         net.call_ok(0, &format!("ACKJOB {}", first.id));
-        assert_eq!(Vec::from_iter(net.work_for(3, "q", "ACKJOB %").into_iter().map(|job| job.body)), ["last"]);
+        assert_eq!(
+            Vec::from_iter(net.work_for(3, "q", "ACKJOB %").into_iter().map(|job| job.body)),
+            ["last"]
+        );
     });
 }
 
@@ -105,7 +116,10 @@ fn a_rerun_replaces_a_job_that_fails_before_or_after_it() {
         let mut commands = ["ADDJOB q fixed 1000 DEDUP k RERUN".to_owned(), format!("NACK {}", job.id)];
         commands.rotate_left(usize::from(fails_first));
         commands.iter().for_each(|command| drop(net.call_ok(nodes - 1, command)));
-        assert_eq!(Vec::from_iter(net.work_for(3, "q", "ACKJOB %").into_iter().map(|job| job.body)), ["fixed"]);
+        assert_eq!(
+            Vec::from_iter(net.work_for(3, "q", "ACKJOB %").into_iter().map(|job| job.body)),
+            ["fixed"]
+        );
         net.skip_seconds(8000);
         assert_eq!((net.waiting("q"), net.waiting("q.dead")), (vec![], vec![]));
     });
@@ -114,7 +128,8 @@ fn a_rerun_replaces_a_job_that_fails_before_or_after_it() {
 #[test]
 fn options_that_contradict_a_repeat_are_refused() {
     let mut net = cluster(1);
-    for words in ["ONCE t DEDUP k", "ONCE t PREPARED 1s", "RERUN", "DEDUP k RERUN WINDOW 1m", "ONCE t RERUN"] {
+    for words in ["ONCE t DEDUP k", "ONCE t PREPARED 1s", "RERUN", "DEDUP k RERUN WINDOW 1m", "ONCE t RERUN"]
+    {
         assert!(net.try_send(0, &format!("ADDJOB q x 0 {words}")).expect_err(words).starts_with("ERR"));
     }
     assert!(net.try_send(0, "ADDJOBS q 0 ONCE t BODIES x").is_err());

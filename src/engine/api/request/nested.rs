@@ -274,7 +274,9 @@ impl QueueRequest<'_> {
     /// Returns the name whose policy or pause the request changes.
     pub(crate) fn changed_policy(&self) -> Option<&[u8]> {
         match self {
-            QueueRequest::QConf(QConf::Set { queue, .. } | QConf::Del { queue, .. })
+            QueueRequest::QConf(
+                QConf::Set { queue, .. } | QConf::Del { queue, .. } | QConf::DelDeclared { queue },
+            )
             | QueueRequest::Pause { queue, change: Some(_), .. }
             | QueueRequest::PauseFor { queue, .. } => Some(queue),
             _ => None,

@@ -51,6 +51,14 @@ pub(crate) fn qconf(local: &mut Local, request: QConf<'_>, out: &mut Effects) ->
             Reply::Ok
         }
         QConf::Del { queue, fields } => delete(local, queue, &fields, out),
+        QConf::DelDeclared { queue } => {
+            let exists = local.store.queues.policies.value(queue, DECLARED).is_some();
+            if exists {
+                publish::change_policy(local, queue, vec![(DECLARED.into(), None)], out);
+                local.save_policies(out);
+            }
+            Reply::Int(exists.into())
+        }
         QConf::Get { queue, fields } if fields.is_empty() => {
             let mut reply = get(&local.store, queue, PolicyField::ALL, out);
             if let (Reply::Words(rows), Some((task, Declaration { cost: Some(cost), .. }))) =
@@ -149,14 +157,16 @@ fn delete(local: &mut Local, queue: &[u8], fields: &[PolicyField], out: &mut Eff
         }
         // Purges, tenant limits and bindings are kept: purged jobs must not return, a tenant's users must not lift its
         // limits, and bindings are removed with QUNBIND. The marks of a pause stay, since a local pause may too.
+        // A declaration belongs to the workers.
         !is_purge_field(name)
             && !is_pause_mark(name)
             && PolicyField::named(name).is_none_or(|field| !PolicyField::OF_TENANTS.contains(&field))
             && !is_binding_field(name)
+            && name != DECLARED
     };
     let mut names = local.store.queues.policies.fields_of(queue);
     names.retain(|name| is_deleted(name));
-    let count = names.iter().filter(|name| ***name != *DECLARED).count() as i64;
+    let count = names.len() as i64;
     if deletes_unknown_values(local, queue) {
         let all = PolicyField::ALL.iter().map(|field| field.name().as_bytes());
         names.extend(all.filter(|name| is_deleted(name)).map(Box::from));

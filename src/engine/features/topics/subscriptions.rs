@@ -162,6 +162,7 @@ impl Subscriptions {
         if !name.ends_with(b"*") {
             let fields = fields_to_delete(local, name);
             qconf::qconf(local, QConf::Del { queue: name, fields }, out);
+            qconf::qconf(local, QConf::DelDeclared { queue: name }, out);
         }
         let search = Box::new(Search { queue: Some(name.to_vec()), ..Search::default() });
         bulk.begin_bulk(local, replicator, BulkCall { client: None, order: Order::End, search }, None, out);

@@ -29,6 +29,8 @@ pub(super) struct Rules {
     group_order: GroupOrder,
     /// Whether groups of equal priority are served round-robin instead of by age.
     is_fair: bool,
+    /// Whether the queue must remember when a pattern worker has last served it.
+    takes_turns: bool,
     /// Whether the queue must notice that workers ask for its jobs.
     watches_workers: bool,
 }
@@ -52,6 +54,7 @@ impl Rules {
             group_in_flight: policy.group_in_flight,
             group_order: policy.group_order,
             is_fair: policy.fair,
+            takes_turns: policy.takes_turns(),
             watches_workers: !policy.idle_delete.is_zero(),
         }
     }
@@ -59,8 +62,8 @@ impl Rules {
     /// Whether both rules put jobs and groups in the same order.
     pub(super) fn orders_like(self, other: Rules) -> bool {
         // Compare all fields except these, which do not affect the order.
-        let Rules { pause, capacity, is_limited, default_cost, watches_workers, .. } = self;
-        self == Rules { pause, capacity, is_limited, default_cost, watches_workers, ..other }
+        let Rules { pause, capacity, is_limited, default_cost, takes_turns, watches_workers, .. } = self;
+        self == Rules { pause, capacity, is_limited, default_cost, takes_turns, watches_workers, ..other }
     }
 
     /// Returns the sort key of a job that is next in its group, or among the ungrouped jobs. `ticket` is the group's

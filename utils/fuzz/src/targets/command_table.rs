@@ -419,7 +419,7 @@ fn qconf(request: &QConf<'_>) -> Words {
     let (subcommand, queue) = match request {
         QConf::Set { queue, .. } => ("SET", Some(queue)),
         QConf::Get { queue, .. } => ("GET", Some(queue)),
-        QConf::Del { queue, .. } => ("DEL", Some(queue)),
+        QConf::Del { queue, .. } | QConf::DelDeclared { queue } => ("DEL", Some(queue)),
         QConf::List => ("LIST", None),
     };
     words.add(subcommand);
@@ -434,6 +434,7 @@ fn qconf(request: &QConf<'_>) -> Words {
         QConf::Get { fields, .. } | QConf::Del { fields, .. } => {
             fields.iter().for_each(|field| words.add(field.name()));
         }
+        QConf::DelDeclared { .. } => words.add("declared"),
         QConf::List => {}
     }
     words

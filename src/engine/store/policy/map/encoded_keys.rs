@@ -33,7 +33,7 @@ pub(crate) fn encoded_name(name: &[u8]) -> Option<Name> {
 
 /// The inverse of [`encoded_name`].
 fn decoded_name(name: &[u8]) -> Option<Name> {
-    let (prefix, key) = name.split_at(memchr::memchr(b'%', name).and(parents_of(name).next())?.len());
+    let (prefix, key) = name.split_at(parents_of(name).next()?.len());
     let decoded = [prefix, &Vec::from_iter(percent_decode(key))].concat();
     encoded_name(&decoded).filter(|encoded| **encoded == *name).map(|_| decoded.into())
 }

@@ -185,11 +185,14 @@ impl PolicyMap {
     /// Adds what the rows of other names mean for a queue to the policy of its own name and its prefixes.
     fn linked_policy(&self, queue: &[u8]) -> QueuePolicy {
         let mut policy = self.cached_policy(queue);
-        for (field, value) in self.lent_values(queue).into_iter().flat_map(|(_, values)| values) {
-            policy = policy.with(|resolved| _ = resolved.policy.set(field, value));
+        let is_encoded = queue.contains(&b'%');
+        if is_encoded && let Some((_, values)) = self.lent_values(queue) {
+            policy = policy
+                .with(|it| values.into_iter().for_each(|(field, value)| _ = it.policy.set(field, value)));
         }
         let topic = self.topic_pauses.held.get(queue).cloned().map(PausedBy::Topic);
-        let limit = || self.paused_limit(queue, &policy).or_else(|| self.paused_spelling(queue, &policy));
+        let spelling = || is_encoded.then(|| self.paused_spelling(queue, &policy))?;
+        let limit = || self.paused_limit(queue, &policy).or_else(spelling);
         if let Some(cause) = topic.or_else(|| limit().map(PausedBy::Limit)) {
             policy = policy.with(|resolved| {
                 resolved.paused_by = Some((cause, resolved.policy.pause));
@@ -211,8 +214,8 @@ impl PolicyMap {
         let closest = self.matches(queue, false).next_back().into_iter().chain(self.parent_matches(queue));
         let Some(found) = closest.max_by_key(Match::rank) else { return QueuePolicy(None) };
         // A wildcard such as `sync/*` covers both partitions and their dead letters, which have no parent.
-        let is_partition = parents_of(queue).next().is_some_and(|task| task.len() < found.text.len());
-        let cache = if found.is_parent || (found.is_prefix && is_partition) {
+        let is_partition = || parents_of(queue).next().is_some_and(|task| task.len() < found.text.len());
+        let cache = if found.is_parent || (found.is_prefix && is_partition()) {
             &found.entry.resolved_for_partitions
         } else {
             &found.entry.resolved

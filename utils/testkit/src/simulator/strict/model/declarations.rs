@@ -34,11 +34,8 @@ pub(super) fn effect_of(history: &History, call: &Call) -> Effect {
         return Effect::Replaces;
     }
     let first_challenge = all.iter().find(|other| is_repeated(other)).map_or(call.sent, |other| other.sent);
-    let may_be_forgotten = |other: &Call| {
-        other.name() == "QCONF"
-            && (other.word(1) == "DEL" || other.has("idle-delete"))
-            && other.sent <= call.finished
-    };
+    let may_be_forgotten =
+        |other: &Call| other.name() == "QCONF" && other.has("idle-delete") && other.sent <= call.finished;
     let has_known_order = history.timeline.is_quiet(0, call.sent)
         && all.windows(2).all(|pair| history.timeline.settled(pair[0].sent) < pair[1].sent)
         && all.iter().all(|other| !other.has("COST") && !other.has("FAIR"))

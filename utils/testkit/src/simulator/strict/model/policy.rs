@@ -173,9 +173,10 @@ impl<'a> Policies<'a> {
 
     /// The values set under exactly this name.
     pub fn own(&self, name: &str, field: &str, from: u64, to: u64) -> Values<'a> {
-        // A QCONF DEL that names no field keeps tenant quotas, bindings and the time up to which QPURGE has deleted
+        // A QCONF DEL that names no field keeps tenant quotas, bindings, declarations and the time up to which QPURGE has deleted
         // jobs. So it never counts as having removed these.
-        let is_exempt = field.starts_with("tenant-") || field.starts_with("bind/") || field == "purged-until";
+        let is_exempt = ["tenant-", "bind/", "declared"].iter().any(|kind| field.starts_with(kind))
+            || field == "purged-until";
         let concerns =
             |change: &&Change<'_>| change.name == name && (change.field == field || change.field == "*");
         let changes: Vec<&Change<'a>> = self.changes.iter().filter(concerns).collect();
