@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::global::{Answer, Follow, SERVER_WAIT};
 use super::options::duration;
+use super::schedules::timing_words;
 use super::{AddOptions, Client, Error, Failure, GetOptions, JobId, Reply, Resend, lossy, name_of};
 use super::{options, rerun};
 use crate::types::extras::NO_RESULT;
@@ -96,9 +97,7 @@ impl Client {
         body: impl AsRef<[u8]>,
         options: &AddOptions,
     ) -> Result<JobId, Error> {
-        if options.is_rerun {
-            return rerun::add(self, queue.as_ref(), body.as_ref(), options, |_| Ok(options.timeout));
-        }
+        rerun::check(options)?;
         let mut words = vec![b"ADDJOB".to_vec(), queue.as_ref().to_vec(), body.as_ref().to_vec()];
         words.push(options::millis(options.timeout).to_string().into_bytes());
         words.extend(options.words.iter().cloned());
@@ -216,14 +215,8 @@ impl Client {
     ) -> Result<(), Error> {
         rerun::refuse(options)?;
         let mut words = vec![b"CRON".to_vec(), b"SET".to_vec(), name.as_ref().to_vec()];
-        match schedule.split_once(' ') {
-            Some((every, distance)) if every.eq_ignore_ascii_case("EVERY") => {
-                words.extend([every.into(), distance.into()]);
-            }
-            _ => words.push(schedule.into()),
-        }
-        let rest = [b"TZ", zone.as_bytes(), b"QUEUE", queue.as_ref(), b"BODY", body.as_ref()];
-        words.extend(rest.into_iter().map(<[u8]>::to_vec));
+        words.extend(timing_words(schedule, zone));
+        words.extend(super::words(&[b"QUEUE", queue.as_ref(), b"BODY", body.as_ref()]));
         words.extend(options.words.iter().cloned());
         self.run(&words, Resend::Safe, Duration::ZERO).map(|_| ())
     }

@@ -18,8 +18,6 @@ const MAX_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The lease counts as lost after this time if no node ever confirms its length.
 const ASSUMED_LENGTH: Duration = Duration::from_secs(30);
-/// The lease of a job that was added without one, unless its TTL is short.
-pub(super) const SERVER_LEASE: Duration = Duration::from_secs(300);
 
 #[derive(Clone)]
 pub(super) struct Lease {
@@ -33,10 +31,7 @@ pub(super) struct Lease {
     pub(super) node: Peer,
     /// The length of the lease. Known from the first renewal on, and zero for a job that is delivered at most once.
     length: Option<Duration>,
-    /// Replaces the length if that is [`SERVER_LEASE`].
-    pub(super) preferred: Option<Duration>,
-    /// Whether renewals state the length with FOR: for a preferred length, and after half of the job's TTL, when plain
-    /// WORKING is refused.
+    /// Whether renewals state the length with FOR. After half of the job's TTL, plain WORKING is refused.
     states_length: bool,
     /// Whether `renew` has been called before.
     was_tried: bool,
@@ -59,7 +54,6 @@ impl Lease {
             progress: None,
             node,
             length: None,
-            preferred: None,
             states_length: false,
             was_tried: false,
         }
@@ -94,11 +88,6 @@ impl Lease {
         let mut command = words(&[b"WORKING", &self.id.text()]);
         if !self.states_length {
             match self.send(client, node, &command) {
-                Ok(Reply::Integer(seconds))
-                    if self.preferred.is_some() && seconds.unsigned_abs() == SERVER_LEASE.as_secs() =>
-                {
-                    (self.length, self.states_length) = (self.preferred, true);
-                }
                 Ok(Reply::Integer(seconds)) => {
                     let length = Duration::from_secs(seconds.unsigned_abs());
                     self.length = Some(length);

@@ -14,8 +14,6 @@ pub struct AddOptions {
     pub(super) has_key: bool,
     /// Whether DELAY or AT is set.
     pub(super) is_delayed: bool,
-    /// Whether [`AddOptions::rerun`] is set, for which the server has no option.
-    pub(super) is_rerun: bool,
 }
 
 impl AddOptions {
@@ -98,21 +96,20 @@ impl AddOptions {
     /// Replaces the job with this [`key`](AddOptions::key), or runs after it if a worker has it. Where neither is
     /// possible, adding the job fails with [`Error::Refused`](super::Error::Refused). With a delay, that debounces.
     #[must_use]
-    pub fn replace(mut self) -> AddOptions {
-        // Insert at the front: after an attribute, REPLACE would be parsed as another attribute's name.
-        self.words.insert(0, b"REPLACE".to_vec());
-        self
+    pub fn replace(self) -> AddOptions {
+        self.flag("REPLACE")
     }
 
     /// Makes a run follow this call, even if the job with this [`key`](AddOptions::key) is already running. The runs of
     /// a key are in one [`group`](AddOptions::group), which is the key unless you set one. So they overlap only if the
     /// queue's `group-in-flight` is not 1, or if a run goes on after its job was cancelled or has lost its lease.
+    /// A run that fails is not retried if a newer job waits behind it.
     ///
     /// It is for single jobs. With a window, `after`, a barrier, `asynchronous` or a lease of zero, adding the job
     /// fails with [`Error::Invalid`](super::Error::Invalid).
     #[must_use]
     pub fn rerun(self) -> AddOptions {
-        AddOptions { is_rerun: true, ..self }
+        self.flag("RERUN")
     }
 
     /// Jobs with a higher priority are delivered first; 0 if not set.
@@ -143,10 +140,8 @@ impl AddOptions {
 
     /// The job is delivered once all earlier jobs of its [`group`](AddOptions::group) have ended.
     #[must_use]
-    pub fn barrier(mut self) -> AddOptions {
-        // Insert at the front: after an attribute, BARRIER would be parsed as another attribute's name.
-        self.words.insert(0, b"BARRIER".to_vec());
-        self
+    pub fn barrier(self) -> AddOptions {
+        self.flag("BARRIER")
     }
 
     /// The job is queued once these jobs have ended, however they end.
@@ -179,6 +174,14 @@ impl AddOptions {
         self
     }
 
+    fn flag(mut self, name: &str) -> AddOptions {
+        if !self.has(name) {
+            // Insert at the front: after an attribute, the flag would be parsed as another attribute's name.
+            self.words.insert(0, name.into());
+        }
+        self
+    }
+
     pub(super) fn option(self, name: &str, value: String) -> AddOptions {
         self.with_values(name, vec![value.into_bytes()])
     }
@@ -204,10 +207,14 @@ impl AddOptions {
         Some(self.entries().filter(|entry| entry[0] == name.as_bytes()).last()?.get(1)?)
     }
 
-    /// Whether the job is to replace another.
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.entries().any(|entry| entry[0] == name.as_bytes())
+    }
+
+    /// Whether the job is to replace or follow the one that has its key.
     #[cfg(feature = "tasks")]
     pub(super) fn replaces(&self) -> bool {
-        self.has_key && self.entries().any(|entry| entry[0] == b"REPLACE")
+        self.has_key && (self.has("REPLACE") || self.has("RERUN"))
     }
 
     /// Yields the words of each option: its name, and then its values.
@@ -215,8 +222,8 @@ impl AddOptions {
         let mut rest = &self.words[..];
         std::iter::from_fn(move || {
             let values = match &rest.first()?[..] {
-                b"ASYNC" | b"BARRIER" | b"REPLACE" => 0,
-                b"ATTR" | b"DEFAULT" => 2,
+                b"ASYNC" | b"BARRIER" | b"REPLACE" | b"RERUN" => 0,
+                b"ATTR" => 2,
                 b"AFTER" | b"COSTS" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
                 _ => 1,
             };

@@ -87,3 +87,13 @@ impl Client {
         Ok(self.number(&words(&[b"CRON", b"DEL", name.as_ref()]), Resend::Safe)? > 0)
     }
 }
+
+/// Returns the words of CRON that say when a schedule ticks.
+pub(super) fn timing_words(schedule: &str, zone: &str) -> Vec<Vec<u8>> {
+    match schedule.split_once(' ') {
+        Some((every, distance)) if every.eq_ignore_ascii_case("EVERY") => {
+            words(&[every.as_bytes(), distance.as_bytes(), b"TZ", zone.as_bytes()])
+        }
+        _ => words(&[schedule.as_bytes(), b"TZ", zone.as_bytes()]),
+    }
+}

@@ -11,7 +11,7 @@ use super::producer::Caller;
 use crate::client::jobs::added_job;
 use crate::client::options::{duration, millis};
 use crate::client::peers::Peer;
-use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Resend, rerun, words};
+use crate::client::{AddOptions, Client, Error, JobId, MAX_ATTEMPTS, Resend, words};
 
 pub(super) const RESEND_PREFIX: &str = "disque-resend:";
 /// The time for which a generated key outlasts a job that ends early.
@@ -48,21 +48,6 @@ pub(super) fn add(
     stated: AddOptions,
 ) -> Result<JobId, Error> {
     add_all(client, vec![Adding::new(caller, queue, body, stated)]).remove(0)
-}
-
-/// Adds a job with [`AddOptions::rerun`]. `start` is when its caller began to wait. The client is connected.
-pub(super) fn add_for_rerun(
-    client: &mut Client,
-    caller: &Caller,
-    queue: &str,
-    body: &str,
-    options: &AddOptions,
-    start: Instant,
-) -> Result<JobId, Error> {
-    rerun::add(client, queue.as_bytes(), body.as_bytes(), options, |client| {
-        caller.announce_add(client.node().unwrap_or_default())?;
-        Ok(replication_timeout(caller, options, start))
-    })
 }
 
 /// Adds jobs in one pipeline, and returns the outcome of each. The client is connected.
@@ -159,7 +144,7 @@ impl Key {
 
 impl<'a> Adding<'a> {
     pub(super) fn new(caller: &'a Caller, queue: &'a str, body: &'a str, stated: AddOptions) -> Adding<'a> {
-        let options = stated.with_task_defaults();
+        let options = stated.for_task();
         let window = resend_window(&options);
         // This outcome remains only if the caller leaves before the job is sent.
         let outcome = Err(Error::Unreachable { tried: Vec::new() });
@@ -173,7 +158,7 @@ impl<'a> Adding<'a> {
     }
 
     fn command(&self, sending: Sending) -> Vec<Vec<u8>> {
-        let timeout = millis(replication_timeout(self.caller, &self.options, self.start)).to_string();
+        let timeout = millis(self.replication_timeout()).to_string();
         let mut command =
             words(&[b"ADDJOB", self.queue.as_bytes(), self.body.as_bytes(), timeout.as_bytes()]);
         if let Some(Key { text, window }) = &self.key {
@@ -183,12 +168,13 @@ impl<'a> Adding<'a> {
         command.extend(self.options.words.iter().cloned());
         command
     }
-}
 
-/// Returns what is left of the call's timeout, unless the options give less.
-fn replication_timeout(caller: &Caller, options: &AddOptions, start: Instant) -> Duration {
-    let left = caller.timeout.saturating_sub(start.elapsed()).max(caller.timeout.min(RESEND_TIMEOUT_MIN));
-    [left, options.timeout].into_iter().filter(|limit| !limit.is_zero()).min().unwrap_or_default()
+    /// Returns what is left of the call's timeout, unless the options give less.
+    fn replication_timeout(&self) -> Duration {
+        let timeout = self.caller.timeout;
+        let left = timeout.saturating_sub(self.start.elapsed()).max(timeout.min(RESEND_TIMEOUT_MIN));
+        [left, self.options.timeout].into_iter().filter(|limit| !limit.is_zero()).min().unwrap_or_default()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]

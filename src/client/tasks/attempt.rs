@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Instant;
 
 use super::run::{Ending, Run};
-use super::{Job, callbacks, isolation, json, limits, lock, settling};
+use super::{Job, callbacks, json, lock, misfits, settling};
 use crate::client::peers::Peer;
 use crate::client::{Aborted, Client, Failure, panics};
 
@@ -20,8 +20,6 @@ pub(super) struct Input {
     pub(super) data: Vec<u8>,
     /// The node that has delivered the job.
     pub(super) node: Peer,
-    /// Whether the lease of an earlier attempt has expired.
-    pub(super) has_lost_lease: bool,
 }
 
 /// Returns a future that settles the job when it ends, and also when it is dropped.
@@ -74,23 +72,10 @@ impl Attempt {
         outcome.await.unwrap_or_else(Ending::Failed)
     }
 
-    async fn run(&self, Input { task, data, node, has_lost_lease }: Input) -> Result<Ending, Failure> {
+    async fn run(&self, Input { task, data, node }: Input) -> Result<Ending, Failure> {
         let (served, job) = (&self.run.tasks[task], &self.job);
-        if limits::may_be_exhausted(job, &served.declared) {
-            let node = node.clone();
-            let check =
-                move |client: &mut _, run: &_, job: &_| limits::exhaustion(client, run, (job, task), &node);
-            self.ask(check).await?.map_or(Ok(()), Err)?;
-        }
         if !job.0.batch.members.is_empty() {
-            self.ask(|client, _, job| callbacks::check(client, job)).await??;
-        }
-        if has_lost_lease {
-            let node = node.clone();
-            let risk = self.ask(move |client, run, job| limits::risk(client, run, (job, task), &node));
-            if let Some(risk) = risk.await? {
-                isolation::isolate(&self.run, job, risk).await?;
-            }
+            self.ask(callbacks::check).await??;
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
         let decoded = match (served.decoder)(&data, job.for_handler()) {
@@ -102,9 +87,11 @@ impl Attempt {
             Err(error) => return Err(Failure::from(misfit(format!("it is not JSON: {error}"))).for_good()),
         };
         drop(data);
+        let declared = served.declared;
+        let is_task = move |client: &mut _, job: &_| misfits::is_unmarked_task(client, job, &node, &declared);
         // The body of a plain job, such as a webhook's, often has more fields than its task wants.
         if let Some(field) = decoded.unknown_field
-            && self.ask(move |client, _, job| limits::was_enqueued_as_task(client, job, &node)).await?
+            && (job.0.task_format > 0 || self.ask(is_task).await?)
         {
             return Ok(Ending::Misfit(misfit(format!("unknown field `{field}`"))));
         }
@@ -115,9 +102,9 @@ impl Attempt {
     /// Runs blocking work for this job in one of the worker's threads.
     async fn ask<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&mut Client, &Run, &Job) -> T + Send + 'static,
+        work: impl FnOnce(&mut Client, &Job) -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let (run, job) = (Arc::clone(&self.run), self.job.clone());
-        Ok(self.run.calls.call(move |client| Ok(work(client, &run, &job))).await?)
+        let job = self.job.clone();
+        Ok(self.run.calls.call(move |client| Ok(work(client, &job))).await?)
     }
 }

@@ -7,7 +7,7 @@
 //! | --- | --- |
 //! | `{"$after":[[queue,id],…],"$body":data}` | a callback |
 //! | the same, followed by ` only-if-succeeded` | a callback that fails unless all members have succeeded |
-//! | `{"$barrier":true}` | marks the end of a group in its queue, and runs no function |
+//! | `{"$barrier":true}` | a barrier of an earlier release (`legacy.rs`) |
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 
 use super::after::HELD_BY_SERVER;
 use super::error::is_outage;
-use super::{Job, lookup, redrives};
+use super::{Job, legacy, lookup, redrives};
 use crate::client::global::is_unanswered;
 use crate::client::{Client, End, Error, Failure, JobId};
 
@@ -68,6 +68,9 @@ pub(super) fn wrap(json: String, batch: &Batch) -> String {
 }
 
 pub(super) fn unwrap(body: Vec<u8>) -> Content {
+    if legacy::is_barrier(&body) {
+        return Content { data: None, batch: Batch::default() };
+    }
     let reserved = body.contains(&b'$').then(|| parse_reserved(&body)).flatten();
     reserved.unwrap_or(Content { data: Some(body), batch: Batch::default() })
 }
@@ -76,19 +79,12 @@ fn parse_reserved(body: &[u8]) -> Option<Content> {
     let stripped = body.strip_suffix(ONLY_IF_SUCCEEDED.as_bytes());
     let only_if_succeeded = stripped.is_some();
     let fields: BTreeMap<&str, &RawValue> = serde_json::from_slice(stripped.unwrap_or(body)).ok()?;
-    match Vec::from_iter(fields)[..] {
-        [("$barrier", flag)] if flag.get() == "true" && !only_if_succeeded => {
-            Some(Content { data: None, batch: Batch::default() })
-        }
-        [("$after", members), ("$body", data)] => {
-            let members: Vec<(String, String)> = serde_json::from_str(members.get()).ok()?;
-            let member =
-                |(queue, id): (String, String)| Some(Member { queue, id: JobId::parse(id.as_bytes()).ok()? });
-            let members = members.into_iter().map(member).collect::<Option<_>>()?;
-            Some(Content { data: Some(data.get().into()), batch: Batch { members, only_if_succeeded } })
-        }
-        _ => None,
-    }
+    let [("$after", members), ("$body", data)] = Vec::from_iter(fields)[..] else { return None };
+    let members: Vec<(String, String)> = serde_json::from_str(members.get()).ok()?;
+    let member =
+        |(queue, id): (String, String)| Some(Member { queue, id: JobId::parse(id.as_bytes()).ok()? });
+    let members = members.into_iter().map(member).collect::<Option<_>>()?;
+    Some(Content { data: Some(data.get().into()), batch: Batch { members, only_if_succeeded } })
 }
 
 /// Returns how to give a callback back, unless it may run now.

@@ -154,12 +154,6 @@ impl Capacity {
         lock(&self.state).free == self.total
     }
 
-    /// Whether at most so many slots are in use, and no GETJOB can take another.
-    pub(super) fn is_paused_with(&self, slots: usize) -> bool {
-        let state = lock(&self.state);
-        state.is_paused && self.total - state.free <= slots
-    }
-
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = lock(&self.state);
         change(&mut state);

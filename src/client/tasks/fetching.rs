@@ -8,8 +8,9 @@ use tracing::Instrument as _;
 
 use super::capacity::Reservation;
 use super::job::{Delivery, Execution, attribute};
+use super::options::TASK_FORMAT;
 use super::run::{Ending, Leased, Run, Running};
-use super::{Job, attempt, callbacks, lock, settling};
+use super::{Job, attempt, callbacks, declaring, lock, settling};
 use crate::client::jobs::{jobs, unexpected};
 use crate::client::lease::Lease;
 use crate::client::peers::Peer;
@@ -23,6 +24,7 @@ struct Fetched {
     job: client::Job,
     task: usize,
     attempt: u64,
+    task_format: u64,
     node: Peer,
 }
 
@@ -30,9 +32,12 @@ struct Fetched {
 pub(super) fn serve(run: &Arc<Run>, config: Config) {
     // This loop has its own backoff, which a stop interrupts.
     let mut client = Client::new(config.rounds(1));
-    let mut backoff = None;
+    let (mut backoff, mut has_declared) = (None, false);
     while let Some(reservation) = client.while_idle(|| run.capacity.reserve()) {
-        let outcome = fetch(run, &mut client, &reservation);
+        let declared = if has_declared { Ok(()) } else { declaring::before_fetch(run, &mut client) };
+        let outcome = declared.and_then(|()| fetch(run, &mut client, &reservation));
+        // A server that returns from an outage may have lost the declarations.
+        has_declared = outcome.is_ok();
         run.capacity.exchange(reservation, outcome.iter().flatten().map(|fetched| fetched.task));
         match outcome {
             Ok(jobs) => {
@@ -58,7 +63,8 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
         (FETCH_TIMEOUT.as_millis().to_string(), reservation.count.min(COUNT_MAX).to_string());
     let mut command = words(&[b"GETJOB", b"TIMEOUT", timeout.as_bytes(), b"COUNT", count.as_bytes()]);
     command.extend((!reservation.may_block).then(|| b"NOHANG".to_vec()));
-    command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT", b"FROM"]));
+    command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT"]));
+    command.extend(words(&[b"WITHTASKFORMAT", b"FROM"]));
     let queues = reservation.tasks.iter().map(|task| run.tasks[*task].queue.as_bytes());
     command.extend(as_names(queues.collect()).into_iter().map(<[u8]>::to_vec));
     client.compare_nodes_if_due();
@@ -66,8 +72,9 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     let node = client.current.as_ref().expect("it has just answered").peer();
     let complete = |(job, row): (client::Job, &Reply)| {
         let task = *reservation.tasks.iter().find(|task| run.tasks[**task].queue.as_bytes() == job.queue)?;
-        let Reply::Integer(attempt) = row.elements()?.last()? else { return None };
-        Some(Fetched { job, task, attempt: attempt.unsigned_abs(), node: node.clone() })
+        let [.., Reply::Integer(attempt), _, Reply::Integer(format)] = row.elements()? else { return None };
+        let (attempt, task_format) = (attempt.unsigned_abs(), format.unsigned_abs());
+        Some(Fetched { job, task, attempt, task_format, node: node.clone() })
     };
     let rows = reply.elements().unwrap_or_default();
     let jobs = jobs(&reply).filter(|jobs| jobs.len() <= reservation.count);
@@ -82,6 +89,11 @@ fn start(run: &Arc<Run>, fetched: Fetched) {
         return;
     }
     match data {
+        _ if job.0.task_format > TASK_FORMAT => {
+            let why =
+                format!("the job has the task format {}, which is newer than this worker", job.0.task_format);
+            settling::finish(run, &job, Ending::Misfit(why));
+        }
         // A barrier has no function.
         None => settling::finish(run, &job, Ending::Succeeded("null".to_owned())),
         // An at-most-once job cannot be requeued, so it runs even after a stop.
@@ -95,17 +107,17 @@ fn start(run: &Arc<Run>, fetched: Fetched) {
     }
 }
 
-fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, Option<attempt::Input>) {
-    let (served, mut lease) = (&run.tasks[task], Lease::new(&job, node));
+fn lease(run: &Run, fetched: Fetched) -> (Leased, Option<attempt::Input>) {
+    let Fetched { job, task, attempt, task_format, node } = fetched;
+    let (served, lease) = (&run.tasks[task], Lease::new(&job, node));
     let traceparent = attribute(&job.attributes, "traceparent");
     let span = tracing::info_span!("job", queue = served.queue, id = %job.id, attempt, traceparent);
-    // A failed attempt has ended with a NACK or with its lease.
-    let has_lost_lease = attempt > 1 + job.nacks;
     let content = callbacks::unwrap(job.body);
     let job = Job::new(Delivery {
         id: job.id,
         attempt,
         number: 1 + job.nacks + job.additional_deliveries,
+        task_format,
         attributes: job.attributes,
         batch: content.batch,
         latest_members: Default::default(),
@@ -114,9 +126,7 @@ fn lease(run: &Run, Fetched { job, task, attempt, node }: Fetched) -> (Leased, O
         span,
         execution: Execution::default(),
     });
-    lease.preferred = served.declared.lease.filter(|lease| !lease.is_zero() && !job.has_own_options());
-    let input =
-        content.data.map(|data| attempt::Input { task, data, node: lease.node.clone(), has_lost_lease });
+    let input = content.data.map(|data| attempt::Input { task, data, node: lease.node.clone() });
     (Leased { job, task, lease, fetched_at: Instant::now() }, input)
 }
 
@@ -127,7 +137,7 @@ fn register(run: &Run, leased: Leased) -> bool {
     match running.entry(leased.job.id()) {
         Entry::Vacant(entry) => {
             run.renewal.hold([leased.lease.clone()].into_iter());
-            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None, risk: None });
+            entry.insert(Running { leased, excused: Duration::ZERO, aborted_at: None });
             true
         }
         Entry::Occupied(mut entry) => {

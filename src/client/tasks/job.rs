@@ -10,7 +10,7 @@ use tracing::Span;
 
 use super::callbacks::{Batch, Member};
 use super::capture::made_up_id;
-use super::options::{Declared, OWN_OPTIONS};
+use super::options::{Declared, TASK_FORMAT};
 use super::{Disque, Handle, lock};
 use crate::client::context::Reporter;
 use crate::client::{Aborted, JobId};
@@ -41,6 +41,8 @@ pub(super) struct Delivery {
     pub(super) attempt: u64,
     /// Counts every time that the job was queued, also after a snooze or a failover.
     pub(super) number: u64,
+    /// The number in its marker, or 0 if it has none.
+    pub(super) task_format: u64,
     pub(super) attributes: Vec<(Vec<u8>, Vec<u8>)>,
     pub(super) batch: Batch,
     /// The members of `batch` once it has ended, with the latest job of each redriven one.
@@ -73,6 +75,7 @@ impl Job {
             id: made_up_id(0),
             attempt: 1,
             number: 1,
+            task_format: TASK_FORMAT,
             attributes: Vec::new(),
             batch: Batch::default(),
             latest_members: OnceLock::new(),
@@ -138,11 +141,6 @@ impl Job {
     /// the job.
     pub fn check(&self) -> Result<(), Aborted> {
         lock(&self.0.execution.aborted).map_or(Ok(()), Err)
-    }
-
-    /// Whether the producer has chosen the job's options, even if they look like defaults.
-    pub(super) fn has_own_options(&self) -> bool {
-        self.attribute(OWN_OPTIONS.0) == Some(OWN_OPTIONS.1)
     }
 }
 

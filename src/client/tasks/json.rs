@@ -7,12 +7,12 @@ use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::census::Census;
-use super::tags;
+use super::{legacy, tags};
 
 /// The data of a task without arguments. Python needs an object; Node.js sends `null`.
 const NO_ARGUMENTS: &str = "{}";
-/// Begins the last key of a Python model's object, which lists the fields that have a value but were never set.
-const UNSET_MARKER: &str = r#","$disque.unset":"#;
+/// The key in a Python model's object that lists the fields which have a value, but were never set.
+const UNSET_KEY: &str = r#""$disque.unset""#;
 
 /// Data as a worker has read it.
 pub(super) struct Decoded<T> {
@@ -52,15 +52,11 @@ pub(super) fn encode_data<T: Serialize + DeserializeOwned>(data: &T) -> Result<S
         .map(|json| if size_of::<T>() == 0 && json == "null" { NO_ARGUMENTS.to_owned() } else { json })
 }
 
-/// Appends two spaces to data that has fields. For a job without a generated key, they tell Python and Node.js workers
-/// that a field which they do not know must wait for a newer worker.
-pub(super) fn mark_as_typed(json: String) -> String {
-    if json.contains("\":") { json + "  " } else { json }
-}
-
 /// Reads the data of a job. A type without content, such as `()`, takes both ways to say that there are no arguments.
 pub(super) fn decode_data<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Decoded<T>> {
-    if size_of::<T>() == 0 && (json == NO_ARGUMENTS.as_bytes() || json == b"null") {
+    let is_empty =
+        || json.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).eq(NO_ARGUMENTS.bytes());
+    if size_of::<T>() == 0 && (is_empty() || json.trim_ascii() == b"null") {
         return decode(b"null").or_else(|_| decode(NO_ARGUMENTS.as_bytes()));
     }
     decode(json)
@@ -91,24 +87,35 @@ pub(super) fn is_valid(json: &[u8]) -> bool {
     str::from_utf8(json).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
 }
 
-/// Returns the JSON without its lists of unset fields, and the names in those lists.
+/// Returns the JSON without its lists of unset fields, and the names of all unset fields.
 ///
 /// It edits the text, because a `serde_json::Value` would round large integers and may sort the keys.
 fn remove_markers(json: &[u8]) -> (Cow<'_, [u8]>, Vec<String>) {
-    let Some(text) = str::from_utf8(json).ok().filter(|text| text.contains(UNSET_MARKER)) else {
-        return (Cow::Borrowed(json), Vec::new());
-    };
-    let mut parts = text.split(UNSET_MARKER);
-    let (mut plain, mut unset) = (parts.next().unwrap_or_default().to_owned(), Vec::new());
-    for part in parts {
-        let mut list = serde_json::Deserializer::from_str(part).into_iter::<Vec<String>>();
-        match list.next() {
-            Some(Ok(names)) => {
-                unset.extend(names);
-                plain.push_str(&part[list.byte_offset()..]);
-            }
-            _ => plain.extend([UNSET_MARKER, part]),
+    let text = str::from_utf8(json).unwrap_or_default();
+    let mut unset = Vec::from_iter(legacy::unset_fields(text));
+    let Some((first, rest)) = text.split_once(UNSET_KEY) else { return (Cow::Borrowed(json), unset) };
+    let mut plain = first.to_owned();
+    for part in rest.split(UNSET_KEY) {
+        let head = plain.trim_end();
+        let Some((names, tail)) = read_names(part).filter(|_| head.ends_with(['{', ','])) else {
+            plain.extend([UNSET_KEY, part]);
+            continue;
+        };
+        unset.extend(names);
+        // One comma goes with the list: the one before it, or else the one after it.
+        if let Some(head) = head.strip_suffix(',') {
+            plain.truncate(head.len());
+            plain.push_str(tail);
+        } else {
+            plain.push_str(tail.trim_start().strip_prefix(',').unwrap_or(tail));
         }
     }
     (Cow::Owned(plain.into_bytes()), unset)
+}
+
+/// Reads the colon and the list of names after a key, and also returns the rest of the text.
+fn read_names(text: &str) -> Option<(Vec<String>, &str)> {
+    let text = text.trim_start().strip_prefix(':')?;
+    let mut list = serde_json::Deserializer::from_str(text).into_iter();
+    Some((list.next()?.ok()?, &text[list.byte_offset()..]))
 }

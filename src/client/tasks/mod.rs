@@ -57,17 +57,16 @@ mod waiting;
 // The worker's side, from the top down.
 mod worker;
 
+mod declaring;
 mod fetching;
 mod periodic;
 mod redrives;
-mod schedule_owner;
 mod watchdog;
 
 mod attempt;
 mod capacity;
-mod isolation;
 mod job;
-mod limits;
+mod misfits;
 mod run;
 mod settling;
 
@@ -76,6 +75,7 @@ mod callbacks;
 mod census;
 mod error;
 mod json;
+mod legacy;
 mod lookup;
 mod tags;
 mod threads;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use super::after::AfterSupport;
 use super::capture::Capture;
-use super::options::Policies;
 use super::outage::{Health, SILENCE_MIN};
 use super::pipelining::Backlogs;
 use super::threads::{Call, Threads};
@@ -33,7 +32,6 @@ pub struct Disque {
 
 pub(super) struct Shared {
     pub(super) config: Config,
-    pub(super) policies: Policies,
     pub(super) after: Arc<AfterSupport>,
     pub(super) waiters: Waiters,
     /// Takes the place of the cluster in a test.
@@ -74,7 +72,6 @@ impl Disque {
             calls: Threads::for_calls(&config, THREADS_MAX),
             waiters: Waiters::new(&config),
             config,
-            policies: Policies::default(),
             after: Arc::default(),
             capture,
             backlogs: Backlogs::default(),

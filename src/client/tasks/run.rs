@@ -10,7 +10,6 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::capacity::{Capacity, Slot};
-use super::isolation::Risk;
 use super::json::Decoded;
 use super::options::Declared;
 use super::settling::Ack;
@@ -70,8 +69,6 @@ pub(super) struct Running {
     /// The time in which other jobs have blocked the runtime. It does not count against the time limit.
     pub(super) excused: Duration,
     pub(super) aborted_at: Option<Instant>,
-    /// Set if it runs alone (`isolation.rs`).
-    pub(super) risk: Option<Risk>,
 }
 
 /// How an attempt has ended.

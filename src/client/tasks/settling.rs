@@ -6,11 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Job;
 use super::error::is_outage;
-use super::limits::{self};
 use super::run::{Ending, Leased, Run};
 use super::threads::{Duty, Threads};
+use super::{Job, misfits};
 use crate::client::{Aborted, Client, Config, Error, Failure, Reply, Resend, words};
 
 /// The wait before a command is sent again.
@@ -72,12 +71,7 @@ fn pipeline(client: &mut Client, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>
 impl Ack {
     fn command(&self, result: Option<&str>) -> Vec<Vec<u8>> {
         let Leased { job, lease, .. } = &self.leased;
-        let mut command = words(&[b"ACKJOB", &job.id().text()]);
-        // Only a group needs an outdated worker to be refused. Any other job is done once one attempt has succeeded.
-        // Outside groups the token is the number of the delivery, and in a group it counts microseconds.
-        if lease.token > u64::from(u32::MAX) {
-            command.extend(words(&[b"TOKEN", lease.token.to_string().as_bytes()]));
-        }
+        let mut command = words(&[b"ACKJOB", &job.id().text(), b"TOKEN", lease.token.to_string().as_bytes()]);
         command.extend(result.into_iter().flat_map(|result| words(&[b"RESULT", result.as_bytes()])));
         command
     }
@@ -100,9 +94,9 @@ impl Ack {
 
 fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     let Leased { job, task, lease, .. } = leased;
-    let failure = match ending {
+    let mut failure = match ending {
         Ending::Failed(failure) => failure,
-        Ending::Misfit(why) => limits::leave_to_newer_worker(client, run, leased, &why),
+        Ending::Misfit(why) => misfits::leave_to_newer_worker(client, run, leased, &why),
         Ending::Aborted(reason @ Aborted::Shutdown) => Failure::from(reason).interrupted(),
         Ending::Aborted(reason @ Aborted::TimeLimit) => Failure::from(reason),
         Ending::Aborted(Aborted::Cancelled) => return tracing::info!("{}", Aborted::Cancelled),
@@ -119,7 +113,8 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     if lease.signal.reason().is_some() && !failure.for_good {
         return;
     }
-    let failure = limits::judge(client, run, leased, failure);
+    // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
+    failure.for_good |= !job.id().is_at_least_once();
     // With the token, any node accepts the NACK, and a repeated one cannot take the job from its next worker.
     let command = [failure.nack(&job.id(), lease.token), words(&[b"WITHSTATE"])].concat();
     match persist(run, || lease.send_to_holder(client, &command, Resend::Safe)) {

@@ -133,20 +133,11 @@ pub(super) fn of_unfinished(shown: &Fields, state: State, attempt: u64) -> Statu
 
 /// Returns why the last attempt has failed, also if its worker could not say so.
 pub(super) fn last_error(shown: &Fields) -> Option<String> {
-    match expired_leases(shown) {
-        0 => shown.text("last-error"),
-        _ => Some("ProcessDied: the lease of the last attempt expired".to_owned()),
+    let last = shown.get("history").and_then(Reply::elements).and_then(<[Reply]>::last);
+    match last.and_then(|failure| Fields::from_reply(failure)?.text("cause")).as_deref() {
+        Some("timeout") => Some("ProcessDied: the lease of the last attempt expired".to_owned()),
+        _ => shown.text("last-error"),
     }
-}
-
-/// Returns how many of the latest failures in a row were expired leases.
-pub(super) fn expired_leases(shown: &Fields) -> usize {
-    let causes = history(shown).iter().rev().map_while(|failure| Fields::from_reply(failure)?.text("cause"));
-    causes.take_while(|cause| cause == "timeout").count()
-}
-
-pub(super) fn history(shown: &Fields) -> &[Reply] {
-    shown.get("history").and_then(Reply::elements).unwrap_or_default()
 }
 
 fn is_in(shown: &Fields, state: &str) -> bool {

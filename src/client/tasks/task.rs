@@ -3,7 +3,7 @@
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -19,7 +19,8 @@ use crate::client::{self, AddOptions, JobId, rerun};
 ///
 /// For a task that Python runs or enqueues, `A` is a struct with the function's arguments as its fields, or `()`.
 ///
-/// An option that is set here wins over the queue's policy, and the policy over the default.
+/// An option that is set here wins over the queue's policy, and the policy over the default. Once a worker serves the
+/// task, its attempts, backoff, lease and `keep` also apply to jobs that were added without them.
 pub struct Task<A = (), R = ()> {
     pub(super) name: &'static str,
     pub(super) declared: Declared,
@@ -274,22 +275,12 @@ async fn add(
     options: &AddOptions,
 ) -> Result<JobId, client::Error> {
     let (queue, stated) = (disque.queue_of(task), declared.merge(options));
-    if stated.is_rerun {
-        rerun::check(&stated)?;
-    }
+    rerun::check(&stated)?;
     if let Some(capture) = &disque.shared.capture {
         let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
         return Ok(capture.add(&queue, json, state, batch.members.iter().map(|member| member.id).collect()));
     }
     let body = callbacks::wrap(json, &batch);
-    if stated.is_rerun {
-        let start = Instant::now();
-        let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-            let options = stated.with_task_defaults();
-            adding::add_for_rerun(client, caller, &queue, &body, &options, start)
-        });
-        return adding.await;
-    }
     if batch.members.is_empty() {
         let adding = |caller| pipelining::add(&disque.shared, caller, queue, body, stated);
         return disque.within_deadline(declared.enqueue_timeout, adding).await;
@@ -318,11 +309,11 @@ async fn add_many(
     if jsons.is_empty() {
         return Ok(Vec::new());
     }
-    let wrap = |json| callbacks::wrap(json::mark_as_typed(json), &Batch::default());
+    let wrap = |json| callbacks::wrap(json, &Batch::default());
     let bodies: Vec<_> = jsons.into_iter().map(wrap).collect();
     let stated = declared.merge(options);
     let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let options = stated.with_task_defaults().timeout(caller.timeout);
+        let options = stated.for_task().timeout(caller.timeout);
         caller.announce_add(client.node().unwrap_or_default())?;
         match &keys {
             None => client.add_many(&queue, &bodies, &options),

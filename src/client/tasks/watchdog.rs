@@ -11,7 +11,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::run::{Ending, Run, Running};
-use super::{Job, isolation, lock, settling};
+use super::{Job, lock, settling};
 use crate::client::Aborted;
 
 /// How often the running jobs are checked, which is the precision of a time limit.
@@ -74,7 +74,7 @@ impl Watchdog<'_> {
         let blocked_for = self.check_runtime();
         let mut aborted = Vec::new();
         let mut jobs = lock(&self.run.running);
-        self.run.capacity.set_paused(self.is_blocked || jobs.values().any(isolation::needs_pause));
+        self.run.capacity.set_paused(self.is_blocked);
         for running in jobs.values_mut() {
             let is_bystander = !running.leased.job.0.execution.is_polled.load(Ordering::Relaxed);
             let has_started = running.leased.job.0.execution.started.get().is_some();

@@ -11,10 +11,10 @@ use tokio::sync::oneshot;
 
 use super::capacity::Capacity;
 use super::json::{self, Decoded};
-use super::periodic::{self, Declaration};
+use super::periodic::Declaration;
 use super::run::{Decoder, Run, Served, Work};
 use super::threads::{self, Threads};
-use super::{Disque, Error, Job, Periodic, Task, fetching, lock, settling, watchdog};
+use super::{Disque, Error, Job, Periodic, Task, declaring, fetching, lock, settling, watchdog};
 use crate::client::AddOptions;
 use crate::client::context::MAX_RESULT_BYTES;
 use crate::client::renewal::Renewal;
@@ -38,7 +38,7 @@ const EXIT_DELAY_MAX: Duration = watchdog::SHUTDOWN_HOLD.saturating_add(Duration
 ///   code to `spawn_blocking` together with its [`Job`], and call [`Job::check`] there.
 /// * A job whose data serde rejects, or has a field that the task lacks, waits for a newer worker. Inside flattened
 ///   structs and enums that are untagged or have a `tag`, only `deny_unknown_fields` finds such a field.
-/// * A job that may have crashed its last workers runs alone, so that its neighbours do not use up their attempts.
+/// * The worker declares the options of its tasks to the cluster, so they also apply to the jobs of other producers.
 /// * The worker fails over to other nodes, and keeps trying through an outage.
 #[must_use = "a worker does nothing until `run_until` is awaited"]
 pub struct Worker {
@@ -130,7 +130,7 @@ impl Worker {
             Ok(json) => {
                 let (queue, own) =
                     (self.disque.queue_of(task.name), task.with_cost(data, &AddOptions::new()));
-                self.schedules.push(periodic.declare(queue, &task.declared, json, own))
+                self.schedules.push(periodic.declare(queue, json, task.declared.merge(&own)))
             }
             Err(error) => _ = self.mistake.get_or_insert(error),
         }
@@ -218,7 +218,7 @@ impl Worker {
             threads::spawn("disque-fetch", move || fetching::serve(&run, config))?;
         }
         let shared = Arc::clone(&run);
-        threads::spawn("disque-schedule", move || periodic::reconcile(&shared, config, &schedules))?;
+        threads::spawn("disque-declare", move || declaring::repeat(&shared, config, &schedules))?;
         let queues: Vec<_> = run.tasks.iter().map(|task| task.queue.as_str()).collect();
         tracing::info!(?queues, concurrency, "the worker has started");
         Ok(run)

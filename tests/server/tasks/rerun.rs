@@ -71,26 +71,26 @@ fn a_change_after_a_run_replaces_the_one_from_during_that_run() -> Result<(), Er
 }
 
 #[test]
-fn the_longest_key_fits_the_last_prefix_and_the_commands_are_bounded() -> Result<(), Error> {
+fn the_longest_key_also_fits_the_second_job() -> Result<(), Error> {
     let (_server, _, mut client) = start();
-    let key = "k".repeat(1008);
-    // No job can follow one without a lease, so its key stays taken.
-    let occupy = |client: &mut Client, number: usize| {
-        let prefix = if number == 0 { String::new() } else { format!("disque-rerun:{number}:") };
-        let options = AddOptions::new().key(prefix + &key).retry(std::time::Duration::ZERO);
-        client.add_job_with("q", "x", &options)?;
-        client.get_jobs(&["q"], no_wait())
-    };
-    for number in 0..99 {
-        occupy(&mut client, number)?;
+    let options = AddOptions::new().key("k".repeat(1009)).rerun().rerun().after(&[]);
+    for body in ["1", "2"] {
+        client.add_job_with("q", body, &options)?;
     }
-    let options = AddOptions::new().key(key.clone()).rerun();
-    let last = client.add_job_with("q", "x", &options)?;
-    assert_eq!(last, client.get_jobs(&["q"], no_wait())?[0].id);
-    client.ack(&[last])?;
-    occupy(&mut client, 99)?;
-    let error = client.add_job_with("q", "x", &options).expect_err("all keys are taken");
-    assert!(error.to_string().contains("100 jobs with this key"), "{error}");
+    assert_eq!(drain(&mut client, "q"), ["1", "2"]);
+    Ok(())
+}
+
+#[test]
+fn a_change_does_not_wait_for_the_retry_of_a_failed_run() -> Result<(), Error> {
+    let (_server, disque, mut client) = start();
+    let task = SEND.backoff(SECOND * 600, SECOND * 600);
+    let failed = block_on(task.enqueue_with(&disque, &mail("a"), &rerun()))?;
+    client.get_jobs(&["mail"], no_wait())?;
+    client.nack(&[failed.id()])?;
+    block_on(task.enqueue_with(&disque, &mail("b"), &rerun()))?;
+    assert_eq!(drain(&mut client, "mail"), [r#"{"to":"b"}"#]);
+    assert_eq!(block_on(failed.status())?.state, State::Cancelled);
     Ok(())
 }
 
@@ -101,7 +101,7 @@ fn what_cannot_work_is_refused_before_any_job_is_added() -> Result<(), Error> {
     let is_invalid = |error: Option<client::Error>| matches!(error, Some(client::Error::Invalid(_)));
     for options in [
         AddOptions::new().rerun(),
-        AddOptions::new().key("k".repeat(1009)).rerun(),
+        AddOptions::new().key("k".repeat(1010)).rerun(),
         rerun().window(SECOND),
         rerun().after(&[other]),
         rerun().barrier(),

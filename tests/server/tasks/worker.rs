@@ -7,7 +7,6 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use disque::client::{self, Client, Policy};
-use disque::resp;
 use disque::tasks::{
     Aborted, AddOptions, Disque, Error, Failure, Handle, Job, JobId, Periodic, State, Task, Worker,
 };
@@ -195,16 +194,6 @@ fn a_plain_job_gets_the_attempts_and_backoff_of_the_task_unless_it_has_its_own()
     let plain = client.add_job_with("ping", "{}", &AddOptions::new().keep(PATIENCE))?;
     assert_eq!(error_of(&PING.handle(&disque, plain)), "attempt 2");
     assert_eq!(error_of(&enqueue(task.max_attempts(5), &disque, ())), "attempt 5");
-    running.stop()
-}
-
-#[test]
-fn a_plain_job_whose_last_worker_has_died_does_not_run_again() -> Result<(), Error> {
-    let (_server, disque, mut client) = start();
-    let id = client.add_job_with("ping", "{}", &AddOptions::new().keep(PATIENCE))?;
-    client.command(&["GETJOB", "LEASE", "100ms", "FROM", "ping"])?;
-    let running = Running::start(worker(&disque).task(PING.max_attempts(1), ping));
-    assert_eq!(error_of(&PING.handle(&disque, id)), "ProcessDied: the lease of the last attempt expired");
     running.stop()
 }
 
@@ -524,7 +513,8 @@ fn a_worker_sets_its_schedules_and_deletes_those_that_it_no_longer_declares() ->
 
 #[test]
 fn the_default_backoff_of_a_frequent_schedule_ends_at_a_minute() -> Result<(), Error> {
-    let (server, disque, mut client) = start();
+    let (_server, disque, mut client) = start();
+    client.command(&["PAUSE", "ping", "out"])?;
     let cases = [
         ("a", Periodic::every(SECOND * 600), "1s..1m"),
         ("b", Periodic::cron("*/5 * * * *"), "1s..1m"),
@@ -536,11 +526,8 @@ fn the_default_backoff_of_a_frequent_schedule_ends_at_a_minute() -> Result<(), E
         }));
     wait_until("the schedules are set", || client.schedules().expect("CRON").len() == cases.len());
     for (name, _, backoff) in cases {
-        let resp::Value::Array(fields) = server.connect().run(&format!("CRON GET disque-task:ping:{name}"))
-        else {
-            panic!("{name} is set")
-        };
-        assert!(fields.contains(&resp::Value::Bulk(backoff.into())), "{name}: {fields:?}");
+        let tick = client.run_schedule(format!("disque-task:ping:{name}"))?;
+        assert_eq!(show(&mut client, tick).text("default-backoff").as_deref(), Some(backoff), "{name}");
     }
     running.stop()
 }
