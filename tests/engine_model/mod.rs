@@ -362,6 +362,7 @@ fn ask_engine(engine: &mut Engine, now: UnixMillis, client: ClientId, ask: &Ask,
                 count: get.count,
                 wait: get.wait,
                 with: With {
+                    task_format: false,
                     counters: get.counters,
                     token: false,
                     extras: false,
