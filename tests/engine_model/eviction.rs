@@ -119,6 +119,8 @@ impl Run {
                 Ok(())
             }
             (Reply::Refused(Refusal::OutOfMemory), MemoryLevel::Critical) => self.nothing_may_go(),
+            // The queue that has filled the node is refused earlier.
+            (Reply::Refused(Refusal::Crowded), MemoryLevel::High | MemoryLevel::Critical) => Ok(()),
             (reply, level) => Err(format!("at level {level:?} the answer is {reply:?}")),
         }
     }

@@ -33,7 +33,7 @@ const NO_KEY: Expected = Literal("a dead letter has no key");
 /// effect. Without a second command, the text is in the first reply.
 type Row = (&'static str, &'static str, &'static str, [Expected; 4]);
 
-const ROWS: [Row; 23] = [
+const ROWS: [Row; 24] = [
     ("ADDJOB N new 0", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
     ("ADDJOBS N 0 BODIES new", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
     ("ACKJOB OTHER THEN ADDJOB N new 0", "QLEN Q", ":2", [Acts, RC1, Acts, Acts]),
@@ -52,6 +52,7 @@ const ROWS: [Row; 23] = [
     ("GETJOB FROM Q; ENQUEUE IN N STATE working", "QLEN Q", ":1", [Acts, Acts, OWN_JOBS, Acts]),
     ("PAUSE N out bcast", "QSTAT Q", "\"held-by\" \"pause\"", [Acts; 4]),
     ("QCONF SET N in-flight 7", "QCONF GET Q in-flight", "7", [Acts, Acts, Refuses, Acts]),
+    ("DECLARE N MAXDELIVERIES 7", "QCONF GET Q max-deliveries", "7", [Acts, Refuses, OWN_JOBS, Acts]),
     ("QPURGE N", "QLEN Q", ":0", [Acts, Acts, OWN_JOBS, Acts]),
     ("MOVE N target", "QLEN target", ":1", [Acts, Refuses, OWN_JOBS, Acts]),
     ("FINISH; QREAD N WHERE a=1", "", "body", [Acts, ONE_QUEUE, Acts, Acts]),

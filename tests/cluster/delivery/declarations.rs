@@ -61,7 +61,7 @@ fn a_job_without_a_limit_may_fail_for_more_than_a_day() {
     for _ in 0..30 {
         let job = net.fetch(0, "FROM q");
         assert!(net.call(0, &format!("NACK {} TOKEN {} WITHSTATE", job.id, job.token)).contains("retrying"));
-        net.skip_seconds(3700);
+        net.skip_seconds(4000);
     }
 }
 

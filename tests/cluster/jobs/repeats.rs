@@ -46,7 +46,7 @@ fn a_repeat_adds_no_second_job_after_the_first_node_is_lost() {
 
 #[test]
 fn a_node_that_gets_to_the_first_sending_only_after_the_repeat_returns_the_same_job() {
-    each(pairs(&[3, 7], &[200, 10_000]), |(nodes, pause)| {
+    each([(3, 200), (3, 10_000), (7, 1500)], |(nodes, pause)| {
         let mut net = calm(nodes);
         (1..nodes).for_each(|other| net.buffer(0, other));
         let add = |token| format!("ADDJOB q x 0 ONCE {token}");

@@ -68,6 +68,8 @@ pub const WAYS: &[&str] = &[
     "QCONF GET $queue",
     "QCONF SET $queue retry 1m",
     "QCONF DEL $queue",
+    "DECLARE $queue",
+    "QCONF DEL $queue declared",
     "JSCAN QUEUE $queue",
     "SHOW $job",
     "SHOW KEY $queue k",

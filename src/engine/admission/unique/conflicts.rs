@@ -6,11 +6,12 @@
 //! other.
 //!
 //! A node that is cut off offers its tentative job to one member after the other, and the first that stores it makes it final.
-//! So a job that a package resends meanwhile gets a replica on every reachable member.
+//! So a job that is resent meanwhile gets a replica on every reachable member.
 
 use super::asking::YIELD_DELAY;
-use super::{KeyLookups, Known, SearchStage, find_key};
+use super::{AddRequest, KeyLookups, Known, SearchStage, find_key};
 use crate::bus::{KeyAnswer, KeyStage, Message};
+use crate::engine::api::request::repeats::Repeat;
 use crate::engine::api::{Effects, Outgoing, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
@@ -47,11 +48,26 @@ pub(crate) fn refuse_if_key_is_taken(
     true
 }
 
-/// Whether a member other than those that have `answered` a search may have a tentative job with the key. Such a job does not
-/// outlive its node's process.
-pub(super) fn may_hide_tentative_job(local: &Local, answered: NodeSet) -> bool {
-    let members = local.nodes.members().intersection(local.nodes.current_or_unknown_members());
-    !members.without(local.nodes.ended_processes(local.store.now)).without(answered).is_empty()
+/// Whether a member that has not answered the search may have an earlier sending of the job, as a tentative one. Such a job
+/// does not outlive its node's process.
+///
+/// Every job with ONCE may be a repetition. For those, a suspected member no longer counts, so that the extra replicas end.
+pub(super) fn may_have_rival(
+    local: &Local,
+    addition: &AddRequest,
+    asked: NodeSet,
+    timed_out: NodeSet,
+) -> bool {
+    let nodes = &local.nodes;
+    let members = match addition.unique.repeat {
+        Some(Repeat::Once) if !asked.is_empty() => nodes.replica_targets(),
+        _ if addition.is_resend() => nodes.members(),
+        _ => return false,
+    };
+    let running = members
+        .intersection(nodes.current_or_unknown_members())
+        .without(nodes.ended_processes(local.store.now));
+    !running.without(asked.without(timed_out)).is_empty()
 }
 
 /// Finds the job whose replica a KEYIS with this request ID refuses, if it still waits for replicas.

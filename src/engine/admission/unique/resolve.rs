@@ -310,8 +310,7 @@ impl KeyLookups {
         let is_replacement = addition.is_prepared() && addition.unique.replace;
         let may_withdraw = addition.may_be_withdrawn();
         let mut options = WaitOptions { pipeline_of: *client, asks_all: false };
-        let may_have_rival = addition.is_resend()
-            && conflicts::may_hide_tentative_job(local, search.asked.without(search.timed_out));
+        let may_have_rival = conflicts::may_have_rival(local, addition, search.asked, search.timed_out);
         let mut extras = std::mem::replace(&mut addition.job.extras, Extras::NONE);
         if is_replacement {
             // Until the commit the old job stays as it is.

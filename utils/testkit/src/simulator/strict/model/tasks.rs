@@ -64,10 +64,11 @@ impl<'a> Model<'a> {
     /// Checks that each tick gets a job. A tick is missed only "if no node can add a tick's job within a minute".
     fn check_ticks(&self, family: &Family<'a>, every: u64) {
         let (set, begin) = (family.call(), self.settled(family.call()));
+        let declared_name = format!("disque-task:{}:{}", set.word(2), set.word(3));
         let changes = self.effective("CRON").filter(|call| {
             !std::ptr::eq(*call, set)
                 && ["SET", "DECLARE", "PAUSE", "RESUME", "DEL"].contains(&call.word(1))
-                && call.word(2) == set.word(2)
+                && (call.word(2) == set.word(2) || call.word(2) == declared_name)
                 // A new definition does not end a pause.
                 && (self.settled(call) >= set.sent || call.word(1) == "PAUSE")
         });
