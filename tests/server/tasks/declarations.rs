@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use disque::client::{Client, Reply};
+use disque::client::{Client, Policy, Reply};
 use disque::tasks::{AddOptions, Disque, Error, Failure, Job, Periodic, Task};
 
 use crate::support::PATIENCE;
@@ -44,6 +44,8 @@ fn declare(task: Task, disque: &Disque) -> Result<(), Error> {
 #[test]
 fn a_worker_declares_only_what_its_task_states() -> Result<(), Error> {
     let (_server, disque, mut client) = start();
+    // Otherwise the defaults of tasks would be shown as declared too.
+    client.set_policy("q", &Policy::new().max_deliveries(3).backoff(SECOND, SECOND))?;
     let stated = TASK.max_attempts(72).backoff(SECOND * 2, SECOND * 9).lease(SECOND * 7).keep(SECOND * 50);
     for (task, expected) in [
         (stated.ttl(SECOND * 600), &["backoff 2s..9s", "keep 50s", "max-deliveries 72", "retry 7s"][..]),
