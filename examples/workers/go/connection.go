@@ -58,7 +58,7 @@ func (send connection) call(command ...any) (reply any, err error) {
 func patience(name any) time.Duration {
 	if running.Err() == nil {
 		return 30 * time.Second
-	} else if name == "GETJOB" {
+	} else if name == "GETJOB" || name == "DECLARE" {
 		return 2 * time.Second
 	}
 	return 10 * time.Second

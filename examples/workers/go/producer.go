@@ -4,7 +4,6 @@ package main
 import (
 	"bufio"
 	"crypto/rand"
-	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"log"
@@ -16,10 +15,8 @@ func main() {
 	for lines := bufio.NewScanner(os.Stdin); lines.Scan(); {
 		to := lines.Text()
 		body, _ := json.Marshal(map[string]string{"to": to})
-		// The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
-		key := make([]byte, 16)
-		rand.Read(key)
-		id, err := disque.call("ADDJOB", "emails", body, 2000, "DEDUP", hex.EncodeToString(key), "WINDOW", "2m")
+		// For two minutes, a resend with the same token returns the first job's ID, and adds no second job.
+		id, err := disque.call("ADDJOB", "emails", body, 2000, "ONCE", rand.Text())
 		if err != nil {
 			log.Fatal(err)
 		}

@@ -37,12 +37,14 @@ func perform(id string, body []byte) error {
 func run(disque connection, id string, body []byte, token int64, lease int) error {
 	done := make(chan error, 1)
 	go func() {
+		err := errors.New("perform has called runtime.Goexit")
 		defer func() {
 			if cause := recover(); cause != nil {
-				done <- fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
+				err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
 			}
+			done <- err
 		}()
-		done <- perform(id, body)
+		err = perform(id, body)
 	}()
 	for {
 		select {
@@ -56,6 +58,13 @@ func run(disque connection, id string, body []byte, token int64, lease int) erro
 	}
 }
 
+// declare states the options of the queue's jobs. Repeating that tells the server that this version still runs.
+func declare(disque connection) {
+	if _, err := disque.call("DECLARE", "emails", "MAXDELIVERIES", 20); err != nil {
+		log.Printf("cannot declare: %v", err)
+	}
+}
+
 func main() {
 	lease, err := strconv.Atoi(setting("DISQUE_LEASE", "60"))
 	if err != nil || lease < 1 {
@@ -65,7 +74,13 @@ func main() {
 	running, stop = signal.NotifyContext(running, syscall.SIGTERM, syscall.SIGINT)
 	defer stop()
 	disque := newConnection()
+	var declaredAt time.Time
 	for running.Err() == nil {
+		if time.Since(declaredAt) >= 5*time.Second {
+			declare(disque)
+			declaredAt = time.Now()
+			continue
+		}
 		reply, err := disque.call("GETJOB", "TIMEOUT", 1000, "LEASE", lease, "WITHTOKEN", "FROM", "emails")
 		if err != nil && !errors.Is(err, errUnavailable) {
 			log.Fatal(err)
@@ -82,6 +97,7 @@ func main() {
 			} else if failure := run(disque, id, []byte(body), token, lease); failure != nil {
 				_, err = disque.call("NACK", id, "TOKEN", token, "REASON", failure.Error())
 			} else {
+				// A success counts even if the lease has ended meanwhile.
 				_, err = disque.call("ACKJOB", id, "TOKEN", token)
 			}
 			if err != nil {

@@ -61,7 +61,7 @@ final class Connection implements AutoCloseable {
                 }
                 System.err.println("repeating: " + describe(error));
                 // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
-                double whenStopping = command.equals("GETJOB") ? 2e9 : 10e9;
+                double whenStopping = command.equals("GETJOB") || command.equals("DECLARE") ? 2e9 : 10e9;
                 if (System.nanoTime() - start > (isStopping ? whenStopping : 30e9)) {
                     throw new Unavailable(error);
                 }

@@ -10,8 +10,8 @@ public final class Producer {
             while (lines.hasNextLine()) {
                 var to = lines.nextLine();
                 var body = new Gson().toJson(Map.of("to", to));
-                // The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
-                var id = disque.call("ADDJOB", "emails", body, 2000, "DEDUP", UUID.randomUUID(), "WINDOW", "2m");
+                // For two minutes, a resend with the same token returns the first job's ID, and adds no second job.
+                var id = disque.call("ADDJOB", "emails", body, 2000, "ONCE", UUID.randomUUID());
                 System.out.println("added " + id + " for " + to);
             }
         }

@@ -15,7 +15,7 @@ public final class Worker {
 
     private record Mail(String to, double seconds) {}
 
-    /** Runs one job. It must be safe to repeat. An exception retries it. */
+    /** Runs one job. It must be safe to repeat. An exception or an Error retries it. */
     private static Void perform(String id, String body) throws Exception {
         var mail = new Gson().fromJson(body, Mail.class);
         System.out.println("sending " + id + " to " + mail.to());
@@ -42,6 +42,7 @@ public final class Worker {
         while (true) {
             try {
                 job.get(LEASE * 1000L / 3, TimeUnit.MILLISECONDS);
+                // A success counts even if the lease has ended meanwhile.
                 report(disque, "ACKJOB", id, "TOKEN", token);
                 return;
             } catch (TimeoutException isRunning) {
@@ -64,7 +65,15 @@ public final class Worker {
     }
 
     private static void work(Connection disque) throws Connection.Refused, InterruptedException {
+        long declareAt = System.nanoTime();
         while (!disque.isStopping) {
+            if (System.nanoTime() - declareAt >= 0) {
+                // States the options of the queue's jobs.
+                // Repeating that tells the server that this version still runs.
+                report(disque, "DECLARE", "emails", "MAXDELIVERIES", 20);
+                declareAt = System.nanoTime() + TimeUnit.SECONDS.toNanos(5);
+                continue;
+            }
             try {
                 var reply = disque.call("GETJOB", "TIMEOUT", 1000, "LEASE", LEASE, "WITHTOKEN", "FROM", "emails");
                 if (reply instanceof List<?> jobs && !jobs.isEmpty() && jobs.get(0) instanceof List<?> job) {

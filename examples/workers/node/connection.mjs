@@ -33,7 +33,7 @@ export async function call(...command) {
       if (isRefusal(error) && !TEMPORARY.test(/** @type {Error} */ (error).message)) throw error;
       console.warn(`repeating: ${error}`);
       // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
-      const whenStopping = command[0] === 'GETJOB' ? 2000 : 10_000;
+      const whenStopping = command[0] === 'GETJOB' || command[0] === 'DECLARE' ? 2000 : 10_000;
       const patience = stopping.signal.aborted ? whenStopping : 30_000;
       if (performance.now() - start > patience) throw new Unavailable('no node is available', { cause: error });
       await sleep(200);

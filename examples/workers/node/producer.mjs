@@ -4,8 +4,8 @@ import { createInterface } from 'node:readline';
 import { call, close } from './connection.mjs';
 
 for await (const to of createInterface({ input: process.stdin })) {
-  // The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
-  const id = await call('ADDJOB', 'emails', JSON.stringify({ to }), 2000, 'DEDUP', randomUUID(), 'WINDOW', '2m');
+  // For two minutes, a resend with the same token returns the first job's ID, and adds no second job.
+  const id = await call('ADDJOB', 'emails', JSON.stringify({ to }), 2000, 'ONCE', randomUUID());
   console.log('added', id, 'for', to);
 }
 close();

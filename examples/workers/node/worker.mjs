@@ -1,5 +1,6 @@
 // A worker on ioredis or node-redis. Replace `perform` with your own code.
 import { setTimeout as sleep } from 'node:timers/promises';
+import { inspect } from 'node:util';
 import { call, close, stopping, Unavailable } from './connection.mjs';
 
 const LEASE = Number(process.env.DISQUE_LEASE ?? 60);
@@ -43,8 +44,9 @@ async function run(id, body, token) {
   const ended = new AbortController();
   const renewing = keepLease(id, token, ended.signal);
   const report = await perform(id, body).then(
+    // A success counts even if the lease has ended meanwhile.
     () => ['ACKJOB'],
-    (error) => ['NACK', 'REASON', error?.stack ?? error],
+    (error) => ['NACK', 'REASON', inspect(error)],
   );
   // A renewal that came after a NACK would take the job out of its queue again.
   ended.abort();
@@ -52,9 +54,20 @@ async function run(id, body, token) {
   return report;
 }
 
+/** States the options of the queue's jobs. Repeating that tells the server that this version still runs. */
+async function declare() {
+  await call('DECLARE', 'emails', 'MAXDELIVERIES', 20).catch((error) => console.warn(`cannot declare: ${error}`));
+}
+
 for (const signal of ['SIGTERM', 'SIGINT']) process.on(signal, () => stopping.abort());
 
+let declareAt = performance.now();
 while (!stopping.signal.aborted) {
+  if (performance.now() >= declareAt) {
+    await declare();
+    declareAt = performance.now() + 5000;
+    continue;
+  }
   try {
     const jobs = await call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     if (!Array.isArray(jobs)) continue;

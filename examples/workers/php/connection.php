@@ -37,7 +37,7 @@ class Connection
                 }
                 error_log("repeating: {$error->getMessage()}");
                 // A stopping worker gives up a fetch soon, but waits for a failover to report its job.
-                $whenStopping = $command[0] === 'GETJOB' ? 2e9 : 10e9;
+                $whenStopping = in_array($command[0], ['GETJOB', 'DECLARE'], true) ? 2e9 : 10e9;
                 if (hrtime(true) - $start > ($this->isStopping?->__invoke() ? $whenStopping : 30e9)) {
                     throw new Unavailable($error->getMessage());
                 }

@@ -52,12 +52,23 @@ function run(string $id, string $body, int $token): array
     $heartbeat = startHeartbeat($id, $token);
     try {
         perform($id, $body);
+        // A success counts even if the lease has ended meanwhile.
         return ['ACKJOB', $id, 'TOKEN', $token];
     } catch (Throwable $error) {
         return ['NACK', $id, 'TOKEN', $token, 'REASON', (string) $error];
     } finally {
         posix_kill($heartbeat, SIGKILL);
         pcntl_waitpid($heartbeat, $status);
+    }
+}
+
+/** States the options of the queue's jobs. Repeating that tells the server that this version still runs. */
+function declareQueue(Connection $disque): void
+{
+    try {
+        $disque->call('DECLARE', 'emails', 'MAXDELIVERIES', 20);
+    } catch (Unavailable | Refused $error) {
+        error_log("cannot declare: {$error->getMessage()}");
     }
 }
 
@@ -69,7 +80,13 @@ $isStopping = function (): bool {
 };
 
 $disque = new Connection($isStopping);
+$declareAt = hrtime(true);
 while (!$isStopping()) {
+    if (hrtime(true) >= $declareAt) {
+        declareQueue($disque);
+        $declareAt = hrtime(true) + 5e9;
+        continue;
+    }
     try {
         $jobs = $disque->call('GETJOB', 'TIMEOUT', 1000, 'LEASE', LEASE, 'WITHTOKEN', 'FROM', 'emails');
     } catch (Unavailable) {

@@ -17,6 +17,8 @@ TEMPORARY = re.compile("LEAVING|IDONTKNOW|NOREPL|MISCONF|IOERR|STALE .*did not a
 
 options: dict[str, Any] = {"username": os.getenv("DISQUE_USER"), "password": os.getenv("DISQUE_PASSWORD")}
 options |= {"protocol": 3, "decode_responses": True, "socket_connect_timeout": 1, "retry": Retry(NoBackoff(), 0)}
+# Otherwise a body or an error text that is not UTF-8 would end the worker.
+options |= {"encoding_errors": "backslashreplace"}
 if authority := os.getenv("DISQUE_CA"):
     options |= {"ssl": True, "ssl_ca_certs": authority}
 sentinel = redis.Sentinel([(host, int(port)) for host, port in NODES], sentinel_kwargs=options | {"socket_timeout": 1})
@@ -40,7 +42,7 @@ def call(*command: str | int) -> Any:
                 raise
             logging.warning("repeating: %s", error)
             # A stopping worker gives up a fetch soon, but waits for a failover to report its job.
-            when_stopping = 2 if command[0] == "GETJOB" else 10
+            when_stopping = 2 if command[0] in ("GETJOB", "DECLARE") else 10
             if time.monotonic() - start > (when_stopping if stopping.is_set() else 30):
                 raise Unavailable(error) from error
             time.sleep(0.2)

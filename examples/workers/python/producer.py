@@ -7,6 +7,6 @@ import uuid
 from connection import call
 
 for to in map(str.strip, sys.stdin):
-    # The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
-    job = call("ADDJOB", "emails", json.dumps({"to": to}), 2000, "DEDUP", uuid.uuid4().hex, "WINDOW", "2m")
+    # For two minutes, a resend with the same token returns the first job's ID, and adds no second job.
+    job = call("ADDJOB", "emails", json.dumps({"to": to}), 2000, "ONCE", uuid.uuid4().hex)
     print("added", job, "for", to, flush=True)

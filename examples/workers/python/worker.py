@@ -6,6 +6,7 @@ import logging
 import os
 import signal
 import time
+import traceback
 from concurrent.futures import ThreadPoolExecutor, wait
 
 import redis
@@ -37,14 +38,29 @@ def run(job: str, body: str, token: int) -> list[str]:
             call("WORKING", job, "FOR", LEASE, "TOKEN", token)
         except (Unavailable, redis.ResponseError) as error:
             logging.warning("cannot renew %s: %s", job, error)
-    failure = running.exception()
-    return ["NACK", "REASON", repr(failure)] if failure else ["ACKJOB"]
+    if (failure := running.exception()) is not None:
+        return ["NACK", "REASON", "".join(traceback.format_exception(failure))]
+    # A success counts even if the lease has ended meanwhile.
+    return ["ACKJOB"]
+
+
+def declare() -> None:
+    """States the options of the queue's jobs. Repeating that tells the server that this version still runs."""
+    try:
+        call("DECLARE", "emails", "MAXDELIVERIES", 20)
+    except (Unavailable, redis.ResponseError) as error:
+        logging.warning("cannot declare: %s", error)
 
 
 for number in (signal.SIGTERM, signal.SIGINT):
     signal.signal(number, lambda *_: stopping.set())
 
+declare_at = time.monotonic()
 while not stopping.is_set():
+    if time.monotonic() >= declare_at:
+        declare()
+        declare_at = time.monotonic() + 5
+        continue
     with contextlib.suppress(Unavailable):
         jobs = call("GETJOB", "TIMEOUT", 1000, "LEASE", LEASE, "WITHTOKEN", "FROM", "emails")
         if not jobs:

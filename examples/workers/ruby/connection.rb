@@ -37,7 +37,7 @@ class Connection
 
     warn "repeating: #{e.message}"
     # A stopping worker gives up a fetch soon, but waits for a failover to report its job.
-    when_stopping = command[0] == 'GETJOB' ? 2 : 10
+    when_stopping = %w[GETJOB DECLARE].include?(command[0]) ? 2 : 10
     raise Unavailable, e.message if Process.clock_gettime(Process::CLOCK_MONOTONIC) - start > (stopping ? when_stopping : 30)
 
     sleep 0.2

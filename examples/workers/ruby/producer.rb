@@ -6,7 +6,7 @@ require_relative 'connection'
 $stdout.sync = true
 disque = Connection.new
 $stdin.each_line(chomp: true) do |to|
-  # The key names this one enqueue, so a resend adds no second job. The window keeps it after the job has finished.
-  id = disque.call('ADDJOB', 'emails', JSON.generate(to: to), 2000, 'DEDUP', SecureRandom.uuid, 'WINDOW', '2m')
+  # For two minutes, a resend with the same token returns the first job's ID, and adds no second job.
+  id = disque.call('ADDJOB', 'emails', JSON.generate(to: to), 2000, 'ONCE', SecureRandom.uuid)
   puts "added #{id} for #{to}"
 end

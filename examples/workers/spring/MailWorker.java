@@ -49,7 +49,8 @@ public class MailWorker {
     private void run(Object id, String body, Object token) {
         try {
             mailer.send(body);
-        } catch (Exception error) {
+        } catch (Throwable error) {
+            // An Error would otherwise end the worker's thread, while the application stays up.
             disque.call("NACK", id, "TOKEN", token, "REASON", error);
             return;
         }

@@ -47,6 +47,9 @@ record Mailer(LettuceConnectionFactory redis) {
         if (body.equals("fail")) {
             throw new Exception("the mail server is down");
         }
+        if (body.equals("bug")) {
+            throw new AssertionError("this is not implemented");
+        }
         while (redis.isRunning()) {
             Thread.sleep(20);
         }

@@ -32,6 +32,37 @@ VARIANTS = {
     "lettuce": ("java", ("new JedisLibrary(", "new LettuceLibrary(")),
 }
 LIBRARIES = [*VARIANTS, "redis-rs"]
+# For each language, a part of `perform`, and code to insert before it. For some recipients, that code fails in a way
+# that an ordinary `catch` misses.
+BUGS = {
+    "python": (
+        "time.sleep(mail",
+        """if mail["to"] == "bug": raise SystemExit("not implemented")
+    if mail["to"] == "odd": raise type("Falsy", (Exception,), {"__len__": lambda _: 0})("\\udcff")
+    """,
+    ),
+    "node": (
+        "await sleep(seconds",
+        "if (to === 'bug') throw 'not implemented'; if (to === 'odd') throw Object.create(null);",
+    ),
+    "ruby": (
+        "sleep mail",
+        "raise NotImplementedError, 'not implemented' if mail['to'] == 'bug'; exit if mail['to'] == 'odd';",
+    ),
+    "php": (
+        "usleep((int)",
+        "if ($mail['to'] === 'bug') throw new Error('not implemented'); if ($mail['to'] === 'odd') strlen([]);",
+    ),
+    "go": (
+        "time.Sleep(time.Duration(mail",
+        'if mail.To == "bug" { panic("not implemented") }; if mail.To == "odd" { runtime.Goexit() };',
+    ),
+    "java": (
+        "Thread.sleep((long)",
+        """if (mail.to().equals("bug")) throw new AssertionError("not implemented");
+        if (mail.to().equals("odd")) throw new StackOverflowError();""",
+    ),
+}
 
 
 @functools.cache
@@ -43,9 +74,11 @@ def commands_of(library, folder):
     shutil.copytree(EXAMPLES / language, folder, dirs_exist_ok=True)
     [connection] = folder.glob("[cC]onnection.*")
     if edit:
-        assert edit[0] in connection.read_text()
-        connection.write_text(connection.read_text().replace(*edit))
+        replace(connection, *edit)
+    [worker], (place, bug) = folder.glob(f"[wW]orker{connection.suffix}"), BUGS[language]
+    replace(worker, place, bug + place)
     if language == "go":
+        replace(worker, '"runtime/debug"', '"runtime"; "runtime/debug"')
         return build_go(library, folder)
     if language == "java":
         classes = compile_java(folder, JAVA_BUILDS / "example/target/dependency")
@@ -56,6 +89,11 @@ def commands_of(library, folder):
         (folder / "node_modules/@redis").symlink_to(CLIENTS / "node_modules/redis6/node_modules/@redis")
     interpreter = sys.executable if language == "python" else language
     return {role: [interpreter, connection.with_stem(role)] for role in ROLES}
+
+
+def replace(file, old, new):
+    assert old in file.read_text(), f"{file.name} lacks {old}"
+    file.write_text(file.read_text().replace(old, new))
 
 
 def build_go(library, folder):

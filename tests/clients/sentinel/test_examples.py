@@ -42,6 +42,46 @@ def test_a_failing_job_is_retried_and_dead_lettered_with_its_error(node, app):
     assert b"the mail server is down" in fields(letter)["last-error"]
 
 
+def test_the_worker_survives_whatever_a_job_throws(node, app):
+    app.start(node)
+    jobs = [add(node, to=to) for to in ("bug", "odd", "alice")]
+    assert [outcome(node, job) for job in jobs] == [b"dead", b"dead", b"acknowledged"]
+    letters = ask(node, "JSCAN", "BUSYLOOP", "QUEUE", "emails.dead", "REPLY", "all")[1]
+    errors = {json.loads(letter["body"])["to"]: letter["last-error"] for letter in map(fields, letters)}
+    assert b"not implemented" in errors["bug"]
+    assert len(app.started()) == 5
+
+
+def test_the_worker_survives_a_body_that_is_not_text(node, app):
+    app.start(node)
+    job = ask(node, "ADDJOB", "emails", b"\xff", 0, "MAXDELIVERIES", 1, "KEEP", "1h")
+    assert (outcome(node, job), outcome(node, add(node, to="alice"))) == (b"dead", b"acknowledged")
+
+
+def test_the_worker_declares_its_queue_before_its_first_job_and_repeats_that(node, app):
+    job = ask(node, "ADDJOB", "emails", json.dumps({"to": "bob@down.example"}), 0)
+    app.start(node)
+    wait_until(app.started, "the job runs")
+    assert fields(ask(node, "SHOW", job))["delivery-limit"] == 20
+    wait_until(lambda: re.search(rb"cmdstat_declare:calls=(?!1,)", ask(node, "INFO", "commandstats")), "it is repeated")
+
+
+def test_a_job_is_acknowledged_after_its_lease_has_ended(node, app):
+    app.start(node)
+    job = ask(node, "ADDJOB", "emails", json.dumps({"to": "judy", "seconds": 3}), 0, "KEEP", "1h").decode()
+    wait_until(app.started, "the job runs")
+    # This ends the lease, and gives the job to another worker, which makes the token outdated.
+    ask(node, "ENQUEUE", job)
+    assert ask(node, "GETJOB", "NOHANG", "LEASE", "1h", "FROM", "emails")[0][1].decode() == job
+    assert (outcome(node, job), app.started()) == (b"acknowledged", [(job, "judy")])
+
+
+def test_the_producer_sends_a_token(node, app):
+    ask(node, "PAUSE", "emails", "out")
+    app.start(node)
+    assert fields(ask(node, "SHOW", app.add()))["key"].startswith(b"disque-once:")
+
+
 def test_a_barrier_is_acknowledged_and_a_callback_is_dead_lettered_at_once(node, app):
     app.start(node)
     bodies = '{"$barrier":true}', '{"$after":[],"$body":{"to":"bob"}}'

@@ -14,8 +14,10 @@ def fail_over(cluster, app, node, fault):
     later = app.run_job()
     # A leaving node still accepts jobs, and passes them on.
     assert fault == "drain" or cluster.creator_of(later) is not node
-    resend = "ADDJOB", "emails", "{}", 2000, "DEDUP", key, "WINDOW", "2m"
-    assert ask(cluster.creator_of(later), *resend).decode() == first
+    # The producer on redis-rs has keys of its own.
+    token = key.removeprefix(b"disque-once:")
+    options = ["ONCE", token] if token != key else ["DEDUP", key, "WINDOW", "2m"]
+    assert ask(cluster.creator_of(later), "ADDJOB", "emails", "{}", 2000, *options).decode() == first
     cluster.repair(node, fault)
     return app.finish()
 

@@ -88,6 +88,12 @@ def test_a_deploy_lets_the_worker_finish_its_job_and_acknowledge_it(cluster, cla
     assert [row[2] for row in ask(master, "WAITJOB", "TIMEOUT", 1, failing, job)] == [b"dead", b"acknowledged"]
 
 
+def test_the_worker_survives_an_error(cluster, classes):
+    master = start(cluster, classes)
+    jobs = [ask(master, "ADDJOB", "emails", body, 0, "MAXDELIVERIES", 1, "KEEP", "1h") for body in ("bug", "fail")]
+    assert [row[2] for row in ask(master, "WAITJOB", "TIMEOUT", PATIENCE * 500, *jobs)] == [b"dead", b"dead"]
+
+
 def test_blocked_workers_hold_up_no_other_command(cluster, classes):
     master = start(cluster, classes, f"--disque.timeout={PATIENCE}s")
     with ThreadPoolExecutor(WORKERS) as threads:
