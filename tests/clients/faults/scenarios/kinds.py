@@ -5,9 +5,10 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from installations import GO_PROGRAMS, NODE_PACKAGE, PYTHON, RUST_PROGRAMS
+from installations import GO_PROGRAMS, NODE_PACKAGE, PYTHON, ROOT, RUST_PROGRAMS
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
+EXAMPLE = ROOT / "examples/workers/python/task_worker.py"
 
 
 class Kind(NamedTuple):
@@ -91,3 +92,5 @@ KINDS = {
         },
     ),
 }
+#: The worker of the clients guide, on bare redis-py. It runs only the scenarios that ask for it.
+PLAIN = Kind([PYTHON, "plain_app.py", "produce"], [PYTHON, "plain_app.py"], set(), {"PYTHONPATH": str(EXAMPLE.parent)})

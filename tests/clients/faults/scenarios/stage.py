@@ -15,14 +15,19 @@ from kinds import KINDS, PROGRAMS
 from processes import PATIENCE, kill_programs, process_ids, start_cluster, wait_until
 
 
-def scenario(*needs, short=False):
-    """Run a test for each kind of worker that has these features. `.ci/run` runs the short ones."""
+def scenario(*needs, short=False, plain=False):
+    """Run a test for each kind of worker that has these features. `.ci/run` runs the short ones.
+
+    With `plain`, the worker on a bare Redis library runs it too.
+    """
     workers, marks = [], [pytest.mark.short] if short else []
     for name, kind in KINDS.items():
         if not (lacking := set(needs) - kind.features):
             workers.append(pytest.param(name, marks=marks))
         elif reason := kind.reasons.get(min(lacking)):
             workers.append(pytest.param(name, marks=[*marks, pytest.mark.xfail(run=False, reason=reason)]))
+    if plain:
+        workers.append(pytest.param("plain", marks=marks))
     return pytest.mark.parametrize("worker", workers)
 
 

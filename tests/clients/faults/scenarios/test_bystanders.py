@@ -1,10 +1,27 @@
 """Scenarios in which a limit, a crash or an exit of the worker must not harm its other jobs."""
 
 import re
+from subprocess import Popen
 
 from distant_proxy import DistantProxy
 from processes import wait_until
-from stage import Stage, fields, scenario
+from stage import Job, Stage, fields, is_running, scenario
+
+
+def check_only_crasher_fails(stage: Stage, worker: Popen[bytes], crasher: Job, healthy: list[Job]) -> None:
+    """Restart the worker whenever it has ended, as systemd does, until all jobs have ended."""
+    workers = [worker]
+
+    def have_all_ended() -> bool:
+        if workers[-1].poll() is not None:
+            workers.append(stage.worker(waits=False))
+        return not stage.nodes[0].unfinished("mail")
+
+    wait_until(have_all_ended, "all jobs have ended")
+    stage.check_end(crasher, "failed")
+    for job in healthy:
+        stage.check_end(job, "succeeded")
+    assert stage.nodes[0].ask("QLEN", "mail.dead") == 1
 
 
 @scenario()
@@ -22,24 +39,29 @@ def test_idle_limited_task(stage: Stage) -> None:
     print(f"{fetches} fetches")
 
 
-@scenario()
+@scenario(plain=True)
 def test_crash_beside_others(stage: Stage) -> None:
-    """A job that kills its process is dead-lettered alone. A worker that has ended is restarted, as systemd does."""
+    """A job that kills its process is dead-lettered alone."""
     stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=10)
     healthy = [stage.enqueue("mail", "sleep:0.6") for _ in range(4)]
     crasher = stage.enqueue("mail", "sleep:0.2", "crash")
     healthy += [stage.enqueue("mail", "sleep:0.6") for _ in range(5)]
-    workers = [stage.worker(waits=False)]
+    check_only_crasher_fails(stage, stage.worker(waits=False), crasher, healthy)
 
-    def have_all_ended() -> bool:
-        if workers[-1].poll() is not None:
-            workers.append(stage.worker(waits=False))
-        return not stage.nodes[0].unfinished("mail")
 
-    wait_until(have_all_ended, "all jobs have ended")
-    stage.check_end(crasher, "failed")
+@scenario(plain=True)
+def test_crash_with_all_slots_busy(stage: Stage) -> None:
+    """One of eight running jobs kills the process, so all eight return together. The other seven finish."""
+    stage.start({"mail": {"lease": 2, "max_attempts": 3, "backoff": 0.1}}, slots=8)
+    crasher = stage.enqueue("mail", "hold", "sleep:0.2", "crash")
+    healthy = [stage.enqueue("mail", "hold", "sleep:0.6") for _ in range(7)]
+    worker = stage.worker()
+    pids = [stage.wait("started", job).pid for job in [crasher, *healthy]]
+    stage.release(crasher)
+    wait_until(lambda: not is_running(pids[0]), "the process has crashed")
     for job in healthy:
-        stage.check_end(job, "succeeded")
+        stage.release(job)
+    check_only_crasher_fails(stage, worker, crasher, healthy)
 
 
 @scenario("in-place")

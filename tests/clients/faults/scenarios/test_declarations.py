@@ -22,7 +22,7 @@ def wait_for_ticks(stage, name, count=2):
     stage.wait("done", name, len(stage.events("done", name)) + count)
 
 
-@scenario("schedules")
+@scenario("schedules", plain=True)
 def test_old_worker_restarts(stage):
     """An old version that restarts during a deploy neither deletes nor changes the schedules of the new one."""
     stage.start({})
@@ -70,7 +70,7 @@ def test_outdated_tick(stage, keeps_runs_apart):
     wait_until(lambda: node.ask("QLEN", queue + b".dead"), "the outdated job is a dead letter")
 
 
-@scenario("schedules")
+@scenario("schedules", plain=True)
 def test_rollback(stage):
     """Once the new version has stopped for good, the old one has its way. An operator's own schedule stays."""
     stage.start({})
@@ -87,7 +87,7 @@ def test_rollback(stage):
     assert schedule(stage, "own")
 
 
-@scenario("schedules")
+@scenario("schedules", plain=True)
 def test_server_loses_data(stage):
     """A running worker restores its schedules, and goes on with other jobs."""
     stage.start({})
@@ -103,7 +103,7 @@ def test_server_loses_data(stage):
     stage.probe()
 
 
-@scenario("schedules")
+@scenario("schedules", plain=True)
 def test_paused_schedule(stage):
     """An operator's pause outlasts the restoring of a deleted schedule, and the start of a worker."""
     stage.start({}, schedules=every_second("paused", "deleted"))

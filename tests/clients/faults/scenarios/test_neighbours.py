@@ -78,7 +78,7 @@ def test_memory_of_failed_tasks(stage):
         stage.wait("freed", video, 2)
 
 
-@scenario()
+@scenario(plain=True)
 def test_task_named_pattern(stage):
     """The server would read `FROM pattern other` as a pattern."""
     stage.start({})

@@ -6,7 +6,7 @@ from processes import wait_until
 from stage import fields, scenario
 
 
-@scenario(short=True)
+@scenario(short=True, plain=True)
 def test_policy_beats_default_attempts(stage):
     """A task without options gets the attempts of its queue's policy. A task that states its own keeps them."""
     stage.start({"plain": {}, "stated": {"max_attempts": 2}})
@@ -18,7 +18,7 @@ def test_policy_beats_default_attempts(stage):
     stage.check_end(stated, "failed", starts=2)
 
 
-@scenario()
+@scenario(plain=True)
 def test_policy_beats_default_backoff(stage):
     """A task without a backoff waits as long as its queue's policy says. A task that states its own does not."""
     stage.start({"plain": {"max_attempts": 3}, "stated": {"max_attempts": 3, "backoff": 0.1}})
@@ -32,6 +32,17 @@ def test_policy_beats_default_backoff(stage):
         assert len(stage.events("started", plain)) == 1, "the job was retried before the policy's delay"
 
     stage.observe(2, check_still_waits)
+
+
+@scenario(plain=True)
+def test_attempts_that_only_the_worker_states(stage):
+    """They apply to a job that was added before the worker started. Its dead letter has the error."""
+    stage.start({"mail": {}})
+    mail = stage.enqueue("mail", "fail")
+    stage.worker(tasks={"mail": {"max_attempts": 30, "backoff": 0.01}})
+    stage.check_end(mail, "failed", starts=30)
+    [node] = stage.nodes
+    assert b"Transient" in fields(node.ask("SHOW", node.ask("QPEEK", "mail.dead", 1)[0][1]))["last-error"]
 
 
 @scenario()
