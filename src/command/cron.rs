@@ -195,7 +195,8 @@ fn parse_declaration(args: &Args<'_>) -> Result<TaskSchedules, CommandError> {
         let words = [&[&b"CRON"[..], b"SET", &name], when, &[b"QUEUE", queue], options].concat();
         let mut words = Vec::from_iter(words.into_iter().map(<[u8]>::to_vec));
         let spans: Vec<Span> = (0..words.len() as u32).map(Span::Large).collect();
-        let schedule = parse_definition(&Args::new(&spans, &[], &mut words))?;
+        let schedule = parse_definition(&Args::new(&spans, &[], &mut words))
+            .map_err(|error| if error == FORM { DECLARE_FORM } else { error })?;
         if schedules.insert(name.into(), schedule).is_some() {
             return Err(SAME_NAME);
         }

@@ -12,6 +12,9 @@ pub(super) const NOT_ONE_QUEUE: CommandError =
     CommandError::Form("ERR A declaration is for one task; give the name of its queue, without *");
 const NO_LEASE: CommandError =
     CommandError::Form("ERR DECLARE takes a RETRY above 0; only a producer can make a job run at most once");
+const UNKNOWN_OPTION: CommandError = CommandError::Form(
+    "ERR DECLARE takes a queue, and then MAXDELIVERIES, BACKOFF, RETRY for the lease, KEEP, COST, FAIR or DEFAULT",
+);
 const DEFAULT_FORM: CommandError =
     CommandError::Form("ERR In DECLARE, DEFAULT is followed by MAXDELIVERIES or BACKOFF");
 
@@ -86,7 +89,7 @@ static DOCS: [ArgDoc; 7] = options::docs(&OPTIONS);
 
 fn parse_declare(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut given = Extras::NONE;
-    options::parse(&OPTIONS, &args, 2, &mut given, options::refuse)?;
+    options::parse(&OPTIONS, &args, 2, &mut given, |_, _| Err(UNKNOWN_OPTION))?;
     if given.get(DEFAULT_RETRY).or(given.get(DEFAULT_KEEP)).is_some() {
         return Err(DEFAULT_FORM);
     }

@@ -96,7 +96,9 @@ fn a_worker_of_0_13_does_not_read_its_record_while_a_declared_version_runs() {
 fn a_wrong_declaration_changes_nothing() {
     let mut net = cluster(1);
     net.call_ok(0, NEW);
-    for words in ["q*", "q a", "q a 9 @daily BODY x", "q a 3 @never BODY x", "q a 3 @daily BODY x a 3 @daily BODY x"] {
+    for words in
+        ["q*", "q a", "q a 9 @daily BODY x", "q a 3 @never BODY x", "q a 3 @daily BODY x a 3 @daily BODY x"]
+    {
         assert!(net.try_send(0, &format!("CRON DECLARE {words}")).expect_err(words).starts_with("ERR"));
     }
     net.call_ok(0, "CRON SET disque-task:q:c @daily QUEUE other BODY x");

@@ -66,13 +66,13 @@ def test_crash_with_all_slots_busy(stage: Stage) -> None:
 
 @scenario("in-place")
 def test_long_job_beside_suspect(stage: Stage) -> None:
-    """A long job does not keep a job that should run alone waiting for ever, and neither of them stops new jobs."""
+    """A long job does not keep a suspect waiting, and neither of them stops new jobs."""
     stage.start({"video": {"max_attempts": 2, "backoff": 0.1}, "report": {}})
     video, report = stage.enqueue("video", "hold"), stage.enqueue("report", "hold")
     stage.nodes[0].ask("GETJOB", "LEASE", "100ms", "FROM", "video")
-    worker = stage.worker()
+    stage.worker()
     stage.wait("started", video)
-    assert "runs alone" in worker.log.read_text()
+    assert "the worker has disconnected" in repr(stage.nodes[0].ask("SHOW", video.id, "HISTORY"))
     stage.probe()
     stage.finish_once(video, report)
 
