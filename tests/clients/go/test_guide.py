@@ -14,6 +14,7 @@ from installations import ENVIRONMENT, ROOT
 from processes import PATIENCE, start_cluster, wait_until
 
 GUIDE = (ROOT / "docs/guides/go.md").read_text()
+TASK_FORMAT = (ROOT / "docs/reference/task-format.md").read_text()
 VERSION = re.search(r'^version = "(.*)"', (ROOT / "Cargo.toml").read_text(), re.M)[1]
 PYTHON_NAMES = {"UTC": UTC, "datetime": datetime, "timedelta": timedelta, "b64encode": b64encode}
 NODE_WORKER = """
@@ -76,7 +77,7 @@ def install(source):
 
 def table(heading):
     """Return the rows of the table whose first column has this heading, without the backticks."""
-    lines = re.search(rf"^\| {heading} .*\n.*\n((?:\|.*\n)+)", GUIDE, re.M)[1].splitlines()
+    lines = re.search(rf"^\| {heading} .*\n.*\n((?:\|.*\n)+)", TASK_FORMAT, re.M)[1].splitlines()
     return [[cell.strip(" `") for cell in line.strip("|").split("|")] for line in lines]
 
 
