@@ -43,7 +43,6 @@ func (a *addition) send(ctx context.Context) (ids []string, err error) {
 		return capture.record(ctx, a)
 	}
 	a.isCancellable = ctx.Done() != nil
-	a.settings = a.withMarkedDefaults()
 	err = a.client.produce(ctx, a.enqueueTimeout, func(ctx context.Context) error {
 		send := a.sendOne
 		if a.isBatch {
@@ -67,13 +66,13 @@ func (a *addition) sendOne(ctx context.Context) ([]any, error) {
 	}
 	switch {
 	case a.key != "":
-		return a.sendWithKey(ctx, encodeBody(a.data[0], typedMark), false)
+		return a.sendWithKey(ctx, false)
 	// The only replica of a job that runs at most once may be on the silent node.
 	case window <= resendMargin || a.runsAtMostOnce():
 		return a.sendMany(ctx)
 	}
 	a.key, a.window = resendPrefix+rand.Text()[:16], window
-	ids, err := a.sendWithKey(ctx, encodeBody(a.data[0], ""), true)
+	ids, err := a.sendWithKey(ctx, true)
 	// NOREPL must mean that the job was not added, but a server may keep one that has a key.
 	if wasAdmitted(err) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTime)
@@ -86,10 +85,10 @@ func (a *addition) sendOne(ctx context.Context) ([]any, error) {
 }
 
 // sendWithKey sends the job until a node answers, or until a resend could add a second job.
-func (a *addition) sendWithKey(ctx context.Context, body string, isKeyGenerated bool) ([]any, error) {
+func (a *addition) sendWithKey(ctx context.Context, isKeyGenerated bool) ([]any, error) {
 	var reply any
 	var losses int
-	began := time.Now()
+	body, began := encodeBody(a.data[0]), time.Now()
 	// Without a window, the job may have ended and freed its key before a resend arrives.
 	isSentOnce := a.window == 0 && !a.replaces
 	err := a.client.retry(ctx, func() (err error) {
@@ -139,7 +138,7 @@ func (a *addition) sendMany(ctx context.Context) ([]any, error) {
 		if hasKeys {
 			words = append(words, a.keys[at])
 		}
-		words = append(words, encodeBody(data, typedMark))
+		words = append(words, encodeBody(data))
 	}
 	var reply any
 	var losses int

@@ -1,6 +1,6 @@
 package disque
 
-// This file has the format of bodies and results that all languages share. docs/internals/workers.md specifies it.
+// This file has the format of bodies and results that all languages share. docs/reference/task-format.md specifies it.
 
 import (
 	"bytes"
@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// typedMark follows the data of a job without a generated key, so that workers can tell it from a plain job.
-	typedMark = "  "
+	// taskFormat is the version of the format, with which a task's job is marked.
+	taskFormat = 1
 	// unsetKey lists the fields of a Python model that have a value although they were never set.
 	unsetKey = "$disque.unset"
 	// noResult begins what is stored instead of a result that cannot be. The reason follows.
@@ -39,11 +39,19 @@ func encodeJSON(value any) (string, error) {
 }
 
 // encodeBody wraps data that has a reserved shape, so that it arrives as data.
-func encodeBody(data, mark string) string {
+func encodeBody(data string) string {
 	if strings.HasPrefix(data, `{"$`) && reservedShape.MatchString(data) {
-		return `{"$after":[],"$body":` + data + mark + "}"
+		return `{"$after":[],"$body":` + data + "}"
 	}
-	return data + mark
+	return data
+}
+
+// checkFormat fails for a job that only a later release can read.
+func checkFormat(job *Job) error {
+	if job.format > taskFormat {
+		return fmt.Errorf("the job has the task format %d, and this package reads %d", job.format, taskFormat)
+	}
+	return nil
 }
 
 // dataOf decodes the body of a task's job. A barrier has no data.
@@ -60,15 +68,16 @@ func dataOf[Data any](task string, body []byte) (data Data, isBarrier bool, err 
 
 // openBody returns the JSON of a job's data, or reports that the job is a barrier, which runs no function.
 func openBody(body []byte) (data []byte, isBarrier bool, err error) {
-	if !bytes.Contains(body, []byte(`"$after"`)) && !bytes.Contains(body, []byte(`"$barrier"`)) {
+	if isOldBarrier(body) {
+		return nil, true, nil
+	}
+	if !bytes.Contains(body, []byte(`"$after"`)) {
 		return body, false, nil
 	}
 	var object map[string]json.RawMessage
 	var members [][2]string
 	switch {
 	case json.Unmarshal(bytes.TrimSuffix(body, []byte(onlyIfSucceeded)), &object) != nil:
-	case len(object) == 1 && string(object["$barrier"]) == "true":
-		return nil, true, nil
 	case len(object) != 2 || object["$body"] == nil || json.Unmarshal(object["$after"], &members) != nil:
 	case len(members) > 0:
 		return nil, false, errCallback
@@ -139,7 +148,10 @@ func dropUnset(tree any, withFields bool) {
 			delete(tree, unsetKey)
 			maps.DeleteFunc(tree, func(name string, _ any) bool { return withFields && slices.Contains(names, any(name)) })
 		}
-		for _, value := range tree {
+		for name, value := range tree {
+			if withFields && isRenamedUnset(name) {
+				delete(tree, name)
+			}
 			dropUnset(value, withFields)
 		}
 	}

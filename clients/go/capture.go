@@ -68,7 +68,7 @@ func (t *Task[Data, Result]) Captured(capture *Capture) (jobs []CapturedJob[Data
 		if job.task != task {
 			continue
 		}
-		data, _, err := dataOf[Data](task, []byte(encodeBody(job.data, "")))
+		data, _, err := dataOf[Data](task, []byte(encodeBody(job.data)))
 		if err != nil {
 			return nil, fmt.Errorf("disque: %w", err)
 		}

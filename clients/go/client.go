@@ -30,7 +30,6 @@ type Client struct {
 	waits     *waits
 	// isProbing says that a producer's call has timed out, and that no node has answered since.
 	isProbing atomic.Bool
-	policies  policyCache
 	// warned has a key for each warning that is logged only once.
 	warned sync.Map
 }

@@ -148,7 +148,7 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 	shown := s.server.show(first.ID())
 	check(t, "options", fmt.Sprintln(shown["key"], shown["window"], shown["priority"], shown["group"], shown["backoff"]), "k 3600 -3 g 1s..1m\n")
 	check(t, "a known key", enqueue(s, echo, "b", Key("k")).ID(), first.ID())
-	check(t, "Replace", s.server.show(enqueue(s, echo, "c", Key("k"), Replace()).ID()).text("body"), `"c"`+typedMark)
+	check(t, "Replace", s.server.show(enqueue(s, echo, "c", Key("k"), Replace()).ID()).text("body"), `"c"`)
 	_, err := echo.Enqueue(s.ctx, s.client, "", Replicate(2), EnqueueTimeout(time.Second))
 	check(t, "NOREPL", hasCode(err, "NOREPL"), true)
 }

@@ -202,6 +202,11 @@ func (c *Client) ask(ctx context.Context, command string, arguments ...any) (rep
 	return reply, err
 }
 
+// administer sends a command that may wait for a disk or for other nodes, once.
+func (c *Client) administer(ctx context.Context, command string, arguments ...any) (any, error) {
+	return c.send(ctx, route{blocks: defaultEnqueueTimeout}, command, arguments...)
+}
+
 // produce runs the commands of a producer's call under one deadline. The time begins once the call has its turn, so a
 // burst fails no call while the cluster answers. Once a call has timed out and no node answers, the others fail at once.
 func (c *Client) produce(ctx context.Context, timeout time.Duration, call func(context.Context) error) error {

@@ -2,7 +2,6 @@ package disque
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"reflect"
 	"runtime/debug"
@@ -18,7 +17,7 @@ type delivery struct {
 	*session
 	queue *queue
 	job   *Job
-	// began is the time of the fetch, or the end of a suspect's wait. The session's lock guards it.
+	// began is the time of the fetch.
 	began time.Time
 
 	tokenMutex  sync.Mutex
@@ -53,20 +52,12 @@ func (d *delivery) currentToken() int64 {
 func (d *delivery) run() {
 	// A job that runs at most once cannot return to its queue, so it gets the grace period.
 	if d.fetching.Err() != nil && !runsAtMostOnce(d.job.ID) {
-		d.giveBack(0)
+		d.giveBack()
 		return
 	}
 	ctx, abort := context.WithCancelCause(withJob(d.jobs, d.job))
 	defer abort(nil)
 	stopRenewing := d.keepLease(abort)
-	hasAttemptLeft := d.hasAttemptLeft()
-	if hasAttemptLeft {
-		if mayStart, delay := d.isolate(ctx); !mayStart {
-			stopRenewing()
-			d.giveBack(delay)
-			return
-		}
-	}
 	if limit := d.queue.timeLimit(&d.settings); limit > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, limit, ErrTimeLimit)
@@ -86,9 +77,7 @@ func (d *delivery) run() {
 		stopRenewing()
 		d.report(result, failed)
 	}()
-	if !hasAttemptLeft {
-		failed = failureOf(GiveUp(errors.New(leaseExpired)), nil)
-	} else if err := d.queue.run(ctx, d.job, d.middleware, &result); err != nil {
+	if err := d.queue.run(ctx, d.job, d.middleware, &result); err != nil {
 		failed = failureOf(err, context.Cause(ctx))
 	} else if context.Cause(ctx) == ErrShutdown {
 		// The function may have left its work unfinished.

@@ -22,9 +22,6 @@ const (
 // waitingSince matches the last error of a job that waits for a newer worker, in the form that all packages share.
 var waitingSince = regexp.MustCompile(`^NeedsNewerWorker: since (\S+Z): `)
 
-// typedEnd matches the end of a body that has the typedMark.
-var typedEnd = regexp.MustCompile(`^\{"\$after":(?s:.*)  \}$|  $`)
-
 // A newerWorkerError snoozes a job, and records since when it waits.
 type newerWorkerError struct {
 	since  time.Time
@@ -40,6 +37,9 @@ func (e *newerWorkerError) As(target any) bool { return errors.As(e.snooze, targ
 
 // readData decodes a job's data. Its error says what becomes of a job that this worker does not understand.
 func readData[Data any](ctx context.Context, task string, job *Job) (data Data, isBarrier bool, err error) {
+	if err := checkFormat(job); err != nil {
+		return data, false, job.delivery.leaveToNewerWorker(ctx, job.delivery.show(ctx), err)
+	}
 	encoded, isBarrier, err := openBody(job.Body)
 	if err != nil {
 		return data, false, GiveUp(err)
@@ -60,7 +60,7 @@ func readData[Data any](ctx context.Context, task string, job *Job) (data Data, 
 	}
 	// The body of a plain job, such as a webhook's, often has more than the task wants.
 	shown := job.delivery.show(ctx)
-	if !typedEnd.Match(job.Body) && shown != nil && !hasGeneratedKey(shown) {
+	if job.format == 0 && shown != nil && !hasOldMarker(job.Body, shown) {
 		return data, false, nil
 	}
 	cause := fmt.Errorf("the body does not fit the task %s: it has the unexpected field %s", task, field)
@@ -70,7 +70,7 @@ func readData[Data any](ctx context.Context, task string, job *Job) (data Data, 
 // unknownField returns the quoted name of a field that Data lacks, or "". One that its sender never set is no loss.
 func unknownField[Data any](encoded []byte) string {
 	var tree any
-	if decodeJSON(encoded, &tree) != nil {
+	if decodeJSON(renameOldUnset(encoded), &tree) != nil {
 		return ""
 	}
 	dropUnset(tree, true)
@@ -87,8 +87,6 @@ func (d *delivery) show(ctx context.Context) fields {
 	return fieldsOf(reply)
 }
 
-func hasGeneratedKey(job fields) bool { return strings.HasPrefix(job.text("key"), resendPrefix) }
-
 // leaveToNewerWorker returns a snooze, or a final failure once the job has waited for the deploy window.
 func (d *delivery) leaveToNewerWorker(ctx context.Context, job fields, cause error) error {
 	since := time.Now()
@@ -104,7 +102,7 @@ func (d *delivery) leaveToNewerWorker(ctx context.Context, job fields, cause err
 		pause = min(max(time.Since(since)/10, shortestDeployPause), longestDeployPause)
 	}
 	mayWait := time.Since(since) < d.settings.deployWindow && !runsAtMostOnce(d.job.ID)
-	if !mayWait || job != nil && !d.isOfTask(ctx, job) || d.isOutdatedTick(ctx) {
+	if !mayWait || job != nil && !d.isOfTask(job) || d.isOutdatedTick(ctx) {
 		return GiveUp(cause)
 	}
 	if match == nil {
@@ -126,11 +124,8 @@ func (d *delivery) isOutdatedTick(ctx context.Context) bool {
 	return err == nil && schedule != nil && fieldsOf(schedule).text("body") != string(d.job.Body)
 }
 
-// isOfTask reports whether a task may have enqueued the job. Any other comes from no newer version of that task.
-func (d *delivery) isOfTask(ctx context.Context, job fields) bool {
-	if hasGeneratedKey(job) || typedEnd.Match(d.job.Body) || job.has("max-deliveries") || job.has("default-max-deliveries") {
-		return true
-	}
-	policy, _ := d.client.policy(ctx, d.job.Queue)
-	return policy.has("max-deliveries")
+// isOfTask reports whether a task, or a plain producer that follows the guide, may have added the job. Any other
+// comes from no newer version of that task.
+func (d *delivery) isOfTask(job fields) bool {
+	return d.job.format > 0 || job.has("key") || hasOldMarker(d.job.Body, job) || hasOldDeliveryLimit(job)
 }

@@ -49,7 +49,7 @@ func (s *session) getJobs(entries []entry, count int, timeout time.Duration) ([]
 	if timeout > 0 {
 		words = []any{"TIMEOUT", timeout.Milliseconds()}
 	}
-	words = append(words, "COUNT", count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT")
+	words = append(words, "COUNT", count, "WITHCOUNTERS", "WITHATTRS", "WITHTOKEN", "WITHATTEMPT", "WITHTASKFORMAT")
 	words = append(words, wordsOf(entries)...)
 	var rows any
 	err := s.client.retry(s.fetching, func() (err error) {

@@ -1,6 +1,7 @@
 package disque
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,7 +26,7 @@ func (t *Task[Data, Result]) OnFinalFailure(worker *Worker, hook func(ctx contex
 		isTaken := worker.finalHooks[name] != nil
 		worker.finalHooks[name] = func(ctx context.Context, job *Job, failure error) error {
 			data, isBarrier, err := dataOf[Data](name, job.Body)
-			if err != nil || isBarrier {
+			if err := cmp.Or(checkFormat(job), err); err != nil || isBarrier {
 				return err
 			}
 			return hook(ctx, data, failure)

@@ -75,8 +75,15 @@ func TestAJobKnowsItsMaximumOfAttempts(t *testing.T) {
 	for _, task := range []*Task[int, int]{usual, ruled, three} {
 		task.Handle(worker, func(ctx context.Context, _ int) (int, error) { return JobFrom(ctx).MaxAttempts(ctx) })
 	}
+	s.server.ask("QCONF", "SET", "plain-ruled", "max-deliveries", 6)
+	for _, name := range []string{"plain", "plain-ruled"} {
+		worker.HandleRaw(name, func(ctx context.Context, job *Job) ([]byte, error) { return encodeResult(must(job.MaxAttempts(ctx))) })
+	}
 	s.run(worker)
 	for want, job := range map[int]*Handle[int]{
+		4:  addPlain(s, NewTask[int, int]("plain"), "0", "DEFAULT", "MAXDELIVERIES", 4),
+		5:  addPlain(s, NewTask[int, int]("plain-ruled"), "0", "MAXDELIVERIES", 5),
+		6:  addPlain(s, NewTask[int, int]("plain-ruled"), "0"),
 		14: enqueue(s, usual, 0),
 		7:  enqueue(s, ruled, 0),
 		9:  enqueue(s, three, 0, MaxAttempts(9)),

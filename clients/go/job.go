@@ -22,7 +22,8 @@ type Job struct {
 	Token      int64
 	Attributes map[string]string
 
-	hasLostLease bool
+	// format is 0 for a job without the marker of tasks.
+	format int64
 	// uncounted is the number of earlier deliveries that have not failed.
 	uncounted int64
 	progress  atomic.Pointer[string]
@@ -73,9 +74,8 @@ func jobOf(row []any) *Job {
 	job := &Job{
 		Queue: text(row[0]), ID: text(row[1]), Body: []byte(text(row[2])),
 		Attempt: int(named.number("attempt")), Token: named.number("token"),
+		format: named.number("task-format"), uncounted: named.number("additional-deliveries"),
 	}
-	job.hasLostLease = named.number("attempt") > 1+named.number("nacks")
-	job.uncounted = named.number("additional-deliveries")
 	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {
 		if job.Attributes == nil {
 			job.Attributes = map[string]string{}

@@ -7,6 +7,8 @@ import (
 )
 
 const (
+	// defaultLease is that of tasks.
+	defaultLease = time.Minute
 	// renewalStep is the time before the first renewal, so that short jobs cost none. It is also the longest delay of
 	// a progress report.
 	renewalStep = 400 * time.Millisecond
@@ -20,9 +22,9 @@ const (
 type lease struct {
 	*delivery
 	abort context.CancelCauseFunc
-	// length is the default until the reply to a renewal has given the job's own.
+	// length is the default until the reply to a renewal has given the one that applies.
 	length time.Duration
-	// statesLength makes renewals send the length with FOR. Otherwise the server uses the job's own.
+	// statesLength makes renewals send the length with FOR. Otherwise the server uses the one that applies.
 	statesLength bool
 }
 
@@ -94,15 +96,9 @@ func (l *lease) renew(ctx context.Context, token int64, progress *string) error 
 	if seconds, ok := reply.(int64); ok {
 		l.length = time.Duration(max(seconds, 1)) * time.Second
 	}
-	// A job from another producer has the server's default, which the task's lease replaces.
-	preferred := l.queue.settings.lease
-	taskHasLease := preferred != nil && *preferred > 0
-	if l.length == serverLease && taskHasLease && !l.hasOwnOptions() {
-		l.length, l.statesLength = *preferred, true
-	}
 	// Once the server has answered TOOLATE, as after half of the job's TTL, it renews a lease only for a stated time.
-	l.statesLength = l.statesLength || hasCode(err, "TOOLATE")
-	if l.statesLength {
+	if hasCode(err, "TOOLATE") {
+		l.statesLength = true
 		return l.renew(ctx, token, progress)
 	}
 	return err

@@ -11,23 +11,15 @@ import (
 )
 
 const (
-	defaultAttempts       = 14
 	defaultConcurrency    = 10
 	defaultEnqueueTimeout = 5 * time.Second
 	defaultGrace          = 30 * time.Second
-	defaultKeep           = time.Hour
-	defaultLease          = time.Minute
 )
-
-// earlierAttempts is the default that queued jobs of 0.12.0 have. They have no default backoff.
-const earlierAttempts = 5
-
-// defaultBackoff lets a job with the default attempts outlast an outage of two hours.
-var defaultBackoff = [2]time.Duration{time.Second, time.Hour}
 
 // An Option configures a client, a worker, a task, a job, a schedule or an outbox.
 // A task takes the options of jobs too, as their defaults.
 // An option that you give wins over the queue's policy, and the policy over the defaults named here.
+// A worker's task gives its attempts, backoff, lease, [Keep] and [Cost] to the jobs that have none of their own.
 //
 // An invalid or misplaced option is an error of [Open], [Task.Enqueue] or [Worker.Run], before anything is sent.
 type Option struct {
@@ -94,8 +86,6 @@ type settings struct {
 	schema string
 
 	timing *timing
-	// defaults is set while a task's job is sent.
-	defaults *jobDefaults
 }
 
 // with returns a copy that has these options too.

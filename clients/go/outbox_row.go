@@ -34,7 +34,7 @@ type storedJob struct {
 	Members []string `json:"members,omitzero"`
 
 	options storedOptions
-	// named has the names of the stated options. One that is stated as null gets no default.
+	// named has the names of the stated options. One that is stated as null gets the server's default, not that of tasks.
 	named map[string]jsontext.Value
 }
 
@@ -83,12 +83,7 @@ func encodeRow(a *addition) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("disque: %w", err)
 	}
-	// A generated key shows that a job is typed, and only a job without a key of its own gets one.
-	mark := ""
-	if a.key != "" {
-		mark = typedMark
-	}
-	encoded, err := json.Marshal(storedJob{Version: rowVersion, Token: rand.Text()[:16], Body: new(encodeBody(a.data[0], mark)), Stated: stated})
+	encoded, err := json.Marshal(storedJob{Version: rowVersion, Token: rand.Text()[:16], Body: new(encodeBody(a.data[0])), Stated: stated})
 	return string(encoded), err
 }
 
@@ -149,7 +144,7 @@ func decodeRow(text string) (*storedJob, error) {
 
 // words returns the options of ADDJOB for a row of this age, except those for its key, its members and its attributes.
 func (j *storedJob) words(age time.Duration) (words []any) {
-	o, lease := j.options, defaultLease
+	o := j.options
 	if o.Delay != nil {
 		least := uint64(0)
 		if o.Replace {
@@ -157,25 +152,20 @@ func (j *storedJob) words(age time.Duration) (words []any) {
 		}
 		o.Delay = new(max(least, *o.Delay-min(*o.Delay, uint64(max(0, age.Milliseconds())))))
 	}
-	if o.TTL != nil && *o.TTL > 0 {
-		// The job must not expire before its retry, and the server counts a TTL from the command.
-		lease = max(time.Second, time.Duration(min(*o.TTL/10, uint64(lease.Milliseconds())))*time.Millisecond)
-		if o.Delay != nil {
-			o.TTL = new(*o.TTL + *o.Delay)
-		}
-	}
-	if o.Rerun && o.Group == nil {
-		o.Group = o.Key
+	if o.TTL != nil && *o.TTL > 0 && o.Delay != nil {
+		// The server counts a TTL from the command.
+		o.TTL = new(*o.TTL + *o.Delay)
 	}
 	span := func(ms uint64) string { return strconv.FormatUint(ms, 10) + "ms" }
 	instant := func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z") }
 	words = slices.Concat(
+		[]any{"TASKFORMAT", taskFormat},
 		option("DELAY", converted(o.Delay, span)), option("RETRY", converted(o.Retry, span)), option("TTL", converted(o.TTL, span)),
 		option("KEEP", converted(o.Keep, span)), option("AT", converted(o.At, instant)), option("REPLICATE", o.Replicate),
 		option("MAXLEN", o.MaxLen), option("PRIORITY", o.Priority), option("MAXDELIVERIES", o.MaxDeliveries),
 		option("COST", o.Cost), option("GROUP", o.Group), option("BACKOFF", o.Backoff),
-		j.fallback("retry", "RETRY", milliseconds(lease)), j.fallback("keep", "KEEP", milliseconds(defaultKeep)),
-		j.fallback("max_deliveries", "MAXDELIVERIES", defaultAttempts), j.fallback("backoff", "BACKOFF", rangeText(defaultBackoff)),
+		j.ifNull("retry", "RETRY", "5m"), j.ifNull("keep", "KEEP", "0"),
+		j.ifNull("max_deliveries", "MAXDELIVERIES", "0"), j.ifNull("backoff", "BACKOFF", "default"),
 	)
 	if o.Sync {
 		words = append(words, "SYNC")
@@ -183,14 +173,16 @@ func (j *storedJob) words(age time.Duration) (words []any) {
 	return words
 }
 
-// keyWords returns the options for the job's key, unless it has rerun.
+// keyWords returns the options for the job's key.
 func (j *storedJob) keyWords() []any {
 	o := &j.options
 	if o.Key == nil {
 		return []any{"DEDUP", resendPrefix + j.Token, "WINDOW", milliseconds(rowWindow), "WITHSTATE"}
 	}
 	words := []any{"DEDUP", *o.Key}
-	if o.Window != nil {
+	if o.Rerun {
+		words = append(words, "RERUN")
+	} else if o.Window != nil {
 		words = append(words, "WINDOW", strconv.FormatUint(*o.Window, 10)+"ms")
 	}
 	// WITHSTATE would turn the refusal of REPLACE into the ID of the job that stays.
@@ -200,8 +192,9 @@ func (j *storedJob) keyWords() []any {
 	return append(words, "WITHSTATE")
 }
 
-func (j *storedJob) fallback(stored, name string, value any) []any {
-	if _, isStated := j.named[stored]; isStated {
+// ifNull returns the words that give an option the server's default, if it is stated as null.
+func (j *storedJob) ifNull(stored, name, value string) []any {
+	if j.named[stored].Kind() != 'n' {
 		return nil
 	}
 	return []any{"DEFAULT", name, value}

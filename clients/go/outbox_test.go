@@ -41,8 +41,41 @@ func TestARowHasThePrefixThePartitionTheCostAndAMiddlewaresAttributes(t *testing
 	check(t, "error", task.EnqueueTx(t.Context(), outbox, tx, "abc", Partition("acme"), Key("k"), Window(time.Minute)), nil)
 	job := must(decodeRow(tx.arguments[0][1].(string)))
 	check(t, "queue", tx.arguments[0][0], "shop:mail/acme")
-	check(t, "body", *job.Body, `"abc"`+typedMark)
+	check(t, "body", *job.Body, `"abc"`)
 	check(t, "options", string(job.Stated), `{"window":60000,"cost":3,"key":"k","attributes":{"trace":"1"}}`)
+}
+
+// sendRow adds the job of a row with these options.
+func (s *stage) sendRow(queue, body, options string) {
+	s.Helper()
+	job := must(decodeRow(fmt.Sprintf(`{"version":1,"token":"t","body":%q,"options":%s}`, body, options)))
+	check(s.T, "the row's error", (&rowAddition{job, s.client, queue, 0}).send(s.ctx), nil)
+}
+
+func TestARowGetsTheDefaultsOfTasksUnlessItStatesNull(t *testing.T) {
+	s := newStage(t)
+	for options, want := range map[string]string{
+		`{}`: "1 60 3600 14 1s..1h",
+		`{"retry":null,"keep":null,"max_deliveries":null,"backoff":null}`: "1 300 0 0 default",
+	} {
+		s.sendRow(options, "1", options)
+		job := fieldsOf(s.server.ask("SHOW", "KEY", options, resendPrefix+"t"))
+		check(t, options, fmt.Sprint(job["task-format"], job["retry"], job.number("keep"), job["delivery-limit"], " ", job["default-backoff"]), want)
+	}
+}
+
+func TestARowWithRerunReplacesAJobThatKeepsFailing(t *testing.T) {
+	s, runs := newStage(t), make(chan string, 2)
+	const options = `{"key":"k","rerun":true,"backoff":"1h..1h"}`
+	serve(s, echo, func(_ context.Context, text string) (string, error) {
+		runs <- text
+		return "", errors.New("down")
+	})
+	s.sendRow("echo", `"first"`, options)
+	check(t, "run", receive(t, runs), "first")
+	awaitState(s, echo.Find(s.client, fieldsOf(s.server.ask("SHOW", "KEY", "echo", "k")).text("id")), Retrying)
+	s.sendRow("echo", `"second"`, options)
+	check(t, "run", receive(t, runs), "second")
 }
 
 func TestEnqueueTxRefusesAJobThatCouldNeverBeSent(t *testing.T) {

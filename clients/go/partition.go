@@ -15,6 +15,7 @@ var foreignWildcard = regexp.MustCompile(`^\*|\*([.:/]|$)|(^|[.:/])[#>]([.:/]|$)
 
 // Partitioned gives a task a queue for each [Partition], named TASK/KEY, so that each customer can have a rate of its
 // own. A worker serves all partitions of the task, and also its own queue, which gets the jobs without a partition.
+// The partitions take turns, unless the policy's field fair says otherwise.
 func Partitioned() Option {
 	return Option{"Partitioned", forTask, nil, func(s *settings) { s.isPartitioned = true }}
 }

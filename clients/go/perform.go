@@ -8,6 +8,9 @@ import (
 	"strings"
 )
 
+// defaultAttempts is the server's default for tasks, which [Task.Perform] imitates.
+const defaultAttempts = 14
+
 // Perform runs one attempt of the task in a test, without a server, and returns what the function has returned. As in
 // [Worker.Run], the data and the result go through JSON, the middlewares and the time limit apply, and a panic
 // becomes an error. If the failure would dead-letter the job, the hook of [Task.OnFinalFailure] runs too.
@@ -53,18 +56,23 @@ func completeJob(chosen *Job, task *queue, data string) (*Job, error) {
 	options.partition = chosen.Partition
 	queue, err := queueOfPartition(task.name, &options)
 	job := &Job{
-		ID: cmp.Or(chosen.ID, madeUpID()), Queue: queue, Partition: chosen.Partition, Body: []byte(encodeBody(data, "")),
+		ID: cmp.Or(chosen.ID, madeUpID()), Queue: queue, Partition: chosen.Partition, Body: []byte(encodeBody(data)),
 		Attempt: max(chosen.Attempt, 1), Token: max(chosen.Token, 1), Attributes: maps.Clone(chosen.Attributes),
 	}
-	attempts, _ := task.declaredAttempts()
-	job.maxAttempts.Store(&attempts)
+	job.maxAttempts.Store(new(attemptsOf(task)))
 	return job, err
 }
 
+func attemptsOf(task *queue) int {
+	if stated := task.declared().maxAttempts; stated != nil {
+		return *stated
+	}
+	return defaultAttempts
+}
+
 func wouldDeadLetter(job *Job, task *queue, failed *failure) bool {
-	attempts, _ := task.declaredAttempts()
-	isAtMostOnce := task.settings.lease != nil && *task.settings.lease == 0
-	return failed.giveUp != nil || isAtMostOnce || failed.snooze == nil && attempts > 0 && job.Attempt >= attempts
+	attempts := attemptsOf(task)
+	return failed.giveUp != nil || task.settings.runsAtMostOnce() || failed.snooze == nil && attempts > 0 && job.Attempt >= attempts
 }
 
 // decodeResult reads what a worker would have stored. That is nothing if a middleware has skipped the function.

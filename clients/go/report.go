@@ -3,8 +3,6 @@ package disque
 import (
 	"context"
 	"errors"
-	"math"
-	"math/rand/v2"
 	"strings"
 	"time"
 )
@@ -23,7 +21,7 @@ func (d *delivery) report(result []byte, failed *failure) {
 		return
 	}
 	d.refuseTakeOver()
-	options := d.judge(ctx, failed)
+	options := d.judge(failed)
 	hook := d.finalHooks[d.queue.name]
 	if hook != nil {
 		// The job remembers its limit for the hook. After the NACK, the server no longer shows it.
@@ -35,13 +33,9 @@ func (d *delivery) report(result []byte, failed *failure) {
 }
 
 // giveBack returns a job that has not started, and uses up no attempt.
-func (d *delivery) giveBack(delay time.Duration) {
-	options := []any{"NOCOUNT"}
-	if delay > 0 {
-		options = append(options, "DELAY", milliseconds(delay))
-	}
+func (d *delivery) giveBack() {
 	d.refuseTakeOver()
-	d.nack(d.reporting, "", options...)
+	d.nack(d.reporting, "", "NOCOUNT")
 }
 
 func (d *delivery) acknowledge(ctx context.Context, result []byte) {
@@ -55,8 +49,8 @@ func (d *delivery) acknowledge(ctx context.Context, result []byte) {
 	}
 }
 
-// judge logs a failure, and returns the options of its NACK.
-func (d *delivery) judge(ctx context.Context, failed *failure) []any {
+// judge logs a failure, and returns the options of its NACK. The server applies the job's attempts and its backoff.
+func (d *delivery) judge(failed *failure) []any {
 	// A task that cannot run again is dead-lettered however it fails, because a caller may wait for its end.
 	isFinal := failed.giveUp != nil || d.queue.isTask && runsAtMostOnce(d.job.ID)
 	switch {
@@ -72,17 +66,11 @@ func (d *delivery) judge(ctx context.Context, failed *failure) []any {
 		return []any{"NOCOUNT"}
 	}
 	d.logger.Error("job has failed", "id", d.job.ID, "queue", d.job.Queue, "attempt", d.job.Attempt, "error", failed.reason)
-	if isFinal {
-		return []any{"DEAD"}
-	}
-	switch attempts, backoff := d.limits(ctx); {
-	case attempts > 0 && d.job.Attempt >= attempts:
+	switch {
+	case isFinal:
 		return []any{"DEAD"}
 	case failed.tryAgain != nil:
 		return []any{"DELAY", milliseconds(max(0, failed.tryAgain.Delay))}
-	case backoff != nil:
-		delay := min(float64(backoff[0])*math.Pow(2, float64(min(d.job.Attempt-1, 64))), float64(backoff[1]))
-		return []any{"DELAY", milliseconds(time.Duration(delay * (0.9 + 0.2*rand.Float64())))}
 	}
 	return nil
 }

@@ -2,20 +2,19 @@ package disque
 
 import (
 	"cmp"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 	"time"
 )
 
 const (
-	// schedulePrefix begins the names of the schedules that belong to workers. Others are never changed.
+	// schedulePrefix begins the names that the server gives to the schedules of a task.
 	schedulePrefix = "disque-task:"
-	// goVersionPrefix begins the versions of this package.
-	goVersionPrefix = "go-"
+	// frequentBackoff is the default of a schedule that ticks more than once an hour. A job that waits for a retry
+	// holds up its ticks.
+	frequentBackoff = "1s..1m"
 )
 
 // timing holds the options of a schedule.
@@ -26,13 +25,8 @@ type timing struct {
 	overlaps         bool
 }
 
-var (
-	// frequentBackoff is the default of a schedule that ticks more than once an hour. A job that waits for a retry
-	// holds up its ticks.
-	frequentBackoff = [2]time.Duration{time.Second, time.Minute}
-	// atMostHourly matches a macro such as @daily, and five fields with a single minute.
-	atMostHourly = regexp.MustCompile(`^\s*(@|\d+(\s+\S+){4}\s*$)`)
-)
+// atMostHourly matches a macro such as @daily, and five fields with a single minute.
+var atMostHourly = regexp.MustCompile(`^\s*(@|\d+(\s+\S+){4}\s*$)`)
 
 func (t timing) isFrequent() bool { return t.every < time.Hour && !atMostHourly.MatchString(t.cron) }
 
@@ -121,7 +115,7 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	if err := applyCostFunc(&declared.job, data); err != nil {
 		return nil, err
 	}
-	declared.body = encodeBody(encoded, typedMark)
+	declared.body = encodeBody(encoded)
 	if declared.timing.name != "" {
 		declared.name += ":" + declared.timing.name
 	}
@@ -138,9 +132,8 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	return declared, nil
 }
 
-// words returns the arguments of CRON for a schedule whose jobs have these options.
-func (s *schedule) words(job settings) []any {
-	words := []any{"SET", s.name}
+// words returns the schedule's definition in CRON DECLARE.
+func (s *schedule) words() (words []any) {
 	if s.timing.cron != "" {
 		words = append(words, s.timing.cron)
 	} else {
@@ -149,26 +142,12 @@ func (s *schedule) words(job settings) []any {
 	if s.timing.zone != "" {
 		words = append(words, "TZ", s.timing.zone)
 	}
-	words = append(words, "QUEUE", s.queue, "BODY", s.body)
+	words = append(words, "BODY", s.body)
 	if s.timing.missed != "" {
 		words = append(words, "MISSED", string(s.timing.missed))
 	}
-	if job.defaults != nil && s.timing.isFrequent() && !s.timing.overlaps {
-		job.defaults.backoff = frequentBackoff
+	if s.job.backoff == nil && s.timing.isFrequent() && !s.timing.overlaps {
+		words = append(words, "DEFAULT", "BACKOFF", frequentBackoff)
 	}
-	return job.appendWords(words)
-}
-
-// versionOf returns a hash of the declarations for one queue, whatever their order.
-func versionOf(declared []*schedule) string {
-	if len(declared) == 0 {
-		return emptyVersion
-	}
-	var texts []string
-	for _, each := range declared {
-		texts = append(texts, fmt.Sprintf("%#v", each.words(each.job)))
-	}
-	slices.Sort(texts)
-	hash := sha256.Sum256([]byte(strings.Join(texts, "\n")))
-	return fmt.Sprintf("%s%x", goVersionPrefix, hash[:8])
+	return s.job.appendWords(words)
 }

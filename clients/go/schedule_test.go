@@ -3,7 +3,6 @@ package disque
 import (
 	"context"
 	"fmt"
-	"strings"
 	"testing"
 	"time"
 )
@@ -12,22 +11,23 @@ func (s *stage) schedule(name string) fields {
 	return fieldsOf(s.server.ask("CRON", "GET", schedulePrefix+name))
 }
 
-// reconcile runs one round for a worker.
-func (s *stage) reconcile(reconcilers []*reconciler) {
+func (s *stage) awaitSchedule(name string) {
 	s.Helper()
-	if _, err := reconcileAll(s.ctx, s.client, reconcilers); err != nil {
-		s.Fatal(err)
-	}
+	eventually(s.T, "the schedule "+name+" exists", func() bool { return s.schedule(name) != nil })
 }
 
-// version returns the reconcilers of a worker with a daily schedule for each name.
-func (s *stage) version(names ...string) []*reconciler {
+// runVersion starts a worker with a schedule for each name.
+func (s *stage) runVersion(names ...string) (stop func()) {
 	worker := NewWorker(s.client)
 	echo.Handle(worker, repeat)
 	for _, name := range names {
-		echo.Schedule(worker, name, Cron("@daily"), ScheduleName(name))
+		echo.Schedule(worker, name, Cron("0 9 29 2 *"), ScheduleName(name))
 	}
-	return newReconcilers(worker)
+	cancel, ended := s.run(worker)
+	return func() {
+		cancel()
+		check(s.T, "Run", receive(s.T, ended), nil)
+	}
 }
 
 func TestAScheduleHasItsTimingAndTheOptionsOfItsTask(t *testing.T) {
@@ -52,7 +52,10 @@ func TestAScheduleHasItsTimingAndTheOptionsOfItsTask(t *testing.T) {
 	each := s.schedule("report:b")
 	check(t, "all ticks", fmt.Sprintln(each["dedup"], each["group"]), "<nil> disque-task:report:b\n")
 	check(t, "key", s.schedule("report").text("dedup"), "disque-task:report")
-	check(t, "backoffs", fmt.Sprintln(each["default-backoff"], s.schedule("report")["default-backoff"]), "1s..1h 1s..1m\n")
+	check(t, "a frequent schedule's backoff", s.schedule("report").text("default-backoff"), "1s..1m")
+	s.server.ask("PAUSE", "report", "out")
+	tick := s.server.show(text(s.server.ask("CRON", "RUN", schedulePrefix+"report:b")))
+	check(t, "a tick", fmt.Sprintln(tick["body"], tick["task-format"], tick["default-backoff"]), "\"each\" 1 1s..1h\n")
 	_, err := NewTask[string, string]("once", Lease(0)).newSchedule("once", "", []Option{Every(time.Hour), Missed(MissedAll)})
 	checkContains(t, err, "add Overlap")
 }
@@ -74,50 +77,54 @@ func TestARefusedScheduleEndsRun(t *testing.T) {
 	job := text(node.ask("ADDJOB", "echo", `"a"`, 0, "KEEP", 60))
 	serve(s, echo, repeat)
 	eventually(t, "a worker without schedules needs no permission for them", func() bool { return node.show(job).has("ended") })
-}
-
-func TestAnUnchangedScheduleIsNotSetAgain(t *testing.T) {
-	s, commands := newProxiedStage(t, func(string) bool { return true })
-	worker := s.version("a")
-	s.reconcile(worker)
-	s.reconcile(worker)
-	check(t, "SET", strings.Count(commands.String(), "\r\nSET\r\n"), 1)
-	s.server.ask("CRON", "SET", schedulePrefix+"echo:a", "@hourly", "QUEUE", "echo", "BODY", "changed")
-	s.reconcile(worker)
-	check(t, "body", s.schedule("echo:a").text("body"), `"a"`+typedMark)
-}
-
-func TestAWorkerWithoutSchedulesCleansUpOnlyAfterGo(t *testing.T) {
-	s := newStage(t)
-	// afterTheOwnerIsGone runs the rounds of a worker that sees no renewal of the record.
-	afterTheOwnerIsGone := func() {
-		worker := s.version()
-		s.reconcile(worker)
-		check(t, "while the owner may run", s.schedule("echo:a") != nil, true)
-		worker[0].ownership.unchangedSince = time.Now().Add(-takeOverAfter)
-		s.reconcile(worker)
+	eventually(t, "the worker declares again", func() bool { return node.calls("declare") >= 5 })
+	check(t, "its log", s.log.String(), "")
+	refusals := 0
+	for _, entry := range list(node.ask("ACL", "LOG")) {
+		refusals += int(fieldsOf(entry).number("count"))
 	}
-	s.server.ask("CRON", "SET", schedulePrefix+"echo:a", "@daily", "QUEUE", "echo", "BODY", "{}")
-	afterTheOwnerIsGone()
-	check(t, "without a record", s.schedule("echo:a") != nil, true)
-
-	s.server.ask("ADDJOB", "echo.schedules", `{"owner": "0123", "first_seen": {"0123": 1}}`, 1000, "DEDUP", "owner", "DELAY", 604800, "TTL", 604801)
-	afterTheOwnerIsGone()
-	check(t, "after another language", s.schedule("echo:a") != nil, true)
-
-	s.reconcile(s.version("a"))
-	afterTheOwnerIsGone()
-	check(t, "after Go", s.schedule("echo:a") == nil, true)
-	check(t, "the record", hasEnded(fieldsOf(s.server.ask("SHOW", "KEY", "echo.schedules", "owner"))) ||
-		s.server.ask("SHOW", "KEY", "echo.schedules", "owner") == nil, true)
+	check(t, "refusals, one for each worker", refusals, 2)
 }
 
-func TestAUserWithoutTheRecordSetsSchedulesAtTheStart(t *testing.T) {
+func TestARunningWorkerRestoresItsSchedules(t *testing.T) {
+	s := newStage(t)
+	s.runVersion("changed", "deleted")
+	s.awaitSchedule("echo:deleted")
+	s.server.ask("CRON", "SET", schedulePrefix+"echo:changed", "@hourly", "QUEUE", "echo", "BODY", "other")
+	s.server.ask("CRON", "DEL", schedulePrefix+"echo:deleted")
+	s.awaitSchedule("echo:deleted")
+	check(t, "body", s.schedule("echo:changed").text("body"), `"changed"`)
+}
+
+func TestTheLaterVersionKeepsItsSchedulesWhenAnOlderWorkerRestarts(t *testing.T) {
+	s := newStage(t)
+	stopOld := s.runVersion("old")
+	s.awaitSchedule("echo:old")
+	stopOld()
+	s.runVersion("new")
+	s.awaitSchedule("echo:new")
+	older, commands := stageAt(t, s.server, s.server.address), s.server.calls("declare")
+	older.runVersion("old")
+	eventually(t, "both have declared again", func() bool { return s.server.calls("declare") >= commands+3 })
+	check(t, "the old schedule", s.schedule("echo:old") == nil, true)
+	check(t, "the new one", s.schedule("echo:new") != nil, true)
+}
+
+func TestAWorkerWithoutSchedulesRemovesTheLastOneOfAnyLanguage(t *testing.T) {
+	s := newStage(t)
+	s.server.ask("CRON", "DECLARE", "echo", "a", 3, "0 9 29 2 *", "BODY", `"a"`)
+	s.server.ask("CRON", "SET", "by-hand", "0 9 29 2 *", "QUEUE", "echo", "BODY", `"b"`)
+	s.runVersion()
+	eventually(t, "the schedule is removed", func() bool { return s.schedule("echo:a") == nil })
+	check(t, "an operator's schedule", s.server.ask("CRON", "GET", "by-hand") != nil, true)
+}
+
+func TestSchedulesNeedNoOtherQueueThanThatOfTheirTask(t *testing.T) {
 	t.Parallel()
 	node := startCluster(t, 1, "", nil)[0]
-	node.ask("ACL", "SETUSER", "app", "on", ">pw", "~echo", "~disque-task:echo*", "+@all")
+	node.ask("ACL", "SETUSER", "app", "on", ">pw", "~echo", "~disque-task:echo*", "+@connection", "+@consume", "+cron")
 	s := stageAt(t, node, "app:pw@"+node.address)
-	s.reconcile(s.version("a"))
-	check(t, "schedule", s.schedule("echo:a") != nil, true)
-	checkContains(t, s.log.String(), "only when a worker starts")
+	s.runVersion("a")
+	s.awaitSchedule("echo:a")
+	check(t, "log", s.log.String(), "")
 }

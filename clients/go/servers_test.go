@@ -254,6 +254,11 @@ func enqueue[D, R any](s *stage, task *Task[D, R], data D, options ...Option) *H
 	return handle
 }
 
+// addPlain adds a job as a producer without a package does.
+func addPlain[D, R any](s *stage, task *Task[D, R], body string, options ...any) *Handle[R] {
+	return task.Find(s.client, text(s.server.ask("ADDJOB", append([]any{task.name, body, 0, "KEEP", 600}, options...)...)))
+}
+
 func awaitState[R any](s *stage, handle *Handle[R], state State) (status Status) {
 	s.Helper()
 	eventually(s.T, "the job is "+string(state), func() bool {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +38,6 @@ type session struct {
 	// free counts the slots that are neither used nor reserved.
 	free       int
 	deliveries map[string]*delivery
-	suspects   []*suspect
 	stuck      int
 	allStuck   *time.Timer
 	isIdle     bool
@@ -77,7 +75,7 @@ func (s *session) update(change func()) {
 		}
 		return
 	}
-	for s.free > 0 && !s.isPaused() {
+	for s.free > 0 {
 		next := s.planner.next(s.free)
 		if next == nil {
 			return
@@ -111,7 +109,6 @@ func (s *session) release(source *source, ended *delivery) {
 	if s.deliveries[ended.job.ID] == ended {
 		delete(s.deliveries, ended.job.ID)
 	}
-	s.suspects = slices.DeleteFunc(s.suspects, func(suspect *suspect) bool { return suspect.delivery == ended })
 	s.free++
 	source.release(ended.began, s.settings.longJob)
 }

@@ -98,10 +98,6 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if chosen.key == "" && (chosen.window > 0 && chosen.keys == nil || chosen.replaces) {
 		return nil, errors.New("disque: Window and Replace need a Key")
 	}
-	if looksLikeDefault(chosen.maxAttempts, t.settings.maxAttempts, earlierAttempts) ||
-		looksLikeDefault(chosen.lease, t.settings.lease, serverLease) {
-		Attribute(ownOptions, "own").apply(chosen)
-	}
 	for _, each := range data {
 		encoded, err := encodeData(t.name, each)
 		if err != nil {

@@ -151,10 +151,14 @@ func (w *Worker) Run(ctx context.Context) error {
 	}()
 	s := newSession(ctx, w)
 	defer s.end()
-	s.update(func() {})
 	defer w.sendOutboxes(s.fetching)()
-	s.keepSchedules(newReconcilers(w))
-	<-s.fetching.Done()
+	options, schedules := w.declarations()
+	s.declareFirst(options)
+	s.update(func() {})
+	s.declare(schedules)
+	for sleep(s.fetching, declareInterval) {
+		s.declare(slices.Concat(options, schedules))
+	}
 	s.update(func() {})
 
 	failure := s.failure()

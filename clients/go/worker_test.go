@@ -459,38 +459,6 @@ func TestMiddlewaresWrapJobsInOrderAndSeePanics(t *testing.T) {
 	check(t, "order", slices.Equal(seen, []string{"outer", "inner"}), true)
 }
 
-func TestATaskAppliesItsOptionsToJobsOfOtherProducers(t *testing.T) {
-	s := newStage(t)
-	twice := NewTask[string, string]("twice", MaxAttempts(2), Lease(7*time.Second))
-	patient := NewTask[string, string]("patient", Backoff(time.Hour, time.Hour))
-	add := func(task *Task[string, string], body string) *Handle[string] {
-		return task.Find(s.client, text(s.server.ask("ADDJOB", task.name, body, 0, "KEEP", 60)))
-	}
-	crashed := add(twice, `"crashed"`)
-	for range 2 {
-		s.server.ask("GETJOB", "LEASE", "1ms", "FROM", "twice")
-	}
-	fail := func(ctx context.Context, text string) (string, error) {
-		if text == "hold" {
-			<-ctx.Done()
-		}
-		return "", errors.New("down")
-	}
-	worker := NewWorker(s.client, Grace(0))
-	twice.Handle(worker, fail)
-	patient.Handle(worker, fail)
-	s.run(worker)
-	check(t, "after two crashes", awaitState(s, crashed, Failed).Error, leaseExpired)
-	check(t, "attempts", awaitState(s, add(twice, `""`), Failed).Attempt, 2)
-	own := enqueue(s, twice, "", MaxAttempts(defaultAttempts), Backoff(time.Millisecond, time.Millisecond))
-	check(t, "the job's own attempts", awaitState(s, own, Failed).Attempt, defaultAttempts)
-	retried, held := add(patient, `""`), add(twice, `"hold"`)
-	awaitState(s, retried, Retrying)
-	check(t, "backoff", s.server.show(retried.ID()).number("next-requeue-within") > 3_000_000, true)
-	awaitState(s, held, Running)
-	eventually(t, "the task's lease applies", func() bool { return s.server.show(held.ID()).number("next-requeue-within") < 9000 })
-}
-
 func TestALeaseIsRenewedBeyondHalfOfTheTTL(t *testing.T) {
 	s := newStage(t)
 	job := enqueue(s, echo, "a", TTL(16*time.Second))
