@@ -131,6 +131,7 @@ func TestOptionsWinOverThePolicyAndThatOverTheDefaults(t *testing.T) {
 		"60 3 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(time.Hour)),
 		"60 7 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(5*time.Hour)),
 		"30 0 3600 14":    enqueue(s, echo, "", TTL(5*time.Minute)),
+		"30 2 3600 14":    enqueue(s, echo, "", Delay(2*time.Hour), TTL(5*time.Minute)),
 		"60 4 3600 14":    enqueue(s, echo, "", At(time.Now().Add(3*time.Hour)), TTL(time.Hour)),
 		"120 36 600 14":   enqueue(s, ruled, ""),
 		"9 2 30 3":        enqueue(s, ruled, "", Lease(9*time.Second), TTL(2*time.Hour), Keep(30*time.Second), MaxAttempts(3)),

@@ -28,6 +28,7 @@ func TestTheJobsOfAScheduleHaveTheCostOfItsData(t *testing.T) {
 	worker := NewWorker(s.client)
 	byLength.Handle(worker, repeat)
 	byLength.Schedule(worker, "abc", Cron("0 9 29 2 *"))
+	s.server.ask("PAUSE", "embed", "out")
 	s.run(worker)
 	s.awaitSchedule("embed")
 	check(t, "cost", s.server.show(text(s.server.ask("CRON", "RUN", schedulePrefix+"embed"))).number("cost"), 3)
