@@ -4,7 +4,7 @@
 
 const { Refused } = require('./errors.js');
 const { CALL } = require('./internal.js');
-const { CACHED_QUEUES } = require('./policies.js');
+const { CACHED_QUEUES } = require('./tasks/partitions.js');
 
 /**
  * @typedef {Record<string, string | undefined> | undefined} Attributes

@@ -3,7 +3,6 @@
 'use strict';
 
 const { deliveryNumber } = require('./attempts.js');
-const { NoAttemptLeft } = require('./delivery.js');
 const { JobAborted, TryAgain } = require('./errors.js');
 const { failureText } = require('./failure-text.js');
 const { split } = require('./gathering.js');
@@ -22,7 +21,7 @@ const UNCONFIRMED = 50;
  * @property {import('./tasks/runner.js').TaskRunner} task
  * @property {() => Promise<void>} [begin] Missing for jobs that are ready to run, or to be given back.
  * @property {() => void} onWaitingCalls
- * @property {(job: Job) => import('./tasks/limits.js').Verdict | Promise<import('./tasks/limits.js').Verdict>} screen
+ * @property {(job: Job) => import('./tasks/suspects.js').Verdict | Promise<import('./tasks/suspects.js').Verdict>} screen
  * @property {(member: Member) => Promise<'elsewhere' | 'alone' | 'beside-others'>} place Where a call of one job runs.
  * @property {(call: ChunkCall) => import('./delivery.js').Attempt} attempt
  * @property {(member: Member) => void} onEnd Called before the job is settled.
@@ -98,7 +97,6 @@ class Chunk {
     const { job } = member;
     try {
       const verdict = deliveryNumber(job) === 1 ? {} : await this.#host.screen(job);
-      if (verdict.finalError) throw new NoAttemptLeft(verdict.finalError);
       if (!(await this.#host.task.open(job))) return void this.#end(member, { failed: false, result: 'null' });
       // A crash counts no failure, so it halves the size by itself.
       if (verdict.crashes) member.size = Math.max(1, Math.floor(member.size / 2 ** verdict.crashes));

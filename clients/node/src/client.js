@@ -15,22 +15,21 @@ const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { isGrouped, isOutdated, unlessCancelled } = require('./fencing.js');
 const { GroupOrder } = require('./group-order.js');
 const { findHistory } = require('./history.js');
-const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, POLICIES, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
 const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
 const { chargeLimit, readLimit, takeLimit } = require('./limit-commands.js');
 const { parseData } = require('./markers.js');
 const { nackWords } = require('./nack.js');
 const { ADD_OPTIONS, CLIENT_OPTIONS, JOB_OPTIONS, checked, checkedForConnection, given, refuseUnknown } = require('./options.js');
-const { PolicyCache } = require('./policies.js');
 const { end, fields, pairs, schedule } = require('./replies.js');
-const { addForRerun, sharedWords } = require('./rerun.js');
+const { rerunOptions } = require('./rerun.js');
 const { SharedWaits } = require('./shared-waits.js');
 const { withPartitions } = require('./tasks/partitions.js');
 const { Task } = require('./tasks/task.js');
 const { TRACE, Then } = require('./then.js');
 const { tracing } = require('./tracing.js');
-const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, queueName, textOrBytes } = require('./words.js');
+const { attributeOptions, duration, encodeBody, jobOptions, policyField, policyName, policyOptions, queueName, scheduleWords, textOrBytes } = require('./words.js');
 
 /** Longest wait of one GETJOB; who waits longer asks again, and so hears of better nodes. */
 const LONGEST_WAIT = 30_000;
@@ -53,7 +52,7 @@ class Job {
 
   constructor(disque, row, node, at = positionsIn(row)) {
     this.#disque = disque;
-    this.#state = { node, cost: Number(row[at.cost] ?? 1), isGrouped: false, isHopeless: false, wasAttemptRead: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
+    this.#state = { node, cost: Number(row[at.cost] ?? 1), taskFormat: Number(row[at['task-format']] ?? 0), isGrouped: false, isHopeless: false, wasAttemptRead: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
@@ -145,19 +144,13 @@ class Job {
 
 class Disque {
   #cluster;
-  #policies;
   #sharedWaits;
   #after = new AfterSupport();
   #groupOrder = new GroupOrder();
 
   constructor(nodes, options) {
     this.#cluster = new Cluster(nodes ?? 'localhost:7711', checkedForConnection(options, CLIENT_OPTIONS));
-    this.#policies = new PolicyCache(this.#cluster);
     this.#sharedWaits = new SharedWaits(this.#cluster);
-  }
-
-  get [POLICIES]() {
-    return this.#policies;
   }
 
   get [GROUP_ORDER]() {
@@ -185,14 +178,13 @@ class Disque {
 
   #add(queue, body, options, attributes) {
     const { timeout = DEFAULT_TIMEOUT, [CALL]: call } = options;
-    const rerun = options.rerun ? options : undefined;
     const generated = call?.window && options.retry !== 0 ? 'generated' : 'none';
     const key = options.key === undefined ? generated : 'own';
-    const [job, words, deadline] = [[queueName(queue), encodeBody(body)], rerun ? sharedWords(options) : jobOptions(options), this.#deadline(timeout, call)];
+    const [job, words, deadline] = [[queueName(queue), encodeBody(body)], options.rerun ? rerunOptions(options) : jobOptions(options), this.#deadline(timeout, call)];
     const { window, withState, isSentOnce } = call ?? {};
     const send = (after, attributes) => {
-      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, rerun, window, withState, isSentOnce, deadline };
-      return (rerun ? addForRerun : addJob)(this.#cluster, adding);
+      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, window, withState, isSentOnce, deadline };
+      return addJob(this.#cluster, adding);
     };
     return this.#addInOrder({ queue, options, attributes }, deadline, send);
   }
@@ -266,7 +258,7 @@ class Disque {
       // A worker at a node that is cut off would get nothing, or repeat the jobs that others run. The fetch does not wait for this.
       this.#cluster.compareViews();
       const now = performance.now();
-      const words = ['COUNT', count, 'WITHCOUNTERS', 'WITHTOKEN', 'WITHATTRS', 'WITHATTEMPT'];
+      const words = ['COUNT', count, 'WITHCOUNTERS', 'WITHTOKEN', 'WITHATTRS', 'WITHATTEMPT', 'WITHTASKFORMAT'];
       if (lease !== undefined) words.push('LEASE', duration(lease));
       if (!isList) words.push('FROM');
       words.push(...names);
@@ -407,11 +399,7 @@ class Disque {
     const { cron, every, tz, missed, queue, ...options } = checked(all, [...JOB_OPTIONS, 'cron', 'every', 'tz', 'missed', 'queue', 'body']);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (queue === undefined) throw new TypeError('a schedule needs a queue');
-    const words = ['CRON', 'SET', name, ...(cron === undefined ? ['EVERY', duration(every)] : [cron])];
-    if (tz !== undefined) words.push('TZ', tz);
-    words.push('QUEUE', queueName(queue), 'BODY', encodeBody(all.body));
-    if (missed !== undefined) words.push('MISSED', missed);
-    await this.#administer(...words, ...jobOptions(options), ...attributeOptions(options));
+    await this.#administer('CRON', 'SET', name, ...scheduleWords({ ...options, cron, every, tz, missed, queue }, all.body));
   }
 
   async schedule(name) {
@@ -442,7 +430,6 @@ class Disque {
   async setPolicy(queue, policy) {
     const words = policyOptions(given(policy));
     if (words.length > 0) await this.#administer('QCONF', 'SET', queue, ...words);
-    this.#policies.clear();
   }
 
   async policy(queue) {
@@ -451,7 +438,7 @@ class Disque {
   }
 
   deletePolicy(queue, ...names) {
-    return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField)).finally(() => this.#policies.clear());
+    return this.#administer('QCONF', 'DEL', queue, ...names.map(policyField));
   }
 
   async pauseFor(queue, ms, options) {

@@ -18,11 +18,10 @@ const { isAtLeastOnce } = require('./ids.js');
 const { CLUSTER, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
-const { isUnchanged, nackWithState, nackWords } = require('./nack.js');
+const { isUnchanged, logDeadLetter, nackWithState, nackWords } = require('./nack.js');
 const { warnOnce } = require('./options.js');
 const { isOutage } = require('./replies.js');
 const { Running, throwIfCutShort } = require('./running.js');
-const { afterFailure, logDeadLetter } = require('./tasks/limits.js');
 const { Then } = require('./then.js');
 const { sleep } = require('./timing.js');
 const { textOrBytes } = require('./words.js');
@@ -37,6 +36,7 @@ const { textOrBytes } = require('./words.js');
  * @typedef {object} JobState What a `Job` shares with its delivery.
  * @property {import('./connection.js').Address} node
  * @property {number} cost Only a fetch that may bring a chunk tells it.
+ * @property {number} taskFormat 0 for a job without the marker of tasks.
  * @property {boolean} isGrouped
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {boolean} wasAttemptRead
@@ -67,12 +67,6 @@ const SHORTAGE_PAUSE = 5000;
 
 /** @type {Set<string>} */
 const queuesWithReportedSnooze = new Set();
-
-/** Dead-letters a job whose last attempt has failed in another process. Its message is the error of that attempt. */
-class NoAttemptLeft extends GiveUp {}
-
-/** @param {unknown} error */
-const describe = (error) => (error instanceof NoAttemptLeft ? error.message : failureText(error));
 
 /** @param {TryAgain} again */
 const describeRetry = (again) =>
@@ -134,7 +128,6 @@ class Delivery {
   constructor(job, context, task) {
     this.#task = task;
     this.#isLastAttempt = task !== undefined && !isAtLeastOnce(job.id);
-    this.preferredLease = task?.leaseOf(job);
     this.id = job.id;
     this.token = job.token;
     this.#job = job;
@@ -435,21 +428,17 @@ class Delivery {
     const dead = (!shared && (error instanceof GiveUp || isHopeless)) || this.#isLastAttempt;
     // After a lost lease, NACK would queue a job that another worker is running.
     if (this.#state.released || this.#loss === 'cancelled' || (this.#loss && !dead)) return;
-    const { disque } = this.#context;
     /** @type {import('./index.d.ts').NackOptions} */
     const failure =
       error instanceof TryAgain && !dead
         ? { delay: this.#delayOf(error), reason: describeRetry(error) }
-        : { reason: shared && error === thrown ? shared.text : describe(error) };
+        : { reason: shared && error === thrown ? shared.text : failureText(error), dead };
     if (error instanceof Snooze && !dead) {
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
       if (!error.message.startsWith('NeedsNewerWorker')) this.#reportEndlessSnooze();
     }
     // A shutdown is no failure of the job.
     if (error instanceof JobAborted && error.reason === 'shutdown' && !dead) failure.count = false;
-    const next =
-      dead || failure.count === false || !this.#task ? {} : await afterFailure(disque, this.#job, this.#task.options);
-    Object.assign(failure, next.dead ? { dead: true, delay: undefined } : { dead, delay: failure.delay ?? next.delay });
     const state = await this.#nack(failure);
     if (isUnchanged(state)) return;
     if (state !== 'dead') return void (this.#ending = failure.count === false ? 'returned' : 'failed');
@@ -484,4 +473,4 @@ class Delivery {
   }
 }
 
-module.exports = { Delivery, NoAttemptLeft, putBack };
+module.exports = { Delivery, putBack };

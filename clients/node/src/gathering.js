@@ -6,7 +6,7 @@
 
 'use strict';
 
-const { POLICIES, STATE } = require('./internal.js');
+const { STATE } = require('./internal.js');
 const { warnOnce } = require('./options.js');
 const { fitting } = require('./tasks/chunks.js');
 
@@ -53,6 +53,7 @@ class Gatherer {
   #behindCalls = new Map();
   /** @type {Map<string, number>} By task. */
   #nextPolicyCheck = new Map();
+  #mayReadPolicies = true;
 
   /**
    * @param {import('./client.js').Disque} disque
@@ -156,10 +157,13 @@ class Gatherer {
    * @param {Member} first
    */
   async #inFlight({ task, job: { queue }, chunking: { size } }) {
+    if (!this.#mayReadPolicies) return 0;
     if (!this.#calling.has(queue) && performance.now() < (this.#nextPolicyCheck.get(task) ?? 0)) return 0;
     this.#nextPolicyCheck.set(task, performance.now() + POLICY_INTERVAL);
-    const policy = await this.#disque[POLICIES].of(queue).catch(() => undefined);
-    const limit = Number(policy?.['in-flight'] ?? 0);
+    const policy = await this.#disque.policy(queue).catch((error) => {
+      if (error?.code === 'NOPERM') this.#mayReadPolicies = false;
+    });
+    const limit = Number(policy?.inFlight) || 0;
     const text = `task ${task}: its chunks of ${size} never fill, since in-flight counts jobs, and is ${limit}`;
     if (limit > 0 && limit < size) warnOnce('DISQUE_MISLEADING_OPTION', text, `in-flight ${task}`);
     return limit;

@@ -30,7 +30,4 @@ function deadLetterId(id) {
   return `D-${node}-${hash.subarray(0, 18).toString('base64')}-${isAtLeastOnce(id) ? 'ffff' : 'fffe'}`;
 }
 
-/** Whether the job has no TTL, or one above a day. An ID ends with its TTL in minutes, rounded to odd or even. @param {string} id */
-const hasLongTtl = (id) => Number.parseInt(id.slice(-4), 16) > 24 * 60 + 1;
-
-module.exports = { hasLongTtl, isJobId, isSameId, isAtLeastOnce, deadLetterId };
+module.exports = { isJobId, isSameId, isAtLeastOnce, deadLetterId };

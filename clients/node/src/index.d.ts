@@ -74,7 +74,7 @@ export interface AddOptions {
   window?: number;
   /** Take the place of the job with this key, if no worker has it. */
   replace?: boolean;
-  /** With a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap. For single jobs only. */
+  /** With a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap, and a failed one is not retried once a newer one waits. For single jobs only. */
   rerun?: boolean;
   /** The nodes remember for so long how it ended; see `wait`. */
   keep?: number;

@@ -4,12 +4,10 @@
 
 /** The `Cluster` of a client. */
 const CLUSTER = Symbol('cluster');
-/** The `PolicyCache` of a client. */
-const POLICIES = Symbol('policies');
 /** The `GroupOrder` of a client. */
 const GROUP_ORDER = Symbol('groupOrder');
-/** In options: the defaults of a task's job, which the queue's policy overrides. */
-const DEFAULTS = Symbol('defaults');
+/** In options: the words that mark the job as a task's, and that replace defaults of tasks. */
+const TASK_WORDS = Symbol('taskWords');
 /** What a job shares with its delivery. */
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
@@ -48,8 +46,7 @@ const CAPTURE = {};
 
 module.exports = {
   CLUSTER,
-  DEFAULTS,
-  POLICIES,
+  TASK_WORDS,
   GROUP_ORDER,
   STATE,
   ROUTE,

@@ -5,6 +5,7 @@
 
 const { Refused, ReplyLost, Unsupported } = require('./errors.js');
 const { isSameId } = require('./ids.js');
+const { STATE } = require('./internal.js');
 const { fields, hasEnded } = require('./replies.js');
 
 /**
@@ -163,7 +164,19 @@ async function send(cluster, id, options, deadline) {
   }
 }
 
+/**
+ * Resolves to what the node that has delivered a job knows about it, or to null if that cannot be read.
+ *
+ * @param {import('./cluster.js').Cluster} cluster
+ * @param {import('./client.js').Job} job
+ * @returns {Promise<Shown | null>}
+ */
+async function showDelivered(cluster, job) {
+  return fields(await cluster.sendTo(job[STATE].node, ['SHOW', job.id]).catch(() => null));
+}
+
 module.exports = {
+  showDelivered,
   SERVER_WAIT,
   Unanswered,
   checkTask,

@@ -5,7 +5,6 @@
 const { Refused } = require('./errors.js');
 const { isAtLeastOnce } = require('./ids.js');
 const { fields } = require('./replies.js');
-const { SERVER_LEASE } = require('./tasks/options.js');
 const { startTimer } = require('./timing.js');
 
 /** @typedef {import('./connection.js').Address} Address */
@@ -30,7 +29,6 @@ const hasCode = (error, ...codes) => error instanceof Refused && codes.includes(
  * @property {string} id
  * @property {number} token
  * @property {Address} node The node that last confirmed the lease; renewals update it.
- * @property {number} [preferredLease] Replaces the lease of a job that has the server's default.
  * @property {(reason: 'cancelled' | 'lease-lost') => void} lose
  * @property {(error: unknown) => void} report
  * @property {() => void} onProgress
@@ -43,7 +41,7 @@ class Lease {
   #keeper;
   /** @type {number | undefined} In milliseconds; 0 for a job that is delivered at most once. */
   #length;
-  /** Whether renewals name the length: for a preferred lease, and after half of the job's TTL, when plain WORKING is refused. */
+  /** Whether renewals name the length: after half of the job's TTL, when plain WORKING is refused. */
   #namesLength = false;
   #isFailing = false;
   #isStopped = false;
@@ -161,15 +159,11 @@ class Lease {
    * @returns {Promise<void>}
    */
   async #renewAt(node) {
-    const { id, preferredLease } = this.#holder;
+    const { id } = this.#holder;
     try {
       const seconds = await this.#working(node);
       if (!this.#namesLength) this.#length = 1000 * Number(seconds);
       this.#expireIn(this.#length ?? 0);
-      if (!this.#namesLength && this.#length === SERVER_LEASE && preferredLease) {
-        [this.#length, this.#namesLength] = [Math.ceil(preferredLease), true];
-        await this.#renewAt(node);
-      }
     } catch (error) {
       if (this.#namesLength || !hasCode(error, 'TOOLATE') || !isAtLeastOnce(id)) throw error;
       if (this.#length === undefined) {

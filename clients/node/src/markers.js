@@ -1,13 +1,13 @@
-// The markers in the bodies and results of tasks. docs/internals/workers.md specifies them.
+// The markers of a task's job, and those in its body and result. docs/reference/task-format.md specifies them.
 
 'use strict';
 
 const { parseExactly } = require('./integers.js');
 
+/** The version of that page, which a task's job carries as TASKFORMAT. */
+const TASK_FORMAT = 1;
 /** In the JSON object of a Python model, this key lists the fields that have a value although they were never set. */
 const UNSET = '$disque.unset';
-/** Follows the data of a typed job that has no generated key, by which a worker could tell it from a plain job. */
-const TYPED = '  ';
 /** Begins what is stored instead of a result that cannot be. The reason follows. */
 const NO_RESULT = '$disque.no-result ';
 
@@ -27,4 +27,4 @@ function parseData(text) {
   });
 }
 
-module.exports = { NO_RESULT, TYPED, parseData, unsetFields };
+module.exports = { NO_RESULT, TASK_FORMAT, parseData, unsetFields };

@@ -35,4 +35,14 @@ async function nackWithState(cluster, id, options, route) {
 /** Whether a NACK with this reply has changed nothing. @param {string} state */
 const isUnchanged = (state) => state === 'unchanged' || state === 'already-dead';
 
-module.exports = { isUnchanged, nackWithState, nackWords };
+/**
+ * @param {{ id: string, queue: string }} job
+ * @param {string | undefined} reason
+ */
+function logDeadLetter({ id, queue }, reason) {
+  console.error(
+    `disque-client: job ${id} of ${queue} is dead-lettered: ${(reason ?? 'no attempt is left').split('\n', 1)[0]}`,
+  );
+}
+
+module.exports = { isUnchanged, logDeadLetter, nackWithState, nackWords };

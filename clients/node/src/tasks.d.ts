@@ -1,6 +1,6 @@
 import type { AddOptions, RunningJob, Then } from './index.js';
 
-/** The options of `add`, with clearer names for three of them. Null leaves an option to the queue's policy. */
+/** The options of `add`, with clearer names for three of them. Those of a worker's task also apply to other producers' jobs that lack their own `maxAttempts`, `backoff`, `lease`, `keep` or `cost`. Null asks for the server's default instead of that of tasks. */
 export type TaskOptions<Data = unknown> = {
   [Name in Exclude<keyof AddOptions, 'retry' | 'timeout' | 'cost'>]?: AddOptions[Name] | null;
 } & {

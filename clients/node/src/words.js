@@ -5,7 +5,7 @@
 const { types } = require('node:util');
 
 const { stringifyExactly } = require('./integers.js');
-const { DEFAULTS } = require('./internal.js');
+const { TASK_WORDS } = require('./internal.js');
 const { refuseOpaque } = require('./json.js');
 const { given } = require('./options.js');
 
@@ -19,21 +19,6 @@ const { given } = require('./options.js');
 function duration(ms) {
   if (ms === null || !(ms >= 0)) throw new TypeError(`${ms} is no duration in milliseconds`);
   return ms % 1000 === 0 ? String(ms / 1000) : `${Math.max(1, Math.round(ms))}ms`;
-}
-
-/** @type {Record<string, number>} */
-const UNITS = { ms: 1, s: 1000, '': 1000, m: 60_000, min: 60_000, h: 3_600_000, d: 86_400_000, w: 604_800_000 };
-
-/**
- * Reads a duration as the server writes it, such as `1h30m`.
- *
- * @param {string} text
- */
-function milliseconds(text) {
-  return [...text.matchAll(/([\d.]+)([a-z]*)/g)].reduce(
-    (sum, [, number, unit]) => sum + Number(number) * UNITS[unit],
-    0,
-  );
 }
 
 /**
@@ -102,11 +87,7 @@ function jobOptions(options) {
   add('GROUP', options.group);
   add('MAXDELIVERIES', options.maxDeliveries);
   add('BACKOFF', backoff(options.backoff));
-  const defaults = Reflect.get(options, DEFAULTS);
-  if (defaults?.retry) words.push('DEFAULT', 'RETRY', duration(defaults.retry));
-  if (defaults?.keep) words.push('DEFAULT', 'KEEP', duration(defaults.keep));
-  if (defaults?.maxDeliveries) words.push('DEFAULT', 'MAXDELIVERIES', defaults.maxDeliveries);
-  if (defaults?.backoff) words.push('DEFAULT', 'BACKOFF', String(backoff(defaults.backoff)));
+  words.push(...(Reflect.get(options, TASK_WORDS) ?? []));
   if (options.barrier) words.push('BARRIER');
   if (options.replace) words.push('REPLACE');
   if (options.asynchronous) words.push('ASYNC');
@@ -115,7 +96,7 @@ function jobOptions(options) {
 }
 
 /**
- * `rerun` takes several commands, so it is impossible wherever a job is added as part of one.
+ * Only a plain ADDJOB takes RERUN.
  *
  * @param {{ rerun?: boolean }} options
  */
@@ -128,6 +109,22 @@ function attributeOptions({ attributes }) {
   return Object.entries(given(attributes)).flatMap(([name, value]) =>
     value === undefined ? [] : ['ATTR', name, value],
   );
+}
+
+/**
+ * The words of CRON SET after the name. CRON DECLARE takes them without a queue.
+ *
+ * @param {Record<string, any>} options
+ * @param {unknown} body
+ * @returns {Word[]}
+ */
+function scheduleWords({ cron, every, tz, queue, missed, ...options }, body) {
+  const words = cron === undefined ? ['EVERY', duration(every)] : [cron];
+  if (tz !== undefined) words.push('TZ', tz);
+  if (queue !== undefined) words.push('QUEUE', queueName(queue));
+  words.push('BODY', encodeBody(body));
+  if (missed !== undefined) words.push('MISSED', missed);
+  return [...words, ...jobOptions(options), ...attributeOptions(options)];
 }
 
 /** The QCONF fields for which a number means milliseconds. */
@@ -162,13 +159,13 @@ function policyOptions(policy) {
 
 module.exports = {
   duration,
-  milliseconds,
   textOrBytes,
   encodeBody,
   queueName,
   jobOptions,
   refuseRerun,
   attributeOptions,
+  scheduleWords,
   policyField,
   policyName,
   policyOptions,

@@ -11,7 +11,7 @@ const { Capacity } = require('./capacity.js');
 const { Chunk } = require('./chunk.js');
 const { Disque } = require('./client.js');
 const { isAuthenticationError, positive } = require('./cluster.js');
-const { Delivery, NoAttemptLeft, putBack } = require('./delivery.js');
+const { Delivery, putBack } = require('./delivery.js');
 const { fetchEntries } = require('./entries.js');
 const { DisqueError, Refused, Unreachable } = require('./errors.js');
 const { logText } = require('./failure-text.js');
@@ -33,11 +33,11 @@ const { Shares } = require('./shares.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
 const { sizeFor } = require('./tasks/chunks.js');
-const { screen } = require('./tasks/limits.js');
+const { Declarer } = require('./tasks/declarer.js');
 const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
 const { PeriodicTasks } = require('./tasks/periodic.js');
-const { Reconciler, isPermanent } = require('./tasks/reconciler.js');
 const { TaskRunner } = require('./tasks/runner.js');
+const { screen } = require('./tasks/suspects.js');
 const { Task } = require('./tasks/task.js');
 const { CLEANUP } = require('./time-limit.js');
 const { MAX_DELAY, abortable, atMost, sleep } = require('./timing.js');
@@ -54,7 +54,7 @@ const SHORTEST_PAUSE = 20;
 const LONGEST_PAUSE = 1000;
 /** A job that fails twice within this time got no backoff from the server. */
 const SPIN_WINDOW = 500;
-/** Without a supervisor, a suspect waits this long. Then it runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
+/** Where no extra process can take a suspect, it waits this long. Then it runs beside the other jobs, so that one which hangs cannot stop the worker for good. */
 const LONGEST_SUSPECT_WAIT = 300_000;
 /** How long the start hooks may go on after a stop. */
 const START_AFTER_STOP = 3000;
@@ -84,6 +84,8 @@ class Worker extends EventEmitter {
   #withLaterCalls = [];
   #isolation = new Isolation();
   #periodic = new PeriodicTasks();
+  /** The `Declarer` of this run. */
+  #declarer;
   #around = [];
   #startHooks = [];
   #stopHooks = [];
@@ -117,7 +119,7 @@ class Worker extends EventEmitter {
     this.grace = grace;
     this.disque = new Disque(nodes, options);
     this.#gatherer = new Gatherer(this.disque, {
-      mayWait: () => !(this.#stopping.signal.aborted || this.#supervisor?.quota === 0 || this.#supervisor?.isIsolator || this.#isolation.capacity === 0),
+      mayWait: () => !(this.#stopping.signal.aborted || this.#supervisor?.quota === 0 || this.#supervisor?.isIsolator || this.#isolation.isReserved),
       slots: () => this.concurrency,
     });
     this.#connection = portableConnection(nodes, options);
@@ -294,8 +296,8 @@ class Worker extends EventEmitter {
 
   async #serve(hurry) {
     const endFetch = new AbortController();
+    this.#startDeclaring();
     const fetching = this.#loop(endFetch.signal);
-    if (!this.#supervisor?.isIsolator) this.#reconcileSchedules(this.#stopping.signal);
     await abortable(fetching, this.#stopping.signal).catch(() => {});
     const graceEnd = performance.now() + this.grace;
     // The last fetch must have ended, or it would take what is given back. Aborting it could drop a job on its way.
@@ -305,25 +307,12 @@ class Worker extends EventEmitter {
     await atMost(this.#lateHooks, graceEnd - performance.now(), hurry);
   }
 
-  /** Keeps trying through an outage, which the fetch loop reports, and while a node lacks disk space or memory. Never rejects. */
-  async #reconcileSchedules(stopping) {
-    const tasks = this.#served().filter((queue) => this.#tasks.has(queue));
-    const reconciler = new Reconciler(this.disque, this.#supervisor?.isFirstStart ?? true);
-    for (let pause = 0, failures = 0; tasks.length > 0 && !stopping.aborted; await sleep(pause, stopping)) {
-      // A retiring process may have older code than its replacement.
-      if (this.#supervisor?.isRetiring) return;
-      const { isStart } = reconciler;
-      try {
-        pause = await reconciler.round(this.#periodic.declared, tasks);
-        failures = 0;
-        if (isStart) this.#supervisor?.send({ type: 'scheduled' });
-      } catch (error) {
-        if (stopping.aborted) return;
-        if (isStart && (isPermanent(error) || !(error instanceof DisqueError))) return this.#fail(error);
-        if (failures++ === 0 && !isOutage(error)) this.#tell(error);
-        pause = LONGEST_PAUSE;
-      }
-    }
+  #startDeclaring() {
+    const supervisor = this.#supervisor;
+    const queues = supervisor?.isIsolator ? [] : this.#served().filter((queue) => this.#tasks.has(queue));
+    const served = queues.map((queue) => ({ queue, task: this.#tasks.get(queue), schedules: this.#periodic.of(queue) }));
+    this.#declarer = new Declarer(this.disque[CLUSTER], served, { supervisor, report: (error) => this.#tell(error), fail: (error) => this.#fail(error) });
+    this.#declarer.run(this.#stopping.signal);
   }
 
   /** Stops the worker, and makes `run` reject. */
@@ -365,7 +354,7 @@ class Worker extends EventEmitter {
       if (quota === 0 && this.#slots.size + this.#fetches.size === 0) return void this.stop();
       if (this.#withLaterCalls.length > 0) this.#withLaterCalls = this.#withLaterCalls.filter(({ chunk }) => chunk.hasWaitingCall);
       // A fetch reserves all the slots that it may, so it gets only one while calls wait.
-      const most = Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota, this.#isolation.capacity);
+      const most = this.#isolation.isReserved ? 0 : Math.min(this.#withLaterCalls.length > 0 ? 1 : BATCH, quota);
       const reservation = this.#capacity.reserve(this.#served(), this.#freeSlots, most);
       if (!reservation) {
         if (!this.#startWaitingCall()) await this.#nextChange();
@@ -395,7 +384,7 @@ class Worker extends EventEmitter {
 
   /** Gives a free slot to parked jobs that are due. Returns whether it has. */
   #startDueChunk() {
-    if (!this.#gatherer.hasParked || this.#isolation.capacity === 0) return false;
+    if (!this.#gatherer.hasParked || this.#isolation.isReserved) return false;
     const members = this.#gatherer.takeDue((task) => this.#capacity.hasRoom(task, this.#freeSlots));
     if (members) this.#startChunk(members, () => this.#gatherer.begin(members));
     return members !== undefined;
@@ -407,7 +396,7 @@ class Worker extends EventEmitter {
 
   /** Gives a slot that no fetch wants to a later call of a chunk. Returns whether it has. */
   #startWaitingCall() {
-    const waiting = this.#withLaterCalls.find(({ queue }) => this.#isolation.capacity > 0 && this.#capacity.hasRoom(queue, this.#freeSlots));
+    const waiting = this.#withLaterCalls.find(({ queue }) => !this.#isolation.isReserved && this.#capacity.hasRoom(queue, this.#freeSlots));
     if (waiting) this.#startChunk(waiting.chunk.takeWaitingCall());
     return waiting !== undefined;
   }
@@ -428,7 +417,9 @@ class Worker extends EventEmitter {
   async #fetchReserved({ queues, count }, signal, stopping) {
     const ask = (entries, count, mode) => this.#fetch(entries, count, mode === 'block' ? Math.max(this.#untilChunkIsDue, SHORTEST_FETCH) : 0, signal);
     try {
-      await this.#fetcher.next([...queues], this.#fetcher.count(count, this.#freeSlots), ask).finally(() => this.#isolation.screened());
+      await this.#declarer.beforeFetch();
+      if (stopping.aborted) return;
+      await this.#fetcher.next([...queues], this.#fetcher.count(count, this.#freeSlots), ask);
       this.#fetchFailures = 0;
     } catch (error) {
       if (signal.aborted) return;
@@ -503,11 +494,8 @@ class Worker extends EventEmitter {
         this.#withLaterCalls.push({ chunk, queue });
         this.#wake();
       },
-      screen: (job) => (this.#supervisor?.isIsolator ? {} : screen(this.disque, job, task.options, this.#supervisor ? 'supervised' : 'standalone')),
-      place: (member) => {
-        if (member.isSuspect && !this.#supervisor) this.#isolation.reserve(member.job);
-        return this.#place(member, chunk);
-      },
+      screen: (job) => this.#screen(job, task),
+      place: (member) => this.#place(member, chunk),
       attempt: (call) => this.#attempt(call.jobs[0], queue, () => task.handleChunk(call, 'worker'), call.jobs),
       onEnd: (member) => {
         if (this.#members.get(member.job.id) === member) this.#members.delete(member.job.id);
@@ -542,8 +530,7 @@ class Worker extends EventEmitter {
   async #prepare(job, queue, delivery) {
     const task = this.#tasks.get(queue);
     const { body } = job;
-    const { isSuspect, finalError } = deliveryNumber(job) === 1 ? {} : await this.#screen(job, task);
-    if (finalError) throw new NoAttemptLeft(finalError);
+    const { isSuspect } = deliveryNumber(job) === 1 || !this.#supervisor ? {} : await this.#screen(job, task);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     const place = isSuspect || this.#supervisor?.isIsolator ? await this.#place({ job, body, delivery, isSuspect }, delivery) : undefined;
     if (place === 'elsewhere') return { handler: async () => {} };
@@ -552,16 +539,17 @@ class Worker extends EventEmitter {
     return attempt;
   }
 
-  /** Resolves to where a job runs: a suspect runs alone, if possible in another process. `holder` has its slot. */
+  /** Resolves to where a job runs: under a supervisor, a suspect runs alone, if possible in another process. `holder` has its slot. */
   async #place({ job, body, delivery, isSuspect }, holder) {
-    if (isSuspect && this.#supervisor) {
+    if (!this.#supervisor) return 'beside-others';
+    if (isSuspect) {
       if (await this.#supervisor.isolate(job, body)) {
         delivery.handOver();
         return 'elsewhere';
       }
       this.#isolation.reserve(job);
     }
-    return this.#supervisor?.isIsolator || (isSuspect && (await this.#waitForOthers(holder))) ? 'alone' : 'beside-others';
+    return this.#supervisor.isIsolator || (isSuspect && (await this.#waitForOthers(holder))) ? 'alone' : 'beside-others';
   }
 
   /** Returns the handler within the hooks and a span, and its time limit. For a chunk, `job` is the first of its jobs. */
@@ -575,9 +563,7 @@ class Worker extends EventEmitter {
 
   /** Returns the verdict of `screen`, or a promise of it. An isolator gets only jobs that another process has screened. */
   #screen(job, task) {
-    if (this.#supervisor?.isIsolator) return {};
-    if (this.#supervisor) return screen(this.disque, job, task?.options, 'supervised');
-    return task ? this.#isolation.admit(job, screen(this.disque, job, task.options, 'standalone')) : {};
+    return this.#supervisor?.isIsolator ? {} : screen(this.disque, job, task?.options);
   }
 
   /** Resolves to whether all other jobs have ended. */

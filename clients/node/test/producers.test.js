@@ -30,7 +30,7 @@ async function scripted(t, ...scripts) {
     const answer = (words, socket) => {
       if (words[0] === 'HELLO')
         return [1, node.id, ...nodes.map(({ id, port }, at) => [id, '127.0.0.1', port, node.priorities[at]])];
-      if (words[0] !== 'QCONF') node.commands.push(words.join(' '));
+      node.commands.push(words.join(' '));
       return words[0] === 'ADDJOB' ? node.add(words, socket) : [];
     };
     const server = createServer((socket) => {
@@ -61,6 +61,14 @@ const drop = (_, socket) => void socket.destroy();
 const keyOf = (command) => /DEDUP (disque-resend:[\w-]{16}) WINDOW 60 /.exec(command)?.[1];
 
 describe('producers', { concurrency: 4, timeout: 120_000 }, () => {
+  test("a task's job has no defaults, and one with rerun is a single command that is resent", async (t) => {
+    const add = (words, socket) => (nodes[0].commands.length === 1 ? drop : accept)(words, socket);
+    const { nodes, disque } = await scripted(t, { add });
+    assert.equal((await disque.task('q').enqueue(1, { key: 'k', rerun: true })).id, ID);
+    const sent = nodes[0].commands.map((line) => line.replace(/^ADDJOB q 1 \d+ /, ''));
+    assert.deepEqual(sent, Array(2).fill('DEDUP k TASKFORMAT 1 RERUN'));
+  });
+
   test('an enqueue that a node leaves unanswered is resent to another, and the connection is reset', async (t) => {
     const reset = latch();
     const freeze = () => void (nodes[0].isFrozen = true);

@@ -5,6 +5,7 @@ import { test } from 'node:test';
 
 import { Then, Worker } from '../src/index.js';
 import { capture } from '../src/testing.js';
+import { eventually } from './servers.js';
 import { infoNumber, single } from './setup.js';
 import { serve } from './workers.js';
 
@@ -61,20 +62,22 @@ test("every job has the options and the caller's group", async (t) => {
   assert.deepEqual([key, group, delay, attributes], ['disque-rerun:1:k', 'g', 60, ['a', 'b']]);
 });
 
-test('the longest key fits the last prefix, and the commands are bounded', async (t) => {
+test('the longest key fits the prefix of a second run', async (t) => {
   const { disque } = await single(t);
-  const key = 'é'.repeat(504);
-  // No job can follow one with a lease of 0, so each of these keys stays taken.
-  const take = (n) => disque.add('q', 'x', { key: n ? `disque-rerun:${n}:${key}` : key, retry: 0, replicate: 1 });
-  for (let n = 0; n < 99; n++) await take(n);
-  await disque.fetch('q', { count: 100 });
-  const add = () => disque.add('q', 'x', { key, rerun: true });
-  const id = await add();
-  assert.equal(id, (await disque.fetch('q'))[0].id);
-  await disque.ack(id);
-  await take(99);
-  await disque.fetch('q');
-  await assert.rejects(add(), /100 jobs with its key/);
+  const key = `${'é'.repeat(504)}k`;
+  await disque.add('q', '1', { key, rerun: true });
+  assert.equal((await disque.show(await disque.add('q', '2', { key, rerun: true }))).key, `disque-rerun:1:${key}`);
+});
+
+test('a change replaces a run that waits for its retry', async (t) => {
+  const { address, disque } = await single(t);
+  const worker = new Worker(address);
+  const run = (version) => (version === 1 ? Promise.reject(new Error('no')) : version);
+  const task = worker.task('q', run, { ...RERUN, backoff: 3_600_000 });
+  serve(t, worker);
+  const failing = await task.enqueue(1);
+  await eventually(async () => (await disque.show(failing.id)).nacks === 1, 'it has failed');
+  assert.equal(await (await task.enqueue(2)).result({ timeout: 20_000 }), 2);
 });
 
 test('what cannot work is refused before any job is added', async (t) => {
@@ -89,7 +92,7 @@ test('what cannot work is refused before any job is added', async (t) => {
     [{ barrier: true }, /with barrier/],
     [{ asynchronous: true }, /with asynchronous/],
     [{ key: null }, /needs a key/],
-    [{ key: 'é'.repeat(505) }, /1008 bytes/],
+    [{ key: 'é'.repeat(505) }, /1009 bytes/],
   ]) {
     await assert.rejects(disque.add('q', 'x', { ...RERUN, ...options }), { name: 'TypeError', message });
     await assert.rejects(task.enqueue(null, options), { name: 'TypeError', message });

@@ -7,6 +7,7 @@ import { join } from 'node:path';
 import { describe, test } from 'node:test';
 
 import { Worker } from '../src/index.js';
+import { CLUSTER } from '../src/internal.js';
 import { eventually } from './servers.js';
 import { single } from './setup.js';
 import { serve } from './workers.js';
@@ -23,9 +24,10 @@ async function deploy(t, address, ...schedules) {
   const worker = new Worker(address);
   const task = worker.task('q', () => {});
   for (const name of schedules) worker.schedule(task, { name, cron: '@yearly' });
-  const list = t.mock.method(worker.disque, 'schedules');
+  const { mock } = t.mock.method(worker.disque[CLUSTER], 'send');
   serve(t, worker);
-  const rounds = (count) => eventually(() => list.mock.callCount() >= count, `it has begun ${count} rounds`);
+  const begun = () => mock.calls.filter((call) => call.arguments[0][0] === 'CRON').length;
+  const rounds = (count) => eventually(() => begun() >= count, `it has begun ${count} rounds`);
   await rounds(1);
   return { worker, rounds };
 }
@@ -59,23 +61,25 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
     for (const [name, timing] of Object.entries(timings)) worker.schedule(task, { name, ...timing });
     serve(t, worker);
     await hasSchedules(disque, 'a', 'b', 'c');
-    const backoffOf = async (name) => (await disque.schedule(`disque-task:q:${name}`)).options['default-backoff'];
+    await worker.stop();
+    const backoffOf = async (name) =>
+      (await disque.show(await disque.runSchedule(`disque-task:q:${name}`)))['default-backoff'];
     assert.deepEqual(await Promise.all(Object.keys(timings).map(backoffOf)), ['1s..1m', '1s..1m', '1s..1h']);
   });
 
-  test('they return after the server has lost its data, and a pause stays', async (t) => {
+  test('a pause stays, and they return after the server has lost its data', async (t) => {
     const { server, address, disque } = await single(t);
     await disque.setSchedule('disque-task:q:b', { cron: '@yearly', queue: 'q', body: 'null' });
     await disque.pauseSchedule('disque-task:q:b');
     const { rounds } = await deploy(t, address, 'a', 'b');
-    // Waits for the end of the first round. A schedule is visible before its CRON SET has been saved and answered.
+    // Waits for the end of the first round. A schedule is visible before its CRON DECLARE has been saved and answered.
     await rounds(2);
     assert.ok((await disque.schedule('disque-task:q:b')).options.dedup);
     await hasSchedules(disque, 'a', 'b paused');
     await server.remove();
     server.dir = mkdtempSync(join(tmpdir(), 'disque-node-'));
     await server.start();
-    await hasSchedules(disque, 'a', 'b paused');
+    await hasSchedules(disque, 'a', 'b');
   });
 
   test('an old version that restarts leaves those of a newer one alone', async (t) => {
@@ -86,27 +90,29 @@ describe('schedules', { concurrency: true, timeout: 120_000 }, () => {
     await hasSchedules(disque, 'added', 'kept');
     await old.worker.stop();
     const restarted = await deploy(t, address, 'kept');
-    const deletions = t.mock.method(restarted.worker.disque, 'deleteSchedule');
     await restarted.rounds(2);
-    assert.deepEqual([await names(disque), deletions.mock.callCount()], [['added', 'kept'], 0]);
+    assert.deepEqual(await names(disque), ['added', 'kept']);
   });
 
-  test('an old version takes over from a newer one that has long been silent', async (t) => {
+  test('the last schedule goes when its version has been silent for half a minute', async (t) => {
     const { address, disque } = await single(t);
-    await disque.setSchedule('disque-task:q:added', { cron: '@yearly', queue: 'q', body: 'null' });
-    await disque.add(
-      'q.schedules',
-      { owner: 'newer', first_seen: { newer: 1 } },
-      { key: 'owner', delay: 600_000, ttl: 700_000 },
-    );
-    await deploy(t, address);
+    const { worker } = await deploy(t, address, 'last');
+    await hasSchedules(disque, 'last');
+    await worker.stop();
+    const { rounds } = await deploy(t, address);
+    for (const count of [3, 5]) await rounds(count);
+    assert.deepEqual(await names(disque), ['last']);
+    await rounds(7);
     await hasSchedules(disque);
   });
 
-  test('without the permission for the record, a worker sets them once', async (t) => {
+  test('a worker needs only the permissions for its queue and its schedules', async (t) => {
     const { address, disque } = await single(t);
-    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', '~*', '+@connection', '+@consume', '+cron');
+    const rules = ['~q', '~disque-task:q*', '+@connection', '+@consume', '+cron'];
+    await disque.command('ACL', 'SETUSER', 'worker', 'on', '>secret', ...rules);
     await deploy(t, `disque://worker:secret@${address}`, 'a');
+    await hasSchedules(disque, 'a');
+    await disque.deleteSchedule('disque-task:q:a');
     await hasSchedules(disque, 'a');
   });
 });

@@ -371,32 +371,16 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     await eventually(async () => (await disque.show(running))['next-requeue-within'] <= 20_000, 'its lease is short');
   });
 
-  test('a job whose lease has expired runs alone in its last attempt, and not at all after it', async (t) => {
+  test("a job of another producer does not run again when the lease of the task's last attempt has expired", async (t) => {
     const { address, disque } = await single(t);
     const worker = new Worker(address);
-    let running = 0;
-    const seen = [];
-    const note = async (name) => {
-      seen.push([name, ++running]);
-      await disque.length('q');
-      running--;
-    };
-    worker.task('q', note, { maxAttempts: 2 });
-    worker.task('once', note, { maxAttempts: 1 });
-    const ids = await disque.addMany('q', ['"a"', '"b"', '"c"'], { retry: 600_000, keep: 60_000 });
+    const task = worker.task('once', () => 'ran', { maxAttempts: 1 });
+    const running = worker.run();
+    await (await task.enqueue()).result();
+    await Promise.all([worker.stop(), running]);
     const spent = await disque.add('once', '"spent"', { retry: 600_000, keep: 60_000 });
-    assert.equal((await disque.fetch(['q', 'once'], { count: 4, lease: 100 })).length, 4);
-    await eventually(
-      async () => (await disque.length('q')) + (await disque.length('once')) === 4,
-      'the leases have expired',
-    );
+    assert.equal((await disque.fetch('once', { lease: 100 })).length, 1);
     serve(t, worker);
-    await disque.wait(ids);
     await assert.rejects(disque.task('once').handle(spent).result(), /ProcessDied: the lease/);
-    assert.deepEqual(seen.sort(), [
-      ['a', 1],
-      ['b', 1],
-      ['c', 1],
-    ]);
   });
 });

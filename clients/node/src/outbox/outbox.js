@@ -5,8 +5,8 @@
 const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
-const { CACHED_QUEUES } = require('../policies.js');
 const { withPlainDefaults } = require('../tasks/options.js');
+const { CACHED_QUEUES } = require('../tasks/partitions.js');
 const { runSteps } = require('../tasks/steps.js');
 const { Task } = require('../tasks/task.js');
 const { atMost, sleep } = require('../timing.js');

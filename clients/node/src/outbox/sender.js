@@ -9,7 +9,7 @@ const { DEFAULT_TIMEOUT, Deadline } = require('../deadline.js');
 const { DisqueError, Refused } = require('../errors.js');
 const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
-const { withDefaults } = require('../tasks/options.js');
+const { asTaskJob } = require('../tasks/options.js');
 const { decodeJob } = require('./format.js');
 const { Metrics } = require('./metrics.js');
 const { OutboxTable } = require('./table.js');
@@ -159,7 +159,7 @@ class Sender {
       const delay = options.delay && Math.max(least, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
       const memberIds = members && [...(options.after ?? []), ...members];
-      const adding = withCall(withDefaults(stated), {
+      const adding = withCall(asTaskJob(stated), {
         deadline,
         memberIds,
         withState,

@@ -6,9 +6,9 @@ const { JobAborted } = require('../errors.js');
 const { isOutdated } = require('../fencing.js');
 const { isAtLeastOnce } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
-const { isUnchanged, nackWithState } = require('../nack.js');
+const { isUnchanged, logDeadLetter, nackWithState } = require('../nack.js');
 const { fields, pairs } = require('../replies.js');
-const { PROCESS_DIED, RUN_ALONE, countCrashes, countFailures, logDeadLetter } = require('../tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE, countCrashes } = require('../tasks/suspects.js');
 
 /**
  * @typedef {import('../client.js').Disque} Disque
@@ -22,6 +22,9 @@ const { PROCESS_DIED, RUN_ALONE, countCrashes, countFailures, logDeadLetter } = 
  * @typedef {import('./link.js').HeldJob & Findings} Leftover Its queue is empty if the process has not read it.
  * @typedef {{ queue: string, ending: import('../delivery.js').Ending, orders?: import('./link.js').Order[] }} Returned `orders` are for the hooks of another process.
  */
+
+/** @param {{ cause: string }} failure */
+const isTimeout = ({ cause }) => cause === 'timeout';
 
 /** @param {unknown} error */
 const ignoreOutdated = (error) => (isOutdated(error) ? undefined : Promise.reject(error));
@@ -96,12 +99,14 @@ async function readRow(disque, { id, queue, token }) {
   const reply = await disque[CLUSTER].send(['SHOW', id, 'HISTORY'], { repeatable: true }).catch(() => null);
   const shown = fields(reply);
   if (shown?.state !== 'active') return [[queue, id, '', 'token', token]];
+  // A dead letter has the history of its original.
+  const timeouts = shown['dead-letter'] ? [] : shown.history.map(fields).filter(isTimeout);
   const details = {
     token,
     nacks: shown.nacks,
     'additional-deliveries': shown['additional-deliveries'],
     attributes: shown.attributes,
-    attempt: countFailures(shown) + 1,
+    attempt: shown.nacks + timeouts.length + 1,
   };
   const body = Buffer.from(pairs(reply).body ?? '').toString('base64');
   return [[queue, id, body, ...Object.entries(details).flat()], shown['last-error']];

@@ -9,7 +9,7 @@ const { Job } = require('../client.js');
 const { JobAborted, ProcessDied, Snooze } = require('../errors.js');
 const { CLUSTER, STATE } = require('../internal.js');
 const { knownNodes } = require('../portable.js');
-const { PROCESS_DIED, RUN_ALONE } = require('../tasks/limits.js');
+const { PROCESS_DIED, RUN_ALONE } = require('../tasks/suspects.js');
 const { atMost } = require('../timing.js');
 const { sendReport } = require('./protocol.js');
 
@@ -100,7 +100,7 @@ class SupervisorLink {
     this.#maxMemory = maxMemory;
     this.#disque = disque;
     this.threadFile = threadFile;
-    /** Whether no process of this supervisor has set the schedules yet. */
+    /** Whether no process of this supervisor has declared the schedules yet. */
     this.isFirstStart = isFirstStart;
     /** An isolator fetches nothing. It runs the suspects that the supervisor hands over, one at a time. */
     this.isIsolator = isIsolator;
@@ -163,6 +163,7 @@ class SupervisorLink {
       'additional-deliveries': additionalDeliveries,
       attributes,
       attempt: job.failures + 1,
+      'task-format': job[STATE].taskFormat,
     };
     const answer = new Promise((resolve) => this.#onAnswer.set(id, resolve));
     this.send({

@@ -39,7 +39,7 @@ class Supervisor {
   #losses = [];
   /** Whether any worker has started. Until then, a process that ends shows a mistake in the application. */
   #hasStarted = false;
-  /** Whether a process has set the schedules. A replacement changes them only if it knows that its version is the newest. */
+  /** Whether a process has declared the schedules. From then on, a refused schedule stops no process. */
   #hasScheduled = false;
   /** Whether new processes wait for a pause to end, or with `--reload` for a change. */
   #isPaused = false;

@@ -10,7 +10,7 @@
 const { isJobId } = require('../ids.js');
 const { parseExactly } = require('../integers.js');
 const { exactJson } = require('../json.js');
-const { TYPED } = require('../markers.js');
+const { isBarrier } = require('./unmarked.js');
 
 /** @typedef {[queue: string, id: string]} Member */
 /** @typedef {{ members: Member[], onlyIfSucceeded?: boolean }} Batch What a callback waits for. */
@@ -37,15 +37,10 @@ function encodeBody(json, batch) {
 function decodeBody(text) {
   const onlyIfSucceeded = text.startsWith('{"$after":') && text.endsWith(ONLY_IF_SUCCEEDED);
   const data = parseExactly(onlyIfSucceeded ? text.slice(0, -ONLY_IF_SUCCEEDED.length) : text);
-  if (data?.$barrier === true && Object.keys(data).length === 1) return { isBarrier: true };
+  if (isBarrier(data)) return { isBarrier: true };
   const isEnvelope =
     Array.isArray(data?.$after) && '$body' in data && Object.keys(data).length === 2 && data.$after.every(isMember);
   return isEnvelope ? { data: data.$body, batch: { members: data.$after, onlyIfSucceeded } } : { data };
-}
-
-/** @param {string} body */
-function isMarkedAsTyped(body) {
-  return body.endsWith(TYPED, body.startsWith('{"$after":') ? body.lastIndexOf('}') : undefined);
 }
 
 /** @param {unknown} value */
@@ -67,4 +62,4 @@ function batchOf({ after: handles, onlyIfSucceeded }) {
   return { members: /** @type {Member[]} */ (members), onlyIfSucceeded: onlyIfSucceeded ?? true };
 }
 
-module.exports = { encodeBody, decodeBody, batchOf, isMarkedAsTyped };
+module.exports = { encodeBody, decodeBody, batchOf };

@@ -8,8 +8,8 @@ const { Job } = require('../client.js');
 const { JobFailed, NoResult, Refused, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, DECLARATION, PREPARE, RUN_HERE, STATE } = require('../internal.js');
+const { TASK_FORMAT } = require('../markers.js');
 const { given, refuseUnknown } = require('../options.js');
-const { rerunKeys, secondKey } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
 const { parseExactly } = require('../integers.js');
@@ -60,7 +60,7 @@ class Capture {
   #entries = new Map();
   /** @type {Set<Entry>} Those that may be unfinished. */
   #open = new Set();
-  /** @type {Map<string, Entry>} The newest job for each queue and key. A further job of `rerun` has another key than its option. */
+  /** @type {Map<string, Entry>} The newest job for each key that `#takeKey` returns. */
   #keyHolders = new Map();
 
   /** @param {import('../testing.d.ts').CaptureOptions} [options] */
@@ -146,7 +146,7 @@ class Capture {
       };
       this.#entries.set(id, entry);
       this.#open.add(entry);
-      if (key !== undefined) this.#keyHolders.set(JSON.stringify([String(queue), key]), entry);
+      if (key !== undefined) this.#keyHolders.set(key, entry);
       return entry;
     });
     if (predecessor) predecessor.successor = entries[0].job.id;
@@ -178,26 +178,31 @@ class Capture {
    */
   #takeKey(queue, options) {
     if (options.key == null) return {};
-    const holderOf = (/** @type {string} */ key) => this.#keyHolders.get(JSON.stringify([String(queue), key]));
-    const second = secondKey(options);
-    const isSecondTaken = second !== undefined && isUnfinished(holderOf(String(second)));
-    let duplicate;
-    for (const { key: bytes, replace } of rerunKeys(options, isSecondTaken)) {
-      const key = String(bytes);
-      duplicate = holderOf(key);
-      if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
-      if (replace && duplicate.status.state === 'waiting') {
-        duplicate.status.state = 'cancelled';
-        duplicate.isReplaced = true;
-        return { key };
-      }
-      // The server adds it behind the key's job, which has started.
-      const isPlain = !(options.window || options.prepared || options.after);
-      const canFollow = isPlain && duplicate.status.state === 'running' && duplicate.job.options.retry !== 0;
-      if (replace && canFollow) return { key };
-      if (!options.rerun) break;
+    const keyOf = (/** @type {number} */ run) => JSON.stringify([String(queue), String(options.key), run]);
+    const first = this.#claim(keyOf(1), options);
+    if (!options.rerun || !(first.duplicate || options.replace)) return first;
+    // As in the server, a second run waits under a key of its own, where the newest job replaces it.
+    const second = this.#claim(keyOf(2), { ...options, replace: true });
+    return first.duplicate ? second : first;
+  }
+
+  /**
+   * @param {string} key
+   * @param {Options} options
+   * @returns {{ key?: string, duplicate?: Entry }}
+   */
+  #claim(key, { replace, window, prepared, after }) {
+    const duplicate = this.#keyHolders.get(key);
+    if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
+    if (replace && duplicate.status.state === 'waiting') {
+      duplicate.status.state = 'cancelled';
+      duplicate.isReplaced = true;
+      return { key };
     }
-    return { duplicate };
+    // The server adds it behind the key's job, which has started.
+    const isPlain = !(window || prepared || after);
+    const canFollow = isPlain && duplicate.status.state === 'running' && duplicate.job.options.retry !== 0;
+    return replace && canFollow ? { key } : { duplicate };
   }
 
   /** Yields the unfinished jobs, oldest first, also those that are added meanwhile. */
@@ -311,7 +316,7 @@ class Capture {
     const { batch } = unwrap(job);
     Object.assign(job, { batch: batch.members.map((member) => CAPTURE.current?.handle(...member)) });
     const report = (/** @type {string} */ text) => (entry.status.progress = text);
-    Object.assign(job[STATE], { lease: { report, stop: () => {} } });
+    Object.assign(job[STATE], { taskFormat: TASK_FORMAT, lease: { report, stop: () => {} } });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
     try {
       requireSuccess(

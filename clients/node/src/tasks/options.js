@@ -1,13 +1,14 @@
-// The options of a task's jobs: their names and their defaults.
+// The options of a task's jobs: their names, and what the server is told of them.
 
 'use strict';
 
-const { DEFAULTS } = require('../internal.js');
+const { TASK_WORDS } = require('../internal.js');
+const { TASK_FORMAT } = require('../markers.js');
 const { refuseWrongType } = require('../option-types.js');
 const { JOB_OPTIONS, given, refuseUnknown } = require('../options.js');
-const { jobOptions, milliseconds } = require('../words.js');
+const { jobOptions } = require('../words.js');
 
-/** @typedef {Record<string, any>} Options With the names of `add`. Null leaves an option to the queue's policy. */
+/** @typedef {Record<string, any>} Options With the names of `add`. Null asks for the server's default instead of that of tasks. */
 
 /** @type {Record<string, string>} Clearer names for options of `add`. */
 const ALIASES = { lease: 'retry', enqueueTimeout: 'timeout', maxAttempts: 'maxDeliveries' };
@@ -19,20 +20,18 @@ const MISLEADING = {
 };
 const TASK_OPTIONS = [...JOB_OPTIONS.filter((name) => !(name in MISLEADING)), ...Object.keys(ALIASES)];
 
-/** A delivery limit makes a job that keeps failing a dead letter. */
+/** Two of the server's defaults for tasks, for where it cannot be asked. */
 const DEFAULT_ATTEMPTS = 14;
-/** With those attempts, a job outlasts an outage of two hours. */
-const DEFAULT_BACKOFF = '1s..1h';
-/** The default that queued jobs of 0.12.0 have. They have no default backoff. */
-const EARLIER_ATTEMPTS = 5;
 const DEFAULT_KEEP = 3_600_000;
-/** How long the jobs of a worker that has died wait for another. */
-const DEFAULT_LEASE = 60_000;
-const MIN_LEASE = 1000;
-/** The lease that the server gives by default: a tenth of the TTL, up to this limit. */
-const SERVER_LEASE = 300_000;
-/** The attribute that tells a worker not to apply its task's options to a job. */
-const OWN_OPTIONS = 'disque-options';
+
+/** @type {[option: string, words: string[]][]} The server's defaults for plain jobs, which null asks for. */
+const SERVER_DEFAULTS = [
+  ['maxDeliveries', ['DEFAULT', 'MAXDELIVERIES', '0']],
+  ['backoff', ['DEFAULT', 'BACKOFF', 'default']],
+  ['keep', ['DEFAULT', 'KEEP', '0']],
+  ['retry', ['DEFAULT', 'RETRY', '5m']],
+];
+const MARKER = ['TASKFORMAT', String(TASK_FORMAT)];
 
 /**
  * Checks options, and returns those that are given, under the names of `add`.
@@ -71,19 +70,12 @@ function readOptions(queue, options, others) {
  *
  * @param {Options} task The options of the task object.
  * @param {Options} call The options of this call.
- * @param {Options} declared The options that the task's worker is known to have.
  * @returns {Options}
  */
-function mergeOptions(task, call, declared) {
+function mergeOptions(task, call) {
   const merged = { ...task, ...call };
   // The server accepts retry 0 only with one replica.
   if (merged.retry === 0) merged.replicate ??= 1;
-  // A worker takes these values for defaults, and would replace them with those of its task.
-  /** @type {(name: string, usual: number) => boolean} */
-  const isMistakable = (name, usual) =>
-    (merged[name] === usual || merged[name] === null) && merged[name] !== declared[name];
-  if (isMistakable('maxDeliveries', EARLIER_ATTEMPTS) || isMistakable('retry', SERVER_LEASE))
-    merged.attributes = { ...merged.attributes, [OWN_OPTIONS]: 'own' };
   return merged;
 }
 
@@ -101,38 +93,23 @@ function applyCostFunction(queue, options, items) {
   Object.assign(options, costs.length === 1 ? { cost: costs[0] } : { cost: undefined, costs });
 }
 
-/**
- * Returns the first and the longest delay, for any form of the option `backoff`.
- *
- * @param {import('../index.d.ts').Backoff} backoff
- */
-function boundsOf(backoff) {
-  const delays = typeof backoff === 'string' ? backoff.split('..').map(milliseconds) : [backoff].flat();
-  return [delays[0], delays[delays.length - 1]];
-}
-
 /** Adds the defaults that a test sees, where there is no policy. @param {Options} options */
 const withPlainDefaults = (options) => ({ maxDeliveries: DEFAULT_ATTEMPTS, keep: DEFAULT_KEEP, ...options });
 
+/** The words for the options that are null. @param {Options} options */
+const serverDefaults = (options) => SERVER_DEFAULTS.flatMap(([name, words]) => (options[name] === null ? words : []));
+
 /**
- * Adds the defaults of those options that the application has not stated.
+ * Returns the options for `add`. They mark the job as a task's, so the server gives it the defaults of tasks.
  *
  * @param {Options} options
  * @returns {Options}
  */
-function withDefaults(options) {
+function asTaskJob(options) {
   const { ttl, delay } = options;
-  // A short TTL needs a short lease, or the job would expire before its retry.
-  const lease = ttl > 0 ? Math.min(DEFAULT_LEASE, Math.max(MIN_LEASE, Math.round(ttl / 10))) : DEFAULT_LEASE;
-  const defaults = {
-    retry: options.retry === undefined && lease,
-    keep: options.keep === undefined && DEFAULT_KEEP,
-    maxDeliveries: options.maxDeliveries === undefined && DEFAULT_ATTEMPTS,
-    backoff: options.backoff === undefined && DEFAULT_BACKOFF,
-  };
   /** @type {Record<string | symbol, any>} V8 is slow to add a property after a spread. */
   const all = Object.assign({}, options);
-  all[DEFAULTS] = defaults;
+  all[TASK_WORDS] = MARKER.concat(serverDefaults(options));
   // The server counts a TTL from the command, so the delay is added to it.
   if (ttl > 0 && delay > 0) all.ttl = Number(delay) + Number(ttl);
   return all;
@@ -140,14 +117,10 @@ function withDefaults(options) {
 
 module.exports = {
   DEFAULT_ATTEMPTS,
-  DEFAULT_BACKOFF,
-  EARLIER_ATTEMPTS,
-  SERVER_LEASE,
-  OWN_OPTIONS,
   applyCostFunction,
-  boundsOf,
   readOptions,
   mergeOptions,
   withPlainDefaults,
-  withDefaults,
+  serverDefaults,
+  asTaskJob,
 };

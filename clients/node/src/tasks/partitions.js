@@ -11,6 +11,9 @@ const LONGEST_KEY = 128;
 /** Matches the names that the server refuses in a pattern, because they look like the wildcards of other brokers. */
 const WILDCARD = /^\*|\*([.:/]|$)|(^|[.:/])[#>]([.:/]|$)/;
 
+/** For so many queues at most, a client remembers something. A task can have a queue for each of its customers. */
+const CACHED_QUEUES = 1000;
+
 /** @type {Set<string>} The queues of the partitioned tasks that this process has declared. */
 const declared = new Set();
 
@@ -110,4 +113,13 @@ function refuseOverlap(queue, partitioned) {
     throw new TypeError(`the queue '${queue}' is a partition of the task ${task}; give its function another queue`);
 }
 
-module.exports = { queueOf, taskOf, declaredTaskOf, keyOf, declarePartitioned, refuseOverlap, withPartitions };
+module.exports = {
+  CACHED_QUEUES,
+  queueOf,
+  taskOf,
+  declaredTaskOf,
+  keyOf,
+  declarePartitioned,
+  refuseOverlap,
+  withPartitions,
+};

@@ -1,17 +1,20 @@
-// Periodic tasks, as a worker declares them in code. reconciler.js makes the cluster's schedules match.
+// Periodic tasks, as a worker declares them in code. declarer.js sends them to the server.
 
 'use strict';
 
-const { DECLARATION } = require('../internal.js');
+const { DECLARATION, PREPARE, TASK_WORDS } = require('../internal.js');
 const { given, refuseUnknown } = require('../options.js');
-const { duration } = require('../words.js');
+const { duration, scheduleWords } = require('../words.js');
 
-/** @typedef {{ name: string, job: ReturnType<import('./task.js').Task['successor']>, timing: object, backoff?: [number, number] }} Periodic */
+/**
+ * @typedef {import('../connection.js').Word} Word
+ * @typedef {{ name: string, queue: string, words: () => Promise<Word[]> }} Periodic `words` resolves to its part of CRON DECLARE.
+ */
 
-/** Marks the schedules that belong to workers. Others are never changed. */
+/** The server begins the names of a task's schedules with this. */
 const PREFIX = 'disque-task:';
-/** @type {[number, number]} The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks. */
-const FREQUENT_BACKOFF = [1000, 60_000];
+/** The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks. */
+const FREQUENT_BACKOFF = ['DEFAULT', 'BACKOFF', '1s..1m'];
 /** Matches a macro such as `@daily`, and five fields with a single minute. */
 const AT_MOST_HOURLY = /^\s*(@|\d+(\s+\S+){4}\s*$)/;
 
@@ -27,10 +30,10 @@ class PeriodicTasks {
     if (options && 'partition' in options)
       throw new TypeError('a schedule takes no partition; schedule a task that enqueues a job for each customer');
     refuseUnknown(options, ['cron', 'every', 'tz', 'missed', 'name', 'overlap', 'data']);
-    const { cron, every, tz, missed, name, overlap, data } = given(options);
+    const { cron, every, tz, missed, name = '', overlap, data } = given(options);
     if ((cron === undefined) === (every === undefined)) throw new TypeError('a schedule needs either cron or every');
     if (every !== undefined) duration(every);
-    const fullName = `${PREFIX}${task.queue}${name === undefined ? '' : `:${name}`}`;
+    const fullName = `${PREFIX}${task.queue}${name === '' ? '' : `:${name}`}`;
     if (this.#declared.has(fullName))
       throw new TypeError(`two schedules of the task ${task.queue} need different names`);
     if (missed === 'all' && !overlap && task[DECLARATION].options.retry === 0)
@@ -39,17 +42,23 @@ class PeriodicTasks {
     // With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
     const group = task[DECLARATION].options.group ?? fullName;
     const apart = missed === 'all' ? { key: null, window: null, replace: false, group } : { key: fullName };
-    this.#declared.set(fullName, {
-      name: fullName,
-      job: task.successor(data, overlap ? {} : apart),
-      timing: { cron, every, tz, missed },
-      backoff: isFrequent && !overlap ? FREQUENT_BACKOFF : undefined,
-    });
+    const job = task.successor(data, overlap ? {} : apart);
+    const prepare = async () => {
+      /** @type {{ bodies: string[], options: Record<string | symbol, any> }} */
+      const { bodies, options } = await job[PREPARE]();
+      if (isFrequent && !overlap && options.backoff === undefined) options[TASK_WORDS]?.push(...FREQUENT_BACKOFF);
+      const words = scheduleWords({ ...given(options), cron, every, tz, missed }, bodies[0]);
+      return [String(name), words.length, ...words];
+    };
+    /** @type {Word[] | undefined} */
+    let words;
+    this.#declared.set(fullName, { name: fullName, queue: task.queue, words: async () => (words ??= await prepare()) });
   }
 
-  get declared() {
-    return [...this.#declared.values()];
+  /** @param {string} queue */
+  of(queue) {
+    return [...this.#declared.values()].filter((each) => each.queue === queue);
   }
 }
 
-module.exports = { PREFIX, PeriodicTasks };
+module.exports = { PeriodicTasks };

@@ -2,24 +2,24 @@
 
 'use strict';
 
-const { RESEND_PREFIX } = require('../adding.js');
 const { DisqueError, GiveUp, ResultDiscarded, Snooze, TryAgain } = require('../errors.js');
 const { headline, headlineWithCause, membersOf } = require('../failure-text.js');
 const { checkReturned, inOwnContext, refuseGenerator } = require('../handlers.js');
-const { hasLongTtl, isAtLeastOnce } = require('../ids.js');
+const { isAtLeastOnce } = require('../ids.js');
 const { stringifyExactly } = require('../integers.js');
-const { POLICIES, PREPARE, STATE } = require('../internal.js');
+const { CLUSTER, PREPARE, STATE } = require('../internal.js');
+const { showDelivered } = require('../job-lookup.js');
 const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
-const { NO_RESULT } = require('../markers.js');
+const { NO_RESULT, TASK_FORMAT } = require('../markers.js');
 const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
-const { decodeBody, isMarkedAsTyped } = require('./body.js');
+const { decodeBody } = require('./body.js');
 const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
-const { hasOwnOptions, showJob } = require('./limits.js');
 const { readEndings } = require('./outcomes.js');
 const { applySchema, describeLoss } = require('./schema.js');
+const { mayFitNewerWorker, wasEnqueuedAsTask } = require('./unmarked.js');
 
 const ONE_SUCCESSOR = 'a job has one successor: enqueue the others, or return a callback over them with after';
 
@@ -38,9 +38,6 @@ const NEEDS_NEWER_WORKER = /^NeedsNewerWorker: since (\S+): /;
 /** The bounds of the pause before such a job is offered again. */
 const SHORTEST_PAUSE = 1000;
 const LONGEST_PAUSE = 30_000;
-/** In seconds, the default TTL of 0.12.0, and less than SHOW gives a job without a TTL. */
-const ONE_DAY = 86_400;
-const ENDLESS_TTL = 2 ** 30;
 /** How long a worker waits for `onFinalFailure`. It may need a lock that a hung job holds. */
 const HOOK_TIMEOUT = 30_000;
 /** How the keys of a callback or a barrier begin. */
@@ -59,9 +56,10 @@ class TaskRunner {
    * @param {import('./task.js').Declaration & { retryOn?: unknown, giveUpOn?: unknown, onFinalFailure?: Function }} declaration
    * @param {Context} context
    */
-  constructor(run, { options, schema, chunking, retryOn, giveUpOn, onFinalFailure }, context) {
+  constructor(run, { options, schema, isPartitioned, chunking, retryOn, giveUpOn, onFinalFailure }, context) {
     if (typeof refuseGenerator(run) !== 'function') throw new TypeError('a task needs a function');
     this.options = options;
+    this.isPartitioned = isPartitioned;
     this.chunking = chunking;
     this.#run = run;
     this.#schema = schema;
@@ -75,12 +73,18 @@ class TaskRunner {
 
   /**
    * Unwraps the body of a job, and sets `job.batch`. It runs before the hooks and the time limit, which are for the function.
-   * Throws `Snooze` for a callback whose batch has not ended, and `GiveUp` for one that must never run.
+   * Throws `Snooze` for a callback whose batch has not ended or a job of a later format, and `GiveUp` for one that must never run.
    *
    * @param {Job} job
    * @returns {Promise<boolean>} Whether there is a function to run.
    */
   async open(job) {
+    const { taskFormat } = job[STATE];
+    if (taskFormat > TASK_FORMAT)
+      throw await this.#leaveToNewerWorker(
+        job,
+        `the job has format ${taskFormat}, and this package reads ${TASK_FORMAT}`,
+      );
     const { batch, isBarrier } = this.unpack(job);
     if (batch.members.length > 0) this.#setBatch(job, await checkBatch(this.#context.disque, job, batch));
     return !isBarrier;
@@ -221,7 +225,7 @@ class TaskRunner {
     if (!hook) return;
     let hasEnded = false;
     const call = async () => {
-      // A job without attempts left is dead-lettered unopened.
+      // A job whose process has died comes unopened.
       if (!('batch' in job)) this.unpack(job);
       const data = parseBody(job);
       const { value, problem } = this.#schema ? await applySchema(this.#schema, job.text, 'worker') : { value: data };
@@ -253,11 +257,6 @@ class TaskRunner {
     return this.#retryOn?.some((type) => path.some((each) => each instanceof type)) === false;
   }
 
-  /** The lease that replaces the server's default, for a job of another producer. @param {Job} job */
-  leaseOf(job) {
-    return hasOwnOptions(job) ? undefined : Number(this.options.retry) || undefined;
-  }
-
   /**
    * @param {Job} job
    * @param {(why: string) => Promise<Error>} onMismatch
@@ -269,15 +268,14 @@ class TaskRunner {
     const mismatch = (/** @type {string} */ why) => onMismatch(`the body does not fit the task ${nameOf(job)}: ${why}`);
     if (problem) throw await mismatch(problem);
     // A newer worker may know the field. The body of a plain job, such as a webhook's, often has more than its task wants.
-    if (unknown?.length && (await this.#wasEnqueuedAsTask(job))) throw await mismatch(describeLoss(unknown));
+    if (unknown?.length && (await this.#isOfTask(job))) throw await mismatch(describeLoss(unknown));
     return value;
   }
 
-  /** If the job cannot be shown, a long TTL, or none, stands for the other signs. @param {Job} job */
-  async #wasEnqueuedAsTask(job) {
-    const shown = job[STATE].node && (await showJob(this.#context.disque, job));
-    if (!shown) return hasLongTtl(job.id);
-    return hasGeneratedKey(shown) || isMarkedAsTyped(String(shown.body));
+  /** @param {Job} job */
+  async #isOfTask(job) {
+    if (job[STATE].taskFormat > 0) return true;
+    return wasEnqueuedAsTask(job.id, await showDelivered(this.#context.disque[CLUSTER], job));
   }
 
   /**
@@ -290,16 +288,12 @@ class TaskRunner {
   async #leaveToNewerWorker(job, why) {
     const { disque, deployWindow, report } = this.#context;
     if (!deployWindow || !isAtLeastOnce(job.id) || (await isOutdatedTick(disque, job))) return new GiveUp(why);
-    const shown = await showJob(disque, job);
+    const shown = await showDelivered(disque[CLUSTER], job);
     const recorded = Date.parse(NEEDS_NEWER_WORKER.exec(shown?.['last-error'] ?? '')?.[1] ?? '');
     // A worker that may not use SHOW always pauses for the longest time, and can therefore count the pauses.
     const since = recorded || Date.now() - (shown ? 0 : job.additionalDeliveries * LONGEST_PAUSE);
     const waited = Date.now() - since;
-    // A task of 0.12.0 leaves its options to a policy that sets them.
-    const policy = await disque[POLICIES].of(job.queue).catch(() => undefined);
-    const hasSign = shown && (hasGeneratedKey(shown) || (shown.ttl > ONE_DAY && shown.ttl < ENDLESS_TTL));
-    const limit = shown?.['max-deliveries'] ?? shown?.['default-max-deliveries'] ?? policy?.['max-deliveries'];
-    const isPlainJob = shown && !hasSign && limit === undefined;
+    const isPlainJob = job[STATE].taskFormat === 0 && !mayFitNewerWorker(shown);
     if (isPlainJob || waited >= deployWindow) return new GiveUp(why);
     if (!recorded)
       report(new DisqueError(`the job is left for a newer worker, for up to ${deployWindow / 1000} s: ${why}`), job);
@@ -324,9 +318,6 @@ async function isOutdatedTick(disque, job) {
   const schedule = name ? await disque.schedule(name).catch(() => null) : null;
   return schedule !== null && !schedule.body.equals(job.body);
 }
-
-/** @param {import('../job-lookup.js').Shown} shown */
-const hasGeneratedKey = ({ key }) => String(key).startsWith(RESEND_PREFIX);
 
 /** The queue of a job's task, without a partition. @param {Job} job */
 const nameOf = (job) => job[STATE].taskQueue ?? job.queue;

@@ -7,7 +7,6 @@ const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
 const { CAPTURE, DECLARATION, GROUP_ORDER, PREPARE, SERIALIZE } = require('../internal.js');
 const { exactJson, isPureJson } = require('../json.js');
-const { TYPED } = require('../markers.js');
 const { given, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
@@ -18,7 +17,7 @@ const { checkLease, declareChunking } = require('./chunks.js');
 const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { findMisfit } = require('./misfit.js');
-const { applyCostFunction, mergeOptions, readOptions, withDefaults, withPlainDefaults } = require('./options.js');
+const { applyCostFunction, asTaskJob, mergeOptions, readOptions, withPlainDefaults } = require('./options.js');
 const { declarePartitioned, queueOf } = require('./partitions.js');
 const { applySchema, checkSchema, withoutFields } = require('./schema.js');
 const { runSteps } = require('./steps.js');
@@ -30,7 +29,7 @@ const { runSteps } = require('./steps.js');
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean, chunking?: import('./chunks.js').Chunking }} Declaration
  * @typedef {import('./data.js').Change} Change
  * @typedef {{ queue: string }} Predecessor The grouped job that has returned a successor.
- * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline, isResent?: boolean }} Request What a caller asks to enqueue.
+ * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline }} Request What a caller asks to enqueue.
  */
 
 /** The options that only a worker's task has, since they say how its jobs run. */
@@ -53,7 +52,6 @@ const groupsByClient = new WeakMap();
 class Task {
   #disque;
   #options;
-  #declared;
   #schema;
   #origin;
   #isPartitioned;
@@ -63,14 +61,13 @@ class Task {
    * @param {Disque} disque
    * @param {string} queue
    * @param {Options} [options]
-   * @param {'worker' | 'producer'} [origin] A worker's task has the options that the worker applies to all jobs of its queue.
+   * @param {'worker' | 'producer'} [origin] Only a worker's task has the options that say how its jobs run.
    */
   constructor(disque, queue, options, origin = 'producer') {
     this.#disque = disque;
     this.queue = queueName(queue);
     this.#options = readOptions(queue, options, ['schema', 'partitioned', ...(origin === 'worker' ? RUN_OPTIONS : [])]);
     this.#isPartitioned = declarePartitioned(queue, options?.partitioned ?? undefined);
-    this.#declared = origin === 'worker' ? this.#options : {};
     this.#schema = checkSchema(options?.schema ?? undefined);
     this.#origin = origin;
     this.#chunking = declareChunking(given(options));
@@ -100,7 +97,6 @@ class Task {
    */
   async enqueue(data, options) {
     const request = this.#call([data], options);
-    request.isResent = true;
     if (request.options.rerun) checkRerun(request.options, request.batch !== undefined);
     return await this.#inOrder(request, async () => {
       const { bodies, options: adding } = await this.#prepare(request);
@@ -166,10 +162,9 @@ class Task {
     const { queue, jsons, changes, options, batch } = this.#request([data], stated);
     if (options.rerun) checkRerun(options, batch !== undefined);
     const json = yield* this.#check(jsons[0], changes[0]);
-    const marker = this.#schema && options.key != null ? TYPED : '';
     return {
       queue: String(queue),
-      body: encodeBody(json + marker, batch),
+      body: encodeBody(json, batch),
       options,
       members: batch?.members.map(([, id]) => id),
     };
@@ -222,7 +217,7 @@ class Task {
     // A key that is undefined by mistake must not send the job past its customer's limits.
     const hasPartition = this.#isPartitioned ? 'partition' in (options ?? {}) : options?.partition !== undefined;
     const queue = hasPartition ? this.queueOf(options?.partition) : this.queue;
-    const merged = mergeOptions(this.#options, own, this.#declared);
+    const merged = mergeOptions(this.#options, own);
     if (hasPartition && merged.prepared != null)
       throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
     if (this.#chunking) checkLease(merged);
@@ -236,18 +231,17 @@ class Task {
    * @param {Request} request
    * @param {Predecessor} [predecessor]
    */
-  async #prepare({ queue, jsons, changes, options, batch, deadline, isResent }, predecessor) {
+  async #prepare({ queue, jsons, changes, options, batch, deadline }, predecessor) {
     for (const [at, json] of jsons.entries())
       if (this.#schema || changes[at].length > 0) jsons[at] = await runSteps(this.#check(json, changes[at]));
     if (CAPTURE.current)
       return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
     if (options.group != null) this.#checkGroup(queue, options, predecessor);
     const window = resendWindow(options);
-    const isSentOnce = options.key != null && !options.window && !options.replace;
+    const isSentOnce = options.key != null && !options.window && !options.replace && !options.rerun;
     const memberIds = batch?.members.map(([, id]) => id);
-    const adding = withCall(withDefaults(options), { deadline, window, isSentOnce, memberIds, hasTurn: true });
-    const marker = this.#schema && !(isResent && window) ? TYPED : '';
-    return { bodies: jsons.map((json) => encodeBody(json + marker, batch)), options: adding };
+    const adding = withCall(asTaskJob(options), { deadline, window, isSentOnce, memberIds, hasTurn: true });
+    return { bodies: jsons.map((json) => encodeBody(json, batch)), options: adding };
   }
 
   /**
