@@ -528,7 +528,7 @@ class Threads(ChunkTest):
         self.task(outcomes, chunk=100, chunk_wait=NEVER).enqueue_many(docs(100))
         self.start()
         eventually(lambda: len(self.calls) == 5, "the retries have run")
-        self.assertEqual([count for count in lookups if count], [100, 25, 25, 25, 25])
+        self.assertEqual([count for count in lookups if count], [25] * 4)
 
     def test_retries_that_run_alone_spread_over_the_free_places(self):
         def outcomes(docs):

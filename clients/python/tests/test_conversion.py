@@ -366,15 +366,16 @@ class Generator:
         return is_rare
 
 
-def described(value):
+def described(value, *, with_unset=True):
     """All that a task can see of a value, in a form that `==` compares exactly."""
+    describe = functools.partial(described, with_unset=with_unset)
     if isinstance(value, BaseModel):
-        return type(value), value.model_fields_set, described(dict(value))
+        return type(value), with_unset and value.model_fields_set, describe(dict(value))
     if dataclasses.is_dataclass(value):
-        return type(value), described(vars(value))
+        return type(value), describe(vars(value))
     if isinstance(value, dict):
-        return {key: described(each) for key, each in value.items()}
-    return type(value), [described(each) for each in value] if isinstance(value, (list, tuple)) else value
+        return {key: describe(each) for key, each in value.items()}
+    return type(value), [describe(each) for each in value] if isinstance(value, (list, tuple)) else value
 
 
 class Property(ConversionTest):
@@ -392,10 +393,11 @@ class Property(ConversionTest):
                     refused += 1
                     continue
                 self.tasks.run()
-                copies = [self.tasks.enqueued[-1].arguments["value"], handle.result()]
-                # In a result, a subclass is filtered down to its annotation.
-                for copy in copies[:1] if generator.has_subclass else copies:
-                    self.assertEqual(described(copy), described(value), f"seed {seed}")
+                argument, result = self.tasks.enqueued[-1].arguments["value"], handle.result()
+                self.assertEqual(described(argument), described(value), f"seed {seed}")
+                # A result names no unset fields, and its subclass is filtered down to its annotation.
+                if not generator.has_subclass:
+                    self.assertEqual(*(described(each, with_unset=False) for each in (result, value)), f"seed {seed}")
                 arrived += 1
         self.assertGreater(arrived, 2 * refused)
         self.assertGreater(refused, 0)

@@ -220,6 +220,19 @@ class Policies(BackendTest):
         self.start()
         self.assertEqual(len(finished(result).errors), 14)
 
+    def test_a_policy_may_allow_more_attempts_than_the_default(self):
+        self.configure()
+        self.disque.set_policy("default", max_deliveries=18, backoff="1ms..1ms")
+        self.start()
+        self.assertEqual(len(finished(fail.enqueue()).errors), 18)
+
+    def test_the_options_of_the_worker_hold_for_the_task_of_a_producer_without_any(self):
+        self.configure()
+        self.assertEqual(self.disque.show((result := fail.enqueue()).id)["task-format"], 1)
+        self.configure(attempts=20, backoff="1ms..1ms")
+        self.start()
+        self.assertEqual(len(finished(result).errors), 20)
+
     def test_a_queued_task_keeps_the_one_attempt_that_was_its_default(self):
         self.configure(attempts=1)
         result = fail.enqueue()

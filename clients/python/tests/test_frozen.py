@@ -16,7 +16,7 @@ class Verdicts(unittest.TestCase):
         self.addCleanup(os.close, table.descriptor)
         self.computation, self.mail = table.allocate(), table.allocate()
         for cell, name, deadline in [(self.computation, "computation", 120), (self.mail, "mail", 2)]:
-            table.write(cell, Record(name, name, 1, 0, 0, 0, 0, 0, deadline, 0, False))
+            table.write(cell, Record(name, name, 1, 0, 0, 0, 0, deadline, 0, False))
         table.set_on_loop(self.computation)
         self.freeze = Freeze(Child(os.getpid(), None, table, Role.REGULAR, grace=math.inf), 0)
 

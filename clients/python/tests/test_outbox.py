@@ -261,7 +261,7 @@ class Sending(OutboxTest):
         self.outbox.flush()
         weigh.using(key="direct").enqueue(Parcel())
         bodies = [job.text for job in self.client(self.node).fetch("weigh", count=2)]
-        self.assertEqual(bodies, ['{"parcel":{"weight" \t :1}}  '] * 2)
+        self.assertEqual(bodies, ['{"parcel":{"weight":1,"$disque.unset":["weight"]}}'] * 2)
 
     def test_the_job_continues_the_trace_of_its_producer(self):
         opentelemetry.enable(provider := TracerProvider())

@@ -278,10 +278,8 @@ class Processes(WorkerTest):
         self.assertEqual(set(re.findall(r'queue="(.*?)"', metrics())), {"fails", "runs"})
 
     def test_producer_and_worker_keep_nothing_for_each_key(self):
-        for name in ("_policies.CACHED_QUEUES", "_tasks._producer.GROUPS"):
-            self.enter(mock.patch(f"disque.{name}", 10))
+        self.enter(mock.patch("disque._tasks._producer.GROUPS", 10))
         self.worker, done = disque.Worker(self.node.address), threading.Semaphore(0)
-        # A failure makes the worker read the queue's policy too.
         sync = self.worker.task(
             queue="sync", partitioned=True, max_attempts=1, on_final_failure=lambda *_: done.release()
         )

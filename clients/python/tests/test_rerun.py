@@ -5,7 +5,7 @@ import threading
 
 import disque
 from disque import asyncio as aio
-from servers import PATIENCE
+from servers import PATIENCE, eventually
 from support import statistic
 from workers import WorkerTest
 
@@ -64,22 +64,25 @@ class Rerun(WorkerTest):
         shown = self.disque.show(asyncio.run(add()))
         self.assertEqual([shown["group"], shown["delay"], shown["attributes"]], ["g", 60, ["a", "b"]])
 
-    def test_the_longest_key_fits_the_last_prefix_and_the_commands_are_bounded(self):
-        for prefix in ["", *(f"disque-rerun:{number}:" for number in range(1, 99))]:
-            # No job can follow one with a lease of 0, so each of these keys stays taken.
-            self.disque.add("q", "x", key=prefix + "é" * 504, retry=0, replicate=1)
-        self.disque.fetch("q", count=100)
-        self.disque.ack(self.add("x", key="é" * 504))
-        self.disque.add("q", "x", key="disque-rerun:99:" + "é" * 504, retry=0, replicate=1)
-        self.disque.fetch("q")
-        self.assertRaisesRegex(disque.DisqueError, "100 jobs with its key", self.add, "x", key="é" * 504)
+    def test_each_call_is_one_command_also_with_the_longest_key(self):
+        self.assertEqual(len({self.add(body, key="é" * 504 + "x") for body in "123"}), 3)
+        self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_addjob"), 3)
+        self.assertEqual(self.drain(), ["1", "3"])
+
+    def test_a_newer_job_replaces_one_that_keeps_failing(self):
+        task = self.worker.task(queue="q", key="k", rerun=True, backoff=3600)(lambda divisor: 1 / divisor)
+        failing = task.enqueue(0)
+        self.start()
+        eventually(lambda: failing.status().state == "retrying", "it has failed")
+        self.assertEqual(task.enqueue(2).result(PATIENCE), 0.5)
+        self.assertEqual(failing.status().state, "cancelled")
 
     def test_what_cannot_work_is_refused_before_any_job_is_added(self):
         task = self.worker.task(queue="q", key="k", rerun=True)(lambda: None)
         member = task.handle("D-00000000-000000000000000000000000-0001")
         conflicts = {"window": 60, "prepared": 60, "after": [member.id], "barrier": True, "asynchronous": True}
         refusals = [({name: value}, f"combined with {name}") for name, value in conflicts.items()]
-        refusals += [({"key": None}, "needs a key"), ({"key": "é" * 505}, "1008 bytes")]
+        refusals += [({"key": None}, "needs a key"), ({"key": "é" * 505}, "1009 bytes")]
         for options, text in refusals:
             self.assertRaisesRegex(ValueError, text, self.add, "x", **options)
             self.assertRaisesRegex(ValueError, text, task.using(**options).enqueue)

@@ -4,7 +4,7 @@ from unittest import mock
 
 import disque
 from disque import asyncio as aio
-from disque._worker._reconciler import Reconciler
+from disque._worker._declarations import Declarations
 from servers import PATIENCE, eventually
 from support import statistic
 from workers import WorkerTest
@@ -34,20 +34,19 @@ class Rounds(SchedulesTest):
 
     def started(self, address=None, **texts):
         """Return a function that runs a further round of the worker."""
-        reconciler = Reconciler(self.declare(address, **texts)._schedules)
+        declarations = Declarations(self.declare(address, **texts), is_start=True)
         client = self.enter(disque.Disque(address or self.node.address, rounds=1))
 
         def round():
-            client._run(reconciler.round(client._core, ["q"]))
+            client._run(declarations.round(client._core))
 
-        reconciler.is_start = True
         round()
         return round
 
     def test_with_missed_all_each_tick_gets_a_job_and_they_run_in_order(self):
         worker = disque.Worker(self.node.address)
         worker.schedule(worker.task(queue="q")(lambda: None), cron=YEARLY, missed="all")
-        self.disque._run(Reconciler(worker._schedules).round(self.disque._core, ["q"]))
+        self.disque._run(Declarations(worker, is_start=True).round(self.disque._core))
         ids = [self.disque.run_schedule("disque-task:q") for _ in range(3)]
         self.assertEqual(len(set(ids)), 3)
         for id in ids:
@@ -79,7 +78,7 @@ class Rounds(SchedulesTest):
         ]
         for number, (scheduled, timing, _) in enumerate(cases):
             worker.schedule(scheduled, name=str(number), **timing)
-        self.disque._run(Reconciler(worker._schedules).round(self.disque._core, ["q"]))
+        self.disque._run(Declarations(worker, is_start=True).round(self.disque._core))
         for number, (_, timing, backoff) in enumerate(cases):
             shown = self.disque.show(self.disque.run_schedule(f"disque-task:q:{number}"))
             self.assertEqual(shown.get("backoff") or shown["default-backoff"], backoff, timing)
@@ -93,63 +92,53 @@ class Rounds(SchedulesTest):
             round()
         self.assertTrue(self.disque.schedule("disque-task:q:added").paused)
 
-    def test_a_rollback_takes_effect_once_the_newer_version_is_silent(self):
-        old = self.started(kept="1")
-        new = self.started(kept="2", added="2")
-        with mock.patch("disque._worker._schedule_owner.TAKE_OVER_AFTER", 0):
-            old()
-        self.assertEqual(self.texts(), {"kept": "1"})
-        new(), old()
-        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
-        with mock.patch("disque._worker._schedule_owner.TAKE_OVER_AFTER", 0):
-            self.started()
-        self.assertEqual((self.texts(), self.disque.command("SHOW", "KEY", "q.schedules", "owner")), ({}, None))
+    def test_a_newer_version_keeps_the_schedules_from_a_worker_of_0_13(self):
+        self.started(kept="1")
+        with disque.Disque(self.node.address, rounds=1) as client:
+            self.assertRaises(disque.Loading, client.command, "SHOW", "KEY", "q.schedules", "owner")
 
-    def test_lost_schedules_return_in_the_newer_version_with_their_pause(self):
-        old = self.started(kept="1")
-        new = self.started(kept="2", added="2")
-        self.disque.pause_schedule("disque-task:q:added")
-        old(), new()
-        self.lose_data()
-        old(), new(), old()
-        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
-        self.assertEqual([each.paused for each in self.disque.schedules()], [True, False])
-        # A process that restarts with the empty server takes itself for the newest, until the others correct it.
-        self.lose_data()
-        restarted = self.started(kept="1")
-        new(), restarted()
-        self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
-
-    def test_an_edit_is_undone_and_an_unchanged_schedule_is_not_set_again(self):
-        round = self.started(kept="1")
+    def test_an_edit_is_undone_with_one_command(self):
+        round = self.started(kept="1", other="2")
         self.disque.set_schedule("disque-task:q:kept", "q", "{}", every=600)
-        round(), round()
-        self.assertEqual(self.texts(), {"kept": "1"})
+        self.disque.delete_schedule("disque-task:q:other")
         before = statistic(self.disque, "commandstats", "cmdstat_cron")
         round()
         self.assertEqual(statistic(self.disque, "commandstats", "cmdstat_cron"), before + 1)
+        self.assertEqual(self.texts(), {"kept": "1", "other": "2"})
 
-    def test_versions_do_not_flap_while_their_record_is_refused(self):
-        self.enter(mock.patch("disque._worker._schedule_owner.RENEW_AFTER", 0))
-        old = self.started(kept="1")
-        self.disque.set_policy("q.schedules", pause="in")
-        new = self.started(kept="2", added="2")
-        for round in (old, new, old):
-            round()
-            self.assertEqual(self.texts(), {"added": "2", "kept": "2"})
+    def test_a_tick_is_the_job_of_a_task(self):
+        self.started(kept="1")
+        shown = self.disque.show(self.disque.run_schedule("disque-task:q:kept"))
+        self.assertEqual([shown[name] for name in ("task-format", "retry", "keep")], [1, 60, 3600])
 
-    def test_a_user_who_may_not_add_jobs_sets_schedules_at_the_start(self):
-        self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "~*", "+@connection", "+@consume", "+cron")
+    def user(self, *rules):
+        self.disque.command("ACL", "SETUSER", "worker", "on", ">secret", "+@connection", "+@consume", *rules)
+        return f"disque://worker:secret@{self.node.address}"
+
+    def test_a_user_needs_no_permission_to_add_or_inspect_jobs(self):
         self.disque.set_schedule("disque-task:q:removed", "q", "{}", cron=YEARLY)
-        round = self.started(f"disque://worker:secret@{self.node.address}", kept="1")
+        self.started(self.user("~q", "~disque-task:q*", "+cron"), kept="1")
+        self.assertEqual((self.texts(), self.logged), ({"kept": "1"}, []))
+
+    def test_a_user_without_the_permission_is_refused_once_and_silently_unless_there_are_schedules(self):
+        round = self.started(address := self.user("~*"))
+        self.disque.command("ACL", "SETUSER", "worker", "+cron")
         round()
-        self.assertEqual(self.texts(), {"kept": "1"})
-        self.assertEqual(["only when a worker starts" in line for line in self.logged], [True])
+        self.assertNotIn(b"cmdstat_cron:calls=1", self.disque.command("INFO", "commandstats"))
+        self.assertEqual(self.logged, [])
+        self.disque.command("ACL", "SETUSER", "worker", "-cron")
+        self.assertRaisesRegex(ValueError, "disque-task:q:kept is refused", self.started, address, kept="1")
+
+    def test_a_refusal_after_the_start_is_logged_once(self):
+        round = self.started(self.user("~*", "+cron"), kept="1")
+        self.disque.command("ACL", "SETUSER", "worker", "-cron")
+        round(), round()
+        self.assertEqual(["once a node accepts them" in line for line in self.logged], [True])
 
 
 class Threads(SchedulesTest):
     def test_a_running_worker_restores_its_schedules(self):
-        self.enter(mock.patch("disque._worker._reconciler.INTERVAL", 0.05))
+        self.enter(mock.patch("disque._worker._declarations.INTERVAL", 0.05))
         self.worker = self.declare(kept="1")
         stop = self.start()
         eventually(self.texts, "it is set")

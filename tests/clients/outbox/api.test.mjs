@@ -374,7 +374,7 @@ test('bad input throws before any SQL, and good input takes one statement', asyn
     assert.equal(mock.callCount(), 1);
   });
   const { body, options: stored } = JSON.parse((await rows())[0].job);
-  assert.deepEqual([body, stored], ['{"name":"a"}  ', { key: '17', group: 'é' }]);
+  assert.deepEqual([body, stored], ['{"name":"a"}', { key: '17', group: 'é' }]);
 });
 
 test('what is neither a client nor an adapter is refused', async () => {

@@ -89,7 +89,7 @@ def test_a_stored_row_of_version_1_is_sent(shop, queue):
     assert (job["key"], job["window"]) == (b"disque-resend:AAAAAAAAAAAAAAAA", 3600)
     assert [job[name] for name in ("retry", "repl", "priority", "max-deliveries", "group")] == [7, 2, -3, 2, b"g"]
     assert (job["attributes"], job["backoff"]) == ([b"priority", b"x"], b"1s..2s")
-    assert 500 < job["delay"] <= 600 and 1300 < job["ttl"] <= 1500 and "keep" not in job
+    assert 500 < job["delay"] <= 600 and 1300 < job["ttl"] <= 1500 and job["keep"] == 0
 
 
 def test_all_languages_write_the_same_options(shop, queue):
@@ -109,7 +109,7 @@ def test_defaults_yield_to_the_policy_and_stated_options_do_not(shop, queue):
     shop.order(call("a", queue + "-plain"), call("b", queue, group="g"), call("c", queue, group="g", lease=60))
     shop.flush()
     [plain], [ruled, stated] = shop.jobs(queue + "-plain"), shop.jobs(queue)
-    assert [plain[name] for name in ("retry", "default-max-deliveries", "keep")] == [60, 14, 3600]
+    assert [plain[name] for name in ("task-format", "retry", "default-max-deliveries", "keep")] == [1, 60, 14, 3600]
     assert plain["ttl"] > 2**30
     assert (ruled["retry"], stated["retry"]) == (33, 60) and ruled["ttl"] <= 5000
 

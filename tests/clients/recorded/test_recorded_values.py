@@ -87,6 +87,8 @@ def is_right(reader, record, grade):
         return part in grade
     # 0.6.0 has marked no field as unset, and 0.7.0 all fields of a stored row.
     lacks_marks = record.release == "0.6.0" or (record.release == "0.7.0" and "stored table row" in record.case)
+    # Since jobs have a marker, results name no unset fields.
+    lacks_marks |= "TASKFORMAT" in record.options and record.case.startswith("result")
     return grade == "exact" or (grade == "equal" and (record.writer != reader or lacks_marks))
 
 

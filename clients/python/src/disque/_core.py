@@ -14,13 +14,12 @@ from typing import Any, Literal
 
 from ._client import _captured, _partitioned, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
-from ._client._after import AfterSupport
+from ._client._after import AfterSupport, CallbackBody
 from ._client._plan import Plan
 from ._nodes import Address, Topology
 from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
 from ._connection._pool import Pool, Wire
 from ._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
-from ._policies import QueuePolicies
 from ._results import Then
 from .errors import JobFailed, NotEnoughCopies, Refused, ReplyLost, is_unavailable
 from .jobs import End, Job
@@ -54,7 +53,6 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.policies = QueuePolicies(self.command)
         self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
@@ -146,8 +144,9 @@ class Core:
     def _add(self, queue: str, body: str | bytes, timeout: float, label: str | None, options: AddOptions) -> Call[str]:
         send: Callable[[list[Word]], Call[str]]
         if options.get("rerun"):
-            send, options = partial(_rerun.add, self.command, queue, body, timeout, options), _rerun.shared_options(body, options)
-        elif isinstance(options.get("key"), _resending.StoredKey):
+            _rerun.check(options, is_callback=isinstance(body, CallbackBody))
+            return self._send_job(queue, body, timeout, ["RERUN", *Plan({**options, "rerun": False}).words()], has_key=True)
+        if isinstance(options.get("key"), _resending.StoredKey):
             send = partial(_resending.add_stored, self.command, queue, body, timeout)
         elif label is not None and (window := Plan.of(options).window):
             send = partial(_resending.add, self, queue, body, timeout, window, label)
@@ -336,7 +335,7 @@ def to_job(row: list[Any]) -> Job:
         int(told.get("additional-deliveries", 0)),
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
-    )._with_cost(told.get("cost"))
+    )._with_cost(told.get("cost"))._with_task_format(told.get("task-format", 0))
     return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
 
 

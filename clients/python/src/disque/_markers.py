@@ -1,22 +1,19 @@
-"""Reads and writes the markers in the JSON of tasks. docs/internals/workers.md specifies them."""
+"""Reads and writes the markers in the JSON of tasks. docs/reference/task-format.md specifies them."""
 
 import json
 from collections.abc import Iterable
 from itertools import chain, compress
 from typing import Any
 
+from . import _earlier_releases
+
+#: The version of that format which this package writes, and the latest that it reads.
+TASK_FORMAT = 1
 #: In the JSON object of a model, this key lists the fields that have a value although they were never set.
 UNSET = "$disque.unset"
-#: Follows the data of a typed job that has no generated key, by which a worker could tell it from a plain job.
-TYPED = "  "
 #: Begins what is stored instead of a result that cannot be. The reason follows.
 NO_RESULT = b"$disque.no-result "
 
-#: How the key of an unset field ends if it is marked with white space, which other readers of JSON ignore.
-_UNSET_KEY_END = '" \t :'
-#: Stands for that white space while the `json` module has the key.
-_SUFFIX = "\0" + UNSET
-_SUFFIX_KEY_END = json.dumps(_SUFFIX)[1:] + ":"
 _SCALARS = frozenset({str, int, float, bool, type(None)})
 _ARRAYS = (list, tuple)
 
@@ -37,15 +34,15 @@ def parsed(data: Any) -> Any:
 
 
 def dumps(data: Any) -> str:
-    """Return compact JSON, in which white space marks each `UnsetKey`."""
-    return json.dumps(_with_suffixes(data), separators=(",", ":")).replace(_SUFFIX_KEY_END, _UNSET_KEY_END)
+    """Return compact JSON, in which each object lists its keys that are an `UnsetKey`."""
+    return json.dumps(_with_unset_lists(data), separators=(",", ":"))
 
 
 def loads(text: bytes) -> Any:
-    """Parse JSON. Both kinds of marker for an unset field become an `UnsetKey`."""
+    """Parse JSON. The key of each unset field becomes an `UnsetKey`."""
     if not has_unset(text):
         return json.loads(text)
-    return json.loads(text.replace(_UNSET_KEY_END.encode(), _SUFFIX_KEY_END.encode()), object_hook=_with_unset_keys)
+    return json.loads(_earlier_releases.with_unset_lists(text, UNSET), object_hook=_with_unset_keys)
 
 
 def loads_plain(text: bytes) -> Any:
@@ -54,7 +51,7 @@ def loads_plain(text: bytes) -> Any:
 
 
 def has_unset(text: bytes) -> bool:
-    return UNSET.encode() in text or _UNSET_KEY_END.encode() in text
+    return UNSET.encode() in text or _earlier_releases.has_unset_space(text)
 
 
 def has_unset_key(data: object) -> bool:
@@ -79,17 +76,16 @@ def _instances(values: list[Any], kinds: set[type], base: type | tuple[type, ...
     return list(compress(values, map(wanted.__contains__, map(type, values)))) if wanted else []
 
 
-def _with_suffixes(data: Any) -> Any:
-    if isinstance(data, dict):
-        return {key + _SUFFIX if type(key) is UnsetKey else key: _with_suffixes(each) for key, each in data.items()}
-    return [_with_suffixes(each) for each in data] if isinstance(data, (list, tuple)) else data
+def _with_unset_lists(data: Any) -> Any:
+    if not isinstance(data, dict):
+        return [_with_unset_lists(each) for each in data] if isinstance(data, _ARRAYS) else data
+    fields = {key: _with_unset_lists(each) for key, each in data.items()}
+    unset = [key for key in data if type(key) is UnsetKey]
+    return fields | {UNSET: unset} if unset else fields
 
 
 def _with_unset_keys(fields: dict[str, Any]) -> dict[str, Any]:
     names = fields.get(UNSET)
     is_marker = names and isinstance(names, list) and all(isinstance(name, str) and name in fields for name in names)
     unset = fields.pop(UNSET) if is_marker else ()
-    return {
-        UnsetKey(key.removesuffix(_SUFFIX)) if key in unset or key.endswith(_SUFFIX) else key: each
-        for key, each in fields.items()
-    }
+    return {UnsetKey(key) if key in unset else key: each for key, each in fields.items()}

@@ -74,4 +74,5 @@ def exact_json(value: object) -> str:
     if isinstance(value, _markers.Verbatim):
         return value.text
     text = _ENCODER.encode(value)
-    return _markers.dumps(value) if _markers.has_unset_key(value) else text
+    _markers.has_unset_key(value)  # It refuses the keys that the encoder has turned into text.
+    return text

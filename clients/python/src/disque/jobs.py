@@ -78,6 +78,16 @@ class Job:
         return self
 
     @property
+    def _task_format(self) -> int:
+        """The version in its marker, or 0 if it has none. Only workers ask for it."""
+        version: int = self.__dict__.get("_marker", 0)
+        return version
+
+    def _with_task_format(self, version: int) -> Job:
+        self.__dict__["_marker"] = version
+        return self
+
+    @property
     def partition(self) -> str | None:
         """In a partitioned task, the key that the job was enqueued with, as text. Otherwise `None`."""
         return None if self._task_queue == self.queue else unquote(self.queue[len(self._task_queue) + 1 :])

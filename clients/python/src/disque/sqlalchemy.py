@@ -130,9 +130,8 @@ class Outbox:
         if not isinstance(task, Task):
             raise TypeError(f"the outbox needs a task, as @worker.task returns it, not {type(task).__name__}")
         body, plan = task._single_job(args, kwargs)
-        options = dict(plan)
-        if "ttl" in task.options:  # The sender extends it by what is then left of the delay.
-            options["ttl"] = task.options["ttl"]
+        # A row has the options as they were stated. Only a cost may be missing from those of the task.
+        options = {**plan, **task.options}
         self._tasks[task._own_queue] = task
         with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
             if sending.attributes:

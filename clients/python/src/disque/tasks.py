@@ -4,7 +4,6 @@ import contextlib
 import copy
 import functools
 import inspect
-import json
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from typing import Any, Generic, ParamSpec, Protocol, TypeVar, Unpack, overload
 from uuid import UUID
@@ -14,7 +13,7 @@ from . import _markers
 from ._client import _rerun
 from ._client._options import JobOptions, checked_cost, refuse_rerun
 from ._client._plan import Plan
-from ._results import LONGEST_RESULT, Then, arguments_json, check_length, exact_json
+from ._results import Then, arguments_json, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._chunks import Chunking
@@ -62,8 +61,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         self.queue = queue
         self._own_queue = queue
         self._is_partitioned = False
-        self._declared = _task_options.normalize(queue, options)
-        self.options: JobOptions = _task_options.merge(DEFAULTS, self._declared)
+        self.options: JobOptions = _task_options.merge(DEFAULTS, _task_options.normalize(queue, options))
         self._producer = producer
         self._conversion = self._conversion_class(function)
         self._signature = self._conversion.signature
@@ -183,7 +181,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
 
     def _add_options(self) -> Plan:
         if self._planned is None or self._planned[0] is not self.options:
-            self._planned = self.options, Plan(_task_options.for_add(self.options, self._declared))
+            self._planned = self.options, Plan(_task_options.for_add(self.options))
         return self._planned[1]
 
     def _options_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Plan:
@@ -201,12 +199,10 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         return checked_cost(cost_of(*args, **kwargs), f"the cost of a job of the task {self._own_queue}")
 
     def _single_job(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[str, dict[str, Any]]:
-        """Return the body and the options. A job that gets a generated key needs no other sign that it is typed."""
+        """Return the body and the options."""
         body, options = self._body(args, kwargs), self._options_for(args, kwargs)
         if options.get("rerun"):
             _rerun.check(options, is_callback=self._batch is not None)
-        if body.endswith(_markers.TYPED) and options.window:
-            body = body.removesuffix(_markers.TYPED)
         self._check_group()
         return _batches.wrap(self._batch, body), options
 
@@ -224,7 +220,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._dump(args, kwargs)
         try:
-            return arguments_json(arguments) + (_markers.TYPED if self._conversion.has_fields else "")
+            return arguments_json(arguments)
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self._own_queue} {rule}: {error}") from None
@@ -364,9 +360,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             raise GiveUp("a job has one successor: enqueue the others, or return a callback over them with after()")
         try:
             value = returned.result if isinstance(returned, Then) else returned
-            result = exact_json(data := self._conversion.dump_result(value))
-            if len(result) > LONGEST_RESULT:  # It may fit without the markers of its unset fields.
-                result = json.dumps(data, separators=(",", ":"))
+            result = exact_json(self._conversion.dump_result(value))
             if not _capture.active:
                 check_length(result)
         except Exception as error:

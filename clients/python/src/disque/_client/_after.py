@@ -4,7 +4,6 @@ import time
 from collections.abc import Callable, Sequence
 
 from .._connection._protocol import Call
-from .._policies import CACHED_QUEUES
 from ..errors import Refused
 from . import _ids
 from ._options import AddOptions
@@ -16,6 +15,8 @@ MAX_MEMBERS = 10_000
 MAX_MEMBERS_PER_COMMAND = 100_000
 #: Seconds for which a refusal is remembered. The nodes may be upgraded, and the user may get the permission.
 REFUSAL_CACHE = 60.0
+#: For so many queues at most, a client remembers something. A task can have a queue for each of its customers.
+CACHED_QUEUES = 1000
 
 
 class CallbackBody(str):

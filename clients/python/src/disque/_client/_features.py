@@ -11,7 +11,17 @@ from .._connection import _deadline
 from .._connection._protocol import Call, ConnectionFailed, Request, Word, to_fields, to_text
 from .._core import Core, plain
 from .._nodes import Address
-from ..errors import OUTAGES, CommitUnconfirmed, DisqueError, JobFailed, Loading, Refused, ReplyLost, Unreachable
+from ..errors import (
+    OUTAGES,
+    AccessDenied,
+    CommitUnconfirmed,
+    DisqueError,
+    JobFailed,
+    Loading,
+    Refused,
+    ReplyLost,
+    Unreachable,
+)
 from ..records import Binding, DeadLetter, FailedAttempt, Missed, PauseDirection, Schedule
 from . import _captured, _lookup, _partitioned, _tracing
 from ._options import AddOptions, Duration, add_timeout, checked_cost, duration, milliseconds, option_words
@@ -147,13 +157,15 @@ def set_schedule(
 ) -> Call[None]:
     if (cron is None) == (every is None):
         raise ValueError("a schedule needs either cron or every")
-    words: list[Word] = ["CRON", "SET", name]
-    words += [cron] if cron is not None else []
+    words: list[Word] = ["CRON", "SET", name, *timing_words(cron, every, tz, missed), "QUEUE", queue, "BODY", body]
+    yield from core.command([*words, *option_words(**options)], repeatable=True)
+
+
+def timing_words(cron: str | None, every: Duration | None, tz: str | None, missed: Missed | None) -> list[Word]:
+    words: list[Word] = [cron] if cron is not None else []
     words += ["EVERY", duration(every)] if every is not None else []
     words += ["TZ", tz] if tz is not None else []
-    words += ["MISSED", missed] if missed is not None else []
-    words += ["QUEUE", queue, "BODY", body]
-    yield from core.command([*words, *option_words(**options)], repeatable=True)
+    return [*words, "MISSED", missed] if missed is not None else words
 
 
 def schedule(core: Core, name: str) -> Call[Schedule | None]:
@@ -206,6 +218,19 @@ def _policy_value(value: object) -> str:
 def policy(core: Core, queue: str) -> Call[dict[str, str]]:
     rows = yield from core.command(["QCONF", "GET", queue], repeatable=True)
     return {to_text(name).replace("-", "_"): to_text(value) for name, value, *_ in rows}
+
+
+def configured_number(core: Core, queue: str, field: str) -> Call[int | None]:
+    """A field of the queue's policy, if an operator has set it and this worker can read it now."""
+    try:
+        if "QCONF" not in core.denied:
+            [(_, value, source)] = yield from core.command(["QCONF", "GET", queue, field], repeatable=True)
+            return None if source.startswith((b"default", b"declared")) else int(value)
+    except AccessDenied:
+        core.denied.add("QCONF")
+    except Refused, ReplyLost:
+        pass
+    return None
 
 
 def delete_policy(core: Core, queue: str, fields: Sequence[str]) -> Call[int]:

@@ -30,8 +30,3 @@ def _derive(id: str, cause: bytes) -> str:
 def is_at_most_once(id: str) -> bool:
     """The ID of a job with `retry=0` ends in an even number."""
     return int(id[-1], 16) % 2 == 0
-
-
-def has_long_ttl(id: str) -> bool:
-    """Whether the job has no TTL, or one above a day. An ID ends with its TTL in minutes, rounded to odd or even."""
-    return int(id[-4:], 16) > 24 * 60 + 1

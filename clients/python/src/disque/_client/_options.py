@@ -2,7 +2,6 @@
 
 import functools
 import operator
-import re
 from collections.abc import Collection, Mapping
 from datetime import datetime, timedelta
 from typing import Any, NoReturn, TypedDict
@@ -13,22 +12,25 @@ from ._option_names import refuse_unknown
 #: How long the replication of a new job may take by default.
 ADD_TIMEOUT = 5.0
 MAX_COST = 2**32 - 1
-_UNITS = {"m": 60, "h": 3600, "d": 86_400, "w": 7 * 86_400}
 
 #: Seconds, or a `timedelta`.
 Duration = float | timedelta
 
 
-class Fallback(float):
+class Fallback(int):
     """The value of a job option that is sent with DEFAULT, so that the queue's policy overrides it."""
 
 
-class FallbackRange(tuple[float, float]):
+class FallbackRange(str):
     """Like `Fallback`, for a backoff."""
 
 
 class Default(int):
     """Like `Fallback`, for a default that users see among a task's options."""
+
+
+class Implied(Default):
+    """A default that the server gives every job of a task, and that is therefore not sent."""
 
 
 FALLBACKS = (Fallback, FallbackRange)
@@ -97,9 +99,10 @@ def option_words(
     prepared: Duration | None = None,
     after: Collection[str] | None = None,
     cost: int | None = None,
+    _task_format: int | None = None,
     **unknown: object,
 ) -> list[Word]:
-    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them."""
+    """`AddOptions` as ADDJOB, ADDJOBS and CRON SET take them. Only tasks give `_task_format`."""
     refuse_unknown("a job", unknown, AddOptions.__optional_keys__)
     if rerun:
         refuse_rerun()
@@ -110,15 +113,16 @@ def option_words(
     words += ["AT", _instant(at)] if at is not None else []
     durations = {"DELAY": delay, "RETRY": retry, "TTL": ttl, "WINDOW": window, "KEEP": keep, "PREPARED": prepared}
     for name, value in durations.items():
-        if value is not None:
+        if value is not None and not isinstance(value, Implied):
             words += [*_name_for(name, value), duration(value)]
     for name, number in (
         ("REPLICATE", replicate),
         ("MAXLEN", max_len),
         ("PRIORITY", priority),
         ("MAXDELIVERIES", max_deliveries),
+        ("TASKFORMAT", _task_format),
     ):
-        if number is not None:
+        if number is not None and not isinstance(number, Implied):
             words += [*_name_for(name, number), number]
     if backoff is not None:
         spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
@@ -156,7 +160,7 @@ def _name_for(name: str, value: object) -> list[Word]:
 
 
 def refuse_rerun() -> NoReturn:
-    """`rerun` takes several commands, so it is impossible wherever a job is added as part of one."""
+    """Only a plain ADDJOB takes RERUN."""
     raise ValueError("rerun is for a single job, and not for batches, successors or schedules")
 
 
@@ -197,9 +201,3 @@ def _instant(at: datetime) -> str:
 
 def milliseconds(seconds: float) -> int:
     return 0 if seconds == 0 else max(1, round(seconds * 1000))
-
-
-def parse_duration(text: str) -> float:
-    """The seconds of a duration as the server writes it, such as `90`, `250ms` or `1h30m`."""
-    parts = re.findall(r"([\d.]+)([a-z]*)", text.lower())
-    return sum(float(number) * (0.001 if unit == "ms" else _UNITS.get(unit[:1], 1)) for number, unit in parts)

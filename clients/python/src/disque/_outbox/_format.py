@@ -29,7 +29,7 @@ class StoredJob(NamedTuple):
         options = cast(JobOptions, {**_task_options.DEFAULTS, **self.options})
         if options.get("replace") and (delay := options.get("delay")):
             age = min(age, seconds(delay) - REPLACE_SECONDS)
-        return _task_options.for_add(options, options, max(0, age))
+        return _task_options.for_add(options, max(0, age))
 
 
 class _Codec(NamedTuple):

@@ -3,8 +3,8 @@
 import time
 from typing import Literal
 
+from .._client._after import CACHED_QUEUES
 from .._connection._protocol import Call
-from .._policies import CACHED_QUEUES
 from .._work import log
 from .._worker._senders import Report
 from ._drivers import Driver

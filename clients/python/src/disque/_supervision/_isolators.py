@@ -75,4 +75,4 @@ class Isolators:
             isolator.incoming[record.key] = record
             asker.handed_over.add(record.key)
             self.answer(request, "taken")
-            isolator.channel.send("suspect", job=message["job"], failures=message["failures"])
+            isolator.channel.send("suspect", job=message["job"], failures=message["failures"], format=message["format"])

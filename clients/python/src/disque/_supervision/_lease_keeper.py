@@ -72,4 +72,4 @@ class LeaseKeeper:
 
 def _lease(record: Record) -> Lease:
     # A refusal is no news: the process may have woken up and settled the job.
-    return Lease(job_of(record), 0, RENEWAL_INTERVAL, wanted=record.lease or None, log_level=logging.DEBUG)
+    return Lease(job_of(record), 0, RENEWAL_INTERVAL, log_level=logging.DEBUG)

@@ -207,7 +207,7 @@ class Supervisor:
         # The process reads these before it fetches.
         if is_isolator:
             ours.send("be-isolator")
-        # A later replacement must not undo what a newer version of the application has set meanwhile.
+        # A refused schedule stops only a worker that is starting, and not one that replaces a process later.
         elif not self._are_schedules_set:
             ours.send("set-schedules")
         is_extra = len(self._children) >= self._processes

@@ -19,8 +19,6 @@ from ..jobs import Job
 from . import _redrives
 
 HOW_TO_RUN = "A callback that must run anyway needs only_if_succeeded=False"
-#: The body with which producers of 0.12.0 mark the end of a group in one queue.
-BARRIER = '{"$barrier":true}'
 #: Follows the envelope. The body is then no JSON, so a worker that lacks the option fails instead of running it.
 ONLY_IF_SUCCEEDED = " only-if-succeeded"
 #: How many jobs one WAITJOB asks about.
@@ -83,16 +81,6 @@ def unwrap(body: bytes) -> tuple[Batch, bytes]:
         return Batch(members, len(text) < len(body)), _markers.dumps(envelope["$body"]).encode()
     except KeyError, TypeError, ValueError:
         return _NO_BATCH, body
-
-
-def is_marked_as_typed(body: bytes) -> bool:
-    if body.startswith(b'{"$after":'):
-        body = body.removesuffix(ONLY_IF_SUCCEEDED.encode()).removesuffix(b"}")
-    return body.endswith(_markers.TYPED.encode())
-
-
-def is_barrier(body: bytes) -> bool:
-    return len(body) < 32 and body.replace(b" ", b"") == BARRIER.encode()
 
 
 def check(core: Core, job: Job, batch: Batch) -> Call[Exception | None]:

@@ -15,6 +15,7 @@ from .._client import _captured, _rerun
 from .._client._options import FALLBACKS, seconds
 from .._client._status import BatchProgress, Snapshot
 from .._connection._lending import lending_loop
+from .._markers import TASK_FORMAT
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
 from ..errors import Refused
@@ -22,6 +23,7 @@ from ..jobs import Job
 from . import _batches, _chunks, _handlers
 from ._failure_text import describe
 from ._final_failure import FinalFailure
+from ._task_options import MARKER
 
 _UNFINISHED = ("prepared", "waiting", "running")
 _NOT_REPLACED = "ERR The job with this key has started, and no other can follow it; nothing was replaced"
@@ -77,6 +79,10 @@ class EnqueuedTask:
     @property
     def _is_unfinished(self) -> bool:
         return self._snapshot.state in _UNFINISHED
+
+    @property
+    def _holds_key(self) -> bool:
+        return self._is_unfinished or time.time() < self._reserved_until
 
 
 @dataclass
@@ -196,8 +202,10 @@ class Capture:
         id = f"D-00000000-{len(self.enqueued) + len(self._prepared):024}-0001"
         data = body.encode() if isinstance(body, str) else body
         job = Job(id, queue, data, attributes=options.get("attributes") or {})._with_cost(options.get("cost"))
+        job._with_task_format(TASK_FORMAT)
         job._of_task(getattr(task, "_own_queue", queue))  # A Django task has no partitions.
         given = {name: value for name, value in options.items() if not isinstance(value, (*FALLBACKS, NoneType))}
+        given = {name: value for name, value in given.items() if name not in MARKER}
         # An application's own prepared task counts as committed, since its tests may replace the commit with a mock.
         waiting = Snapshot("prepared" if isinstance(options.get("prepared"), UntilCommit) else "waiting", body=job.body)
         entry = EnqueuedTask(id, queue, task._named_arguments(job), given, task, job, waiting)
@@ -215,23 +223,19 @@ class Capture:
     def _take_key(self, entry: EnqueuedTask) -> EnqueuedTask | None:
         """Give a new job its key as the server would, or return the job that keeps it from being added."""
         holders = {each._key: each for each in self.enqueued if each._key is not None and each.queue == entry.queue}
-        second = _rerun.second_key(entry.options)
-        is_second_taken = second in holders and holders[second]._is_unfinished
-        for key, replaces in _rerun.keys(entry.options, is_second_taken=is_second_taken):
-            holder = holders.get(key)
-            if holder and replaces and holder._snapshot.state == "waiting":
-                holder._snapshot = holder._snapshot._replace(state="cancelled", reason="replaced")
-            elif holder and replaces and _can_follow(entry, holder):
-                pass
-            elif holder and (holder._is_unfinished or time.time() < holder._reserved_until):
-                if entry.options.get("rerun"):
-                    continue
-                break
-            if window := entry.options.get("window"):
-                entry._reserved_until = time.time() + seconds(window)
-            entry._key = key
-            return None
-        return holder
+        key, reruns, replaces = _rerun.key_of(entry.options), entry.options.get("rerun"), entry.options.get("replace")
+        if reruns and replaces:
+            _replace_if_waiting(holders.get(_rerun.SECOND_KEY_PREFIX + key))
+        elif reruns and key in holders and holders[key]._holds_key:
+            key, replaces = _rerun.SECOND_KEY_PREFIX + key, True
+        if (holder := holders.get(key)) and holder._holds_key:
+            gives_way = replaces and (_replace_if_waiting(holder) or _can_follow(entry, holder))
+            if not (gives_way or reruns):
+                return holder
+        if window := entry.options.get("window"):
+            entry._reserved_until = time.time() + seconds(window)
+        entry._key = key
+        return None
 
     def _find(self, id: str) -> EnqueuedTask | None:
         return next((entry for entry in self.enqueued if entry.id == id), self._prepared.get(id))
@@ -385,6 +389,13 @@ def _result_of(outcome: Any) -> object:
     if outcome.error is not None:
         raise outcome.error
     return outcome.result
+
+
+def _replace_if_waiting(entry: EnqueuedTask | None) -> bool:
+    if not entry or entry._snapshot.state != "waiting":
+        return False
+    entry._snapshot = entry._snapshot._replace(state="cancelled", reason="replaced")
+    return True
 
 
 def _can_follow(entry: EnqueuedTask, holder: EnqueuedTask) -> bool:

@@ -13,7 +13,7 @@ from collections.abc import Callable
 from typing import Any
 
 from .. import _markers
-from .._results import Then, exact_json
+from .._results import Then
 from ._conversion import Conversion, Direction, UnknownField
 
 _LISTS = (list, collections.abc.Sequence, collections.abc.Collection, collections.abc.Iterable)
@@ -36,17 +36,11 @@ class ItemConversion(Conversion):
         self._shapes: set[tuple[object, ...]] = set()
         self._read_annotations()  # This refuses a wrong one now, unless its name is not defined yet.
 
-    @functools.cached_property
-    def has_fields(self) -> bool:
-        return self._annotations[self._parameter] is not Any and (super().has_fields or self._keys is not None)
-
     def dump(self, item: object) -> dict[str, Any]:
         """Return the fields as JSON, or raise `TypeError`."""
         fields = self.arguments("dump", {self._parameter: item})[self._parameter]
         if not isinstance(fields, dict):
             raise TypeError(f"an item of the task {self._name} must have fields, unlike a {type(item).__name__}")
-        if _markers.UNSET in fields:  # A worker from before the task had chunks would take this key for an argument.
-            fields = _markers.loads(exact_json(fields).encode())
         return self._check_keys("dump", fields)
 
     def load(self, direction: Direction, fields: dict[str, Any]) -> Any:

@@ -78,8 +78,7 @@ class Converter:
             for model, fields, original in models:
                 if changes:
                     _unmark_changed(model, copies.get(id(fields)), fields, original)
-                if not is_result:
-                    _list_unset(model, fields)
+                _replace_unset_keys(fields, is_result=is_result)
             return data, changes
         raise errors[0]
 
@@ -275,11 +274,11 @@ def _replace_items(fields: dict[str, Any], items: dict[str, Any]) -> None:
     fields.update(items)
 
 
-def _list_unset(model: Any, fields: dict[str, Any]) -> None:
-    """Name the unset fields in a key, if the model ignores that. White space would hide `"n":1` from a search."""
-    if model.model_config.get("extra") in (None, "ignore") and (unset := _unset_keys(fields)):
+def _replace_unset_keys(fields: dict[str, Any], *, is_result: bool) -> None:
+    """Make each `UnsetKey` plain text again. An argument lists them under a key of its own."""
+    if unset := _unset_keys(fields):
         plain = {str(key): each for key, each in fields.items()}
-        _replace_items(fields, plain | {UNSET: [key for key in plain if key in unset]})
+        _replace_items(fields, plain if is_result else plain | {UNSET: [key for key in plain if key in unset]})
 
 
 def _unset_keys(fields: Mapping[str, Any]) -> set[str]:

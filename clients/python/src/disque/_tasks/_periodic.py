@@ -7,14 +7,13 @@ from typing import Any, TypedDict, cast
 
 from .._client import _features
 from .._client._options import AddOptions, Duration, FallbackRange, option_words, refuse_rerun, seconds
-from .._connection._protocol import Call
-from .._core import Core
+from .._connection._protocol import Word
 from ..records import Missed
 
 #: Workers own the schedules whose names begin with this.
 PREFIX = "disque-task:"
 #: The default backoff of a schedule that ticks more than once an hour. A job that waits for a retry holds up its ticks.
-FREQUENT_BACKOFF = FallbackRange((1, 60))
+FREQUENT_BACKOFF = FallbackRange("1s..1m")
 #: Matches a macro such as `@daily`, and five fields with a single minute.
 _AT_MOST_HOURLY = re.compile(r"\s*(@|\d+(\s+\S+){4}\s*$)")
 
@@ -58,9 +57,9 @@ class Periodic:
         return f"{PREFIX}{self.queue}:{self.name}" if self.name else f"{PREFIX}{self.queue}"
 
     @property
-    def job_options(self) -> AddOptions:
+    def _job_options(self) -> AddOptions:
         options = {name: value for name, value in self.options.items() if name != "timeout"}
-        if not self.overlap and self._is_frequent and isinstance(options.get("backoff"), FallbackRange):
+        if not self.overlap and self._is_frequent and "backoff" not in options:
             options["backoff"] = FREQUENT_BACKOFF
         if not self.overlap and self.missed == "all":
             # A key would let only one of the missed ticks through. A group keeps them apart, and in order.
@@ -69,24 +68,15 @@ class Periodic:
             options["key"] = self.full_name
         return cast(AddOptions, options)
 
-    def describe(self) -> str:
-        """A text that is the same in every process with the same declaration."""
-        timing = self.cron, self._interval, self.tz, self.missed
-        return repr((self.full_name, timing, self.body, option_words(**self.job_options)))
-
-    def set(self, core: Core) -> Call[None]:
-        options = self.job_options
-        yield from _features.set_schedule(
-            core, self.full_name, self.queue, self.body, self.cron, self._interval, self.tz, self.missed, options
-        )
+    def words(self) -> list[Word]:
+        """Its part of CRON DECLARE, which is the same in every process with the same code."""
+        timing = _features.timing_words(self.cron, self.every, self.tz, self.missed)
+        words = [*timing, "BODY", self.body, *option_words(**self._job_options)]
+        return [self.name or "", len(words), *words]
 
     @property
     def _is_frequent(self) -> bool:
-        return not _AT_MOST_HOURLY.match(self.cron) if self.cron is not None else (self._interval or 0) < 3600
-
-    @property
-    def _interval(self) -> float | None:
-        return None if self.every is None else seconds(self.every)
+        return not _AT_MOST_HOURLY.match(self.cron) if self.cron is not None else seconds(self.every or 0) < 3600
 
 
 def declare(schedules: dict[str, Periodic], schedule: Periodic) -> None:

@@ -42,7 +42,6 @@ class RemoteTask(Task[..., Any]):
             raise TypeError(f"the task {queue} has no function in this program; enqueue it")
 
         super().__init__(remote, queue, Producer(lambda: client), options)
-        self._declared = {}  # What its worker has declared is unknown.
         if partitioned:
             _partitions.check_task(queue, ())
             self._is_partitioned = True

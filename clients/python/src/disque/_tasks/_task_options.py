@@ -8,32 +8,33 @@ from typing import Any, cast
 from .._client._option_names import refuse_unknown
 from .._client._options import (
     CommonOptions,
-    Default,
     Duration,
     Fallback,
     FallbackRange,
+    Implied,
     JobOptions,
     add_timeout,
     check_options,
-    parse_duration,
+    option_words,
     seconds,
 )
+from .._connection._protocol import Word
+from .._markers import TASK_FORMAT
 
 log = logging.getLogger("disque")
 
-#: A delivery limit makes a job that keeps failing a dead letter. An option that is `None` leaves it to the queue.
-DEFAULT_ATTEMPTS = 14
-#: With those attempts, a job outlasts an outage of two hours.
-DEFAULT_BACKOFF = FallbackRange((1, 3600))
-#: The default that queued jobs of 0.12.0 have. They have no default backoff.
-EARLIER_ATTEMPTS = 5
-DEFAULTS: JobOptions = {"max_deliveries": Default(DEFAULT_ATTEMPTS), "keep": Default(3600)}
-#: Seconds until the job of a dead worker goes to another, unless the task or the queue's policy sets `retry`.
-DEFAULT_LEASE = 60
-#: The lease that the server gives a job without one.
-SERVER_LEASE = 300
-#: The attribute of a job whose options were chosen for it, although they look like defaults.
-OWN_OPTIONS = "disque-options"
+#: The option that marks a job as a task's. The server then gives it the defaults of tasks.
+MARKER = {"_task_format": TASK_FORMAT}
+#: Those of these defaults that the package needs to know, or that a capture lists.
+DEFAULT_ATTEMPTS, DEFAULT_LEASE = 14, 60
+DEFAULTS: JobOptions = {"max_deliveries": Implied(DEFAULT_ATTEMPTS), "keep": Implied(3600)}
+#: What an option that is `None` stands for: the server's default for a plain job.
+_PLAIN_DEFAULTS = {
+    "max_deliveries": Fallback(0),
+    "backoff": FallbackRange("default"),
+    "keep": Fallback(0),
+    "retry": Fallback(300),
+}
 _ALIASES = {"max_attempts": "max_deliveries", "lease": "retry", "enqueue_timeout": "timeout"}
 
 
@@ -106,17 +107,14 @@ def merge(defaults: JobOptions, options: JobOptions) -> JobOptions:
     return merged
 
 
-def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict[str, Any]:
-    """The keyword arguments of `Disque.add` for a job with these options, of a task that has `declared` its own.
+def for_add(options: JobOptions, age: float = 0.0) -> dict[str, Any]:
+    """The keyword arguments of `Disque.add` for a task's job with these options.
 
     `age` is the seconds that the job has waited in an outbox, which count towards its delay.
     """
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
-    added: dict[str, Any] = {"backoff": DEFAULT_BACKOFF}
-    # A short TTL needs a short lease, or the job would expire before its retry.
-    added["retry"] = Fallback(min(DEFAULT_LEASE, max(1, seconds(ttl) / 10)) if ttl else DEFAULT_LEASE)
-    added |= options
+    added = _with_plain_defaults(options) | MARKER
     if delay and age:
         added["delay"] = delay_left
     if delay and ttl and seconds(ttl) > 0:
@@ -124,22 +122,18 @@ def for_add(options: JobOptions, declared: JobOptions, age: float = 0.0) -> dict
         added["ttl"] = delay_left + seconds(ttl)
     if "timeout" in options:
         added["timeout"] = add_timeout(options["timeout"])
-    if _looks_like_default(options, declared):
-        added["attributes"] = {**(options.get("attributes") or {}), OWN_OPTIONS: "own"}
     return added
 
 
-def _looks_like_default(options: JobOptions, declared: JobOptions) -> bool:
-    """Whether the worker would mistake an option of this job for a default, and apply the task's."""
-    attempts, lease = options.get("max_deliveries"), options.get("retry")
-    if attempts in (None, EARLIER_ATTEMPTS) and attempts != declared.get("max_deliveries", 0):
-        return True
-    return (lease is None or seconds(lease) == SERVER_LEASE) and lease != declared.get("retry", lease)
+def for_declare(options: Mapping[str, Any], *, is_partitioned: bool = False) -> list[Word]:
+    """The options of DECLARE for a task with these options."""
+    stated = _with_plain_defaults({name: options[name] for name in ("max_deliveries", "backoff") if name in options})
+    stated |= {name: options.get(name) for name in ("retry", "keep", "cost")}
+    if stated["retry"] is not None and not stated["retry"]:
+        # Only its producer can make a job run at most once.
+        stated |= {"retry": None, "max_deliveries": 1}
+    return option_words(**stated) + (["FAIR"] if is_partitioned else [])
 
 
-def range_of(backoff: Any) -> tuple[float, float]:
-    """Return the first and the longest delay in seconds, for any form of the option `backoff`."""
-    spans = backoff.split("..") if isinstance(backoff, str) else backoff
-    spans = spans if isinstance(spans, (list, tuple)) else [spans]
-    lengths = [parse_duration(each) if isinstance(each, str) else seconds(each) for each in spans]
-    return lengths[0], lengths[-1]
+def _with_plain_defaults(options: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: _PLAIN_DEFAULTS.get(name) if value is None else value for name, value in options.items()}

@@ -12,10 +12,11 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any, Literal, NamedTuple
 
-from .. import _results
+from .. import _earlier_releases, _results
 from .._client._options import seconds
 from .._connection._protocol import Call, Request, to_text
 from .._core import Core, NackKind, ack_words, nack_words
+from .._markers import TASK_FORMAT
 from .._results import Then
 from .._tasks import _batches, _exception_groups, _rules
 from .._tasks._failure_text import describe, describe_retry
@@ -96,8 +97,7 @@ class Delivery:
         self.may_have_expired = False
         self._functions = functions
         self._rules = functions._rules.get(job._task_queue)
-        wanted = self._rules.lease(job) if self._rules else None
-        self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL, wanted=wanted)
+        self.lease = Lease(job, FIRST_RENEWAL, RENEWAL_INTERVAL)
         #: When its code has started, and when the time limit passes, on the monotonic clock.
         self.started_at = self.deadline = math.inf
         self.is_running = False
@@ -140,7 +140,9 @@ class Delivery:
         job = self.job
         if self.may_have_expired and not (yield from self._has_lease(core)):
             return Outcome(is_elsewhere=True)
-        if self._rules and _batches.is_barrier(job.body):
+        if self._rules and job._task_format > TASK_FORMAT:
+            return Outcome(error=NeedsNewerWorker(f"the job has format {job._task_format}, not {TASK_FORMAT}"))
+        if self._rules and _earlier_releases.is_barrier(job.body):
             return Outcome("null")
         batch = _batches.unwrap(job.body)[0] if self._rules else None
         try:
@@ -161,23 +163,19 @@ class Delivery:
         return True
 
     def _inspect_redelivery(self, core: Core) -> Call[Outcome | None]:
+        """Single out a job after the crashes that a supervisor has reported. The server does so after all others."""
         job, shown = self.job, (yield from _rules.show(core, self.job))
-        left = (yield from self._rules.attempts_left(core, job, shown)) if self._rules and shown else None
-        has_lost_lease = _rules.has_lost_its_lease(shown)
-        if left is not None and left <= 0 and has_lost_lease:
-            return Outcome(error=GiveUp("the worker of its last attempt fell silent"))
+        is_single = self._shrink(shown) == 1
         # After one crash, most of the process's jobs are innocent, and running them one by one would be slow.
-        is_repeat = (has_lost_lease and job.failures >= 2) or (_rules.has_lost_its_process(shown) and job._turn >= 3)
-        is_single = self._shrink(shown, left) == 1
-        is_suspect = is_single and (is_repeat or (has_lost_lease and left == 1))
-        self.runs_alone = is_suspect or _rules.is_marked_to_run_alone(shown)
+        is_repeat = _rules.has_lost_its_process(shown) and job._turn >= 3
+        self.runs_alone = (is_single and is_repeat) or _rules.is_marked_to_run_alone(shown)
         if _rules.has_lost_its_process(shown) and not self.runs_alone:
             yield "sleep", CRASH_PAUSE
         # Without SHOW the job cannot be singled out, and uncounted crashes would repeat forever.
         self.is_suspect = self.runs_alone or (is_single and job._turn >= 3 and not shown)
         return None
 
-    def _shrink(self, shown: _rules.Shown, attempts_left: int | None) -> int:
+    def _shrink(self, shown: _rules.Shown) -> int:
         """Return how many jobs its call may have, after what has happened to it."""
         return 1
 
@@ -374,20 +372,20 @@ class Delivery:
         reason = self._describe(error)
         # A task that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
         is_only_attempt = bool(self._rules) and is_at_most_once(job) and job.cancellation.reason != "cancelled"
-        verdict = _rules.Verdict(is_final=self._gives_up(error) or is_only_attempt)
+        is_final = self._gives_up(error) or is_only_attempt
         if job.cancellation.reason in ("cancelled", "lease-lost"):
             # NACK would take the job from the worker that has it now.
-            return Nack("dead", reason) if verdict.is_final else None
-        if isinstance(error, JobAborted) and error.reason == "shutdown" and not verdict.is_final:
+            return Nack("dead", reason) if is_final else None
+        if isinstance(error, JobAborted) and error.reason == "shutdown" and not is_final:
             return Nack("uncounted", reason, 0)
         if self._rules:
-            verdict = yield from self._rules.on_failure(core, job, error, is_final=verdict.is_final)
-        if verdict.is_final:
+            is_final = yield from self._rules.on_failure(core, job, error, is_final=is_final)
+        if is_final:
             return Nack("dead", reason)
         delay = _delay(job, error) if isinstance(error, TryAgain) else None
         text = describe_retry(error) if isinstance(error, TryAgain) else reason
         if _rules.is_counted(error):
-            return Nack("failure", text, verdict.delay if delay is None else delay)
+            return Nack("failure", text, delay)
         return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay or 0)
 
     def _describe(self, error: BaseException) -> str:

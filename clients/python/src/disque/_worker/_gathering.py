@@ -11,6 +11,7 @@ import time
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable
 
+from .._client import _features
 from .._connection._protocol import Call
 from .._core import Core
 from .._tasks._chunks import DEFAULT_WAIT
@@ -174,7 +175,7 @@ class Gatherer:
             return 0
         self._next_policy_check[task] = time.monotonic() + POLICY_INTERVAL
         try:
-            limit = int((yield from core.policies.of(first.job.queue)).get("in-flight", 0))
+            limit = (yield from _features.configured_number(core, first.job.queue, "in-flight")) or 0
         except DisqueError:
             return 0
         if 0 < limit < size:

@@ -20,7 +20,7 @@ _CELL = 1024
 #: Only the cells in use take memory. A job that finds none returns after its lease if its process dies.
 _CELLS = 65_536
 #: The fields of `Record`, in their order. The ID has 64 bytes, and the queue's name 880.
-_RECORD = struct.Struct("=64s880sqqqddddQ?")
+_RECORD = struct.Struct("=64s880sqqqdddQ?")
 _HEARTBEAT, _CELLS_USED, _ON_LOOP, _ACTIVE_AT = range(4)
 
 #: The ID and the token of a job.
@@ -35,8 +35,6 @@ class Record(NamedTuple):
     token: int
     nacks: int
     additional_deliveries: int
-    #: The seconds to renew the lease by, if the job has only the server's default. Otherwise 0.
-    lease: float
     fetched_at: float
     #: Finite while the job's code runs.
     started_at: float

@@ -7,7 +7,6 @@ import time
 from .._connection._protocol import Call
 from .._core import Core
 from .._nodes import Address
-from .._tasks._task_options import SERVER_LEASE
 from ..cancellation import Reason
 from ..errors import Cancelled, DisqueError, NoSuchJob, Refused, ReplyLost, Stale, TooLate, Unreachable
 from ..jobs import Job
@@ -22,11 +21,8 @@ class Lease:
         first_renewal: float,
         longest_interval: float = math.inf,
         *,
-        wanted: float | None = None,
         log_level: int = logging.WARNING,
     ) -> None:
-        """`wanted`: the seconds to renew it by, if the job has only the server's default."""
-        self.wanted = wanted
         self._log_level = log_level
         self._id = job.id
         self._longest_interval = longest_interval
@@ -99,9 +95,6 @@ class Lease:
             if not self._seconds:
                 self._seconds = yield from self._retry_time(core)
             self._names_duration = True
-            return (yield from self._request_at(core, node))
-        if seconds == SERVER_LEASE and self.wanted and not self._names_duration:
-            self._seconds, self._names_duration = self.wanted, True
             return (yield from self._request_at(core, node))
         self._holder = node
         return seconds

@@ -38,10 +38,9 @@ class Member(Delivery):
     def inspect(self, core: Core) -> Call[Outcome | None]:
         if outcome := (yield from super().inspect(core)):
             return outcome
-        if self.size > 1 and self.job.nacks and not self.job.additional_deliveries and self._rules:
+        if self.size > 1 and self.job.nacks and not self.job.additional_deliveries:
             with suppress(DisqueError):
-                shown = yield from _rules.show(core, self.job)
-                self._shrink(shown, (yield from self._rules.attempts_left(core, self.job, shown)))
+                self._shrink((yield from _rules.show(core, self.job)))
         if self.runs_alone:
             self.size = 1
         return None
@@ -50,13 +49,14 @@ class Member(Delivery):
         """Its call has failed, perhaps because of another job. So the error is not final, and is logged only once."""
         self._shared_error, self._has_logged = text, is_logged
 
-    def _shrink(self, shown: _rules.Shown, attempts_left: int | None) -> int:
+    def _shrink(self, shown: _rules.Shown) -> int:
         # A crash counts no failure. Without SHOW, any uncounted delivery may have been one.
         if self.job.additional_deliveries and (
             crashes := _rules.crashes(shown) if shown else self.job.additional_deliveries
         ):
             self.size, self.was_in_crash = max(1, self.size >> crashes), True
-        if self.job.failures and attempts_left is not None and attempts_left <= 1:
+        # Its last attempt must not fail because of another job.
+        if self.job.failures and 0 < shown.get("delivery-limit", 0) <= self.job.failures + 1:
             self.size = 1
         return self.size
 

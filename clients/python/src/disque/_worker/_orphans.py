@@ -58,7 +58,8 @@ def give_back(
         if is_requeued or shown.get("state") in (b"done", b"acked"):
             return None
         attributes = {name: to_text(value) for name, value in to_fields(shown.get("attributes")).items()}
-        delivery = Delivery(replace(job, body=shown.get("body", b""), attributes=attributes), functions)
+        job = replace(job, body=shown.get("body", b""), attributes=attributes)
+        delivery = Delivery(job._with_failures(shown.get("attempt", job.nacks + 1) - 1), functions)
         if delivery.job._task_queue in functions._chunking and (crashes := _rules.crashes(shown)):
             orphan = orphan._replace(death=f"crash {crashes + 1}: {orphan.death}")
         delivery.hung_at, delivery._has_logged = orphan.hung_at or "", is_logged

@@ -23,13 +23,13 @@ from ..jobs import Job
 from . import _background, _child, _entries, _orphans, _procfs
 from ._child import Isolation, Message, StopRequests
 from ._chunk import Chunk
+from ._declarations import Declarations
 from ._delivery import Delivery, Outcome
 from ._fetches import Fetch, Fetches
 from ._gathering import Gatherer, renew
 from ._job_table import Key, Record
 from ._member import Member
 from ._orphans import Orphan
-from ._reconciler import Reconciler
 from ._registry import Functions
 from ._reporter import Reporter
 from ._together import together
@@ -82,8 +82,7 @@ class WorkerProcess:
         self._long_running_queues: set[str] = set()
         self._polled_at = self._released_at = time.monotonic()
         self._next_fetch = self._next_fetch_warning = self._fetch_ended_at = 0.0
-        self._reconciler = Reconciler(functions._schedules)
-        self._reconciler.is_start = not self.is_supervised
+        self._declarations = Declarations(functions, is_start=not self.is_supervised)
         if self.is_supervised:
             _background.record_subprocesses()
 
@@ -139,6 +138,9 @@ class WorkerProcess:
         """
         jobs, wait = None, max(self.until_chunk_is_due() or WAIT, SHORTEST_FETCH)
         try:
+            # A job gets the lease and the cost that are declared when it is delivered.
+            if not fetch.jobs and (self._fetch_failures or not self._fetch_ended_at):
+                yield from self._declarations.declare_options(core)
             jobs = fetch.jobs or (yield from _entries.fetch(core, fetch.entries, fetch.count, wait))
         except AccessDenied as error:
             if "access a key" not in str(error):
@@ -257,8 +259,8 @@ class WorkerProcess:
                     yield self._give_back_together(core, group)
             else:
                 self._on_message(core, message)
-        if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._reconciler.begin_if_due():
-            yield self._set_schedules(core)
+        if not (self._requests.stop or self.is_retiring or self._is_isolator) and self._declarations.begin_if_due():
+            yield self._declare(core)
 
     def extend_limits_if_frozen(self) -> None:
         """Time in which another job has frozen the process counts against no limit. Call this before enforcing one."""
@@ -358,19 +360,19 @@ class WorkerProcess:
                 self._is_isolator = True
             case "suspect":
                 job = Job(**{**message["job"], "body": base64.b64decode(message["job"]["body"])})
-                self._handed_over.append(job._with_failures(message["failures"]))
+                self._handed_over.append(job._with_failures(message["failures"])._with_task_format(message["format"]))
             case "retire":
                 self._retire(self._why_replaced or "it was frozen")
             case "keep-working":
                 self._has_limits = self._is_paused = False
             case "set-schedules":
-                self._reconciler.is_start = True
+                self._declarations.is_start = True
 
     def _hand_over(self, delivery: Delivery) -> Call[Outcome | None]:
         """Have an isolator run a suspect. If all are busy, the job waits in the server, where it takes no slot."""
         job, key = delivery.latest, delivery.key
         fields = {**asdict(job), "body": base64.b64encode(job.body).decode()}
-        self.reporter.send("isolate", key=key, job=fields, failures=job.failures)
+        self.reporter.send("isolate", key=key, job=fields, failures=job.failures, format=job._task_format)
         while (answer := self._isolation_answers.pop(key, None)) is None and not self._requests.stop:
             yield "sleep", POLL / 5
         if answer == "in-place":
@@ -473,8 +475,8 @@ class WorkerProcess:
         self.is_retiring = True
         log.info("this process %s, since %s", "is replaced" if self.is_supervised else "stops working", why)
 
-    def _set_schedules(self, core: Core) -> Call[None]:
-        if (yield from self._reconciler.round(core, self._functions._rules.keys() & self._functions._queues())):
+    def _declare(self, core: Core) -> Call[None]:
+        if (yield from self._declarations.round(core)):
             self.reporter.send("schedules-set")
 
     def _give_back_together(self, core: Core, orphans: list[Orphan]) -> Call[None]:

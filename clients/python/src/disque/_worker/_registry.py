@@ -17,7 +17,7 @@ from .._tasks._periodic import Periodic, Timing
 from .._tasks._producer import Producer
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
 from .._tasks._rules import TaskRules
-from .._tasks._task_options import TaskOptions, check_concurrency, refuse_unknown_in_declaration
+from .._tasks._task_options import TaskOptions, check_concurrency, for_declare, refuse_unknown_in_declaration
 from .._work import CLEANUP, log
 from ..cancellation import Cancellation
 from ..jobs import Job
@@ -168,8 +168,7 @@ class Functions[F: Callable[[Job], Any]]:
 
         `Task.using` can change these for one job. A queue's policy replaces their defaults:
 
-        - `max_attempts`: attempts before the job is dead-lettered (14); with 0, it is retried until its TTL
-          ends, or without a TTL for a day.
+        - `max_attempts`: attempts before the job is dead-lettered (14); with 0, it is retried until its TTL ends.
         - `backoff`: the delay between attempts, or the first and the longest (from a second to an hour).
         - `lease`: how long the job of a dead worker waits for another (60). With 0, it runs at most once.
         - `ttl`: how long after it is due an unfinished job expires (never).
@@ -218,7 +217,7 @@ class Functions[F: Callable[[Job], Any]]:
             self._taking_turns.add(task.queue)
             if concurrency:
                 self._concurrency[task.queue] = concurrency
-            self._rules[task.queue] = TaskRules(task._declared, retry_rule)
+            self._rules[task.queue] = TaskRules(for_declare(task.options, is_partitioned=partitioned), retry_rule)
             self._tasks[task.queue] = task
             task._siblings = self._tasks
             task._worker, task._on_final_failure = self, on_final_failure

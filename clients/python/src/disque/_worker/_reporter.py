@@ -87,8 +87,8 @@ class Reporter:
         with self._lock:
             for member in delivery.members:
                 if cell := self._cells.get(member):
-                    job, lease = member.latest, member.lease.wanted or 0
-                    identity = job.id, job.queue, job.token, job.nacks, job.additional_deliveries, lease
+                    job = member.latest
+                    identity = job.id, job.queue, job.token, job.nacks, job.additional_deliveries
                     code = delivery.thread_id, delivery.is_suspect
                     self._table.write(cell, Record(*identity, member.fetched_at, *times, *code))
 

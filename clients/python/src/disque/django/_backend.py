@@ -17,19 +17,20 @@ from django.utils.module_loading import autodiscover_modules
 
 from .. import _markers
 from .._client import _ids, _resending, _status
-from .._client._options import Default, seconds
+from .._client._options import seconds
 from .._client._status import Snapshot
 from .._nodes import Tls
 from .._tasks import _batches, _capture
 from .._tasks._batches import Batch
 from .._tasks._periodic import Periodic
 from .._tasks._producer import Producer, deadline
+from .._tasks._task_options import MARKER
 from ..client import Disque
 from ..errors import JobFailed
 from ..handles import TaskHandle, TaskStatus
 from ..worker import Worker
 from . import _arguments, _concurrency, _records, _transactions, _unnamed, signals
-from ._runner import SPARE_DELIVERIES, UNKNOWN_WORKER, CapturedTask, Runner, task_error
+from ._runner import UNKNOWN_WORKER, CapturedTask, Runner, task_error
 from ._settings import Options, hide_secrets
 
 #: The periodic tasks that the application has declared, by the alias of their backend.
@@ -173,17 +174,14 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
 
     def _job_options(self, task: Task) -> dict[str, Any]:
         settings = self._settings.of(task)
-        deliveries = settings.attempts + SPARE_DELIVERIES
         return {
             "timeout": settings.enqueue_timeout,
             "at": task.run_after and task.run_after.astimezone(),
             "priority": int(task.priority) or None,
-            "retry": settings.lease,
             "replicate": None if settings.lease else 1,  # The server accepts no more for at-most-once delivery.
             "ttl": settings.ttl,
-            "keep": settings.result_ttl,
-            "backoff": settings.backoff,
-            "max_deliveries": Default(deliveries) if isinstance(settings.attempts, Default) else deliveries,
+            **settings.job_options(),
+            **MARKER,
         }
 
     def _look(self, id: str) -> Snapshot:

@@ -16,6 +16,7 @@ from django.tasks.signals import task_finished, task_started
 from django.utils import timezone
 from django.utils.json import normalize_json
 
+from .._client import _features
 from .._client._options import Default, seconds
 from .._connection._pool import process_name
 from .._connection._protocol import Call
@@ -23,8 +24,8 @@ from .._core import Core
 from .._results import LONGEST_RESULT
 from .._tasks import _rules
 from .._tasks._capture import Hooked
-from .._tasks._rules import Shown, TaskRules, Verdict
-from .._tasks._task_options import warn
+from .._tasks._rules import TaskRules
+from .._tasks._task_options import for_declare, warn
 from .._work import GiveUp, NeedsNewerWorker, TryAgain, log
 from ..cancellation import Cancellation
 from ..errors import AccessDenied, DisqueError
@@ -32,10 +33,8 @@ from ..jobs import Job
 from . import _arguments, _records
 from ._concurrency import concurrency_of
 from ._coroutines import in_shared_loop
-from ._settings import Options, own_options, retry_rule_of
+from ._settings import SPARE_DELIVERIES, Options, own_options, retry_rule_of
 
-#: Deliveries beyond `attempts`, for workers that die during a task.
-SPARE_DELIVERIES = 4
 #: Seconds for which the record of an unfinished task without a `ttl` is kept.
 UNFINISHED_RECORD_TTL = 30 * 86_400
 #: In `worker_ids`, for an attempt whose worker could not record itself.
@@ -44,7 +43,6 @@ UNKNOWN_WORKER = "unknown"
 
 @dataclass
 class Attempt:
-    expired_leases: int = 0
     #: Set once the task has started.
     result: TaskResult | None = None
     #: Whether the task has returned a value that cannot be stored. It must not run again for that.
@@ -73,7 +71,9 @@ class Runner(TaskRules):
     records_results = True
 
     def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
-        super().__init__({})
+        stated = {name: value for name, value in settings.job_options().items() if not isinstance(value, Default)}
+        # A lease of 0 would limit the attempts of the tasks that have a lease of their own.
+        super().__init__(for_declare(stated if settings.lease else stated | {"retry": None}))
         self._sender = sender
         self._alias = alias
         self._settings = settings
@@ -129,20 +129,13 @@ class Runner(TaskRules):
         attempt = self._attempt(job)
         return attempt.has_bad_result or bool(attempt.result and retry_rule_of(attempt.result.task).gives_up(error))
 
-    def attempts_left(self, core: Core, job: Job, shown: Shown) -> Call[int | None]:
-        self._attempt(job).expired_leases = _rules.expired_leases(shown)
-        return super().attempts_left(core, job, shown)
-
-    def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[Verdict]:
-        shown, policy = (yield from _rules.show(core, job)), (yield from core.policies.of(job.queue))
-        if "max-deliveries" in shown:
+    def on_failure(self, core: Core, job: Job, error: BaseException, *, is_final: bool) -> Call[bool]:
+        """Only errors count against `attempts`, so the server's limit alone does not decide."""
+        if "max-deliveries" in (shown := (yield from _rules.show(core, job))):
             self._attempt(job).stated_limit = int(shown["max-deliveries"]) - SPARE_DELIVERIES
-        elif "max-deliveries" in policy:
-            self._attempt(job).stated_limit = int(policy["max-deliveries"]) or math.inf
-        elif _rules.is_counted(error):
-            # The server does not apply a default limit after `TryAgain` with a delay.
-            is_final |= job.attempt >= shown.get("default-max-deliveries", math.inf)
-        return Verdict((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
+        elif (limit := (yield from _features.configured_number(core, job.queue, "max-deliveries"))) is not None:
+            self._attempt(job).stated_limit = limit or math.inf
+        return bool((yield "call", lambda: self.record_failure(job, error, is_final=is_final)))
 
     def on_refused_retry(self, job: Job, error: BaseException) -> Call[None]:
         if (result := self._attempt(job).recorded) is None:
@@ -246,7 +239,7 @@ class Runner(TaskRules):
         except Exception as error:  # Its module may be missing, or broken in this version.
             raise NeedsNewerWorker(f"the task {path} cannot be loaded: {type(error).__name__}: {error}") from None
         attempt.has_record, attempt.unrecorded = record is not None, 0 if record else job.nacks
-        missing = job.nacks + attempt.expired_leases - len(result.worker_ids)
+        missing = job.failures - len(result.worker_ids)
         result.worker_ids.extend([UNKNOWN_WORKER] * missing)
         return result
 

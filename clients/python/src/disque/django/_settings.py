@@ -7,13 +7,16 @@ from typing import Any
 
 from django.tasks import Task
 
-from .._client._options import Default, Duration, check_options, seconds
+from .._client._options import Default, Duration, Implied, check_options, seconds
 from .._connection import _urls
 from .._nodes import Tls
 from .._tasks._retry_rule import ExceptionTypes, RetryRule
-from .._tasks._task_options import DEFAULT_ATTEMPTS, DEFAULT_BACKOFF, DEFAULT_LEASE, check_concurrency, refuse_retry
+from .._tasks._task_options import DEFAULT_ATTEMPTS, DEFAULT_LEASE, check_concurrency, refuse_retry
 
 Backoff = tuple[Duration, Duration] | Duration | str
+
+#: Deliveries beyond `attempts`, for workers that die during a task.
+SPARE_DELIVERIES = 4
 
 
 class Hidden(str):
@@ -48,10 +51,10 @@ class Options:
     queue_prefix: str = ""
     #: How often a task may raise, or pass its time limit, before it has failed.
     attempts: int = Default(DEFAULT_ATTEMPTS)
-    backoff: Backoff = DEFAULT_BACKOFF
+    backoff: Backoff | None = None
     time_limit: Duration | None = None
     #: After this time, the tasks of a dead worker go to another.
-    lease: Duration = Default(DEFAULT_LEASE)
+    lease: Duration = Implied(DEFAULT_LEASE)
     ttl: Duration | None = None
     result_ttl: Duration = Default(86_400)
     #: How long a job whose task or arguments a worker does not know waits for a newer worker.
@@ -85,6 +88,13 @@ class Options:
         if any(url.password for text in texts for url in _urls.parse(text)):
             raise ValueError("the url has a password too; to name only a user, write disque://USER:@HOST")
         return tuple(Hidden(_urls.normalize(text, self.password)) for text in texts)
+
+    def job_options(self) -> dict[str, Any]:
+        """Those that a worker can also declare, under the names of `Disque.add`."""
+        deliveries = self.attempts + SPARE_DELIVERIES
+        limit = Default(deliveries) if isinstance(self.attempts, Default) else deliveries
+        options = {"retry": self.lease, "keep": self.result_ttl, "max_deliveries": limit}
+        return options if self.backoff is None else options | {"backoff": self.backoff}
 
     def of(self, task: Task) -> Options:
         return replace(self, **own) if (own := own_options(task)) else self
