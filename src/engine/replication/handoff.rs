@@ -168,7 +168,7 @@ pub(super) fn send_successor_ahead(
         return plan;
     }
     for why in [Derivation::DeadLetter, Derivation::Move] {
-        let Some(successor) = local.store.jobs.find_live(&successor_of(&id, why)) else { continue };
+        let Some(successor) = live_successor(&local.store, &successor_of(&id, why)) else { continue };
         plan.must_keep_source = nodes;
         let (rc1, confirmed) = (
             nodes.intersection(local.nodes.rc1_members()),
@@ -200,6 +200,18 @@ pub(super) fn send_successor_ahead(
         plan.must_keep_source = send_bound_jobs_ahead(local, index, nodes, out);
     }
     plan
+}
+
+/// Finds a successor. If it has been replaced in turn, as a redriven job that fails at once is, finds what has replaced it.
+fn live_successor(store: &Store, successor: &JobId) -> Option<JobIndex> {
+    store.jobs.find_live(successor).or_else(|| {
+        known_end(store, successor).filter(|why| has_successor(*why))?;
+        successors_of(successor).iter().find_map(|next| store.jobs.find_live(next))
+    })
+}
+
+fn successors_of(source: &JobId) -> [JobId; 2] {
+    [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(source, why))
 }
 
 /// Sends the jobs into which a successor has fanned out. Returns the nodes that have yet to confirm one of them.
@@ -313,11 +325,15 @@ fn lacks_successor(local: &Local, job: &Job) -> bool {
 }
 
 /// Whether this node has the successor of a source, or a record of its end. A fan-out does not count as an end here,
-/// since the bound jobs may be missing.
+/// since the bound jobs may be missing. Nor does a further hand-off, whose successor counts instead.
 fn knows_successor(store: &Store, source: &JobId) -> bool {
-    [Derivation::DeadLetter, Derivation::Move].map(|why| successor_of(source, why)).iter().any(|successor| {
-        store.remembers(successor) && known_end(store, successor) != Some(EndReason::Distributed)
-    })
+    let is_settled = |job: &JobId| {
+        store.remembers(job)
+            && known_end(store, job).is_none_or(|why| why != EndReason::Distributed && !has_successor(why))
+    };
+    let successors = successors_of(source);
+    successors.iter().any(is_settled)
+        || successors.iter().flat_map(successors_of).any(|next| store.remembers(&next))
 }
 
 /// Ends a source for which another holder bids, if this node has its successor. Returns whether it did. The bidder may
