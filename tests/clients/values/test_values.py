@@ -3,7 +3,7 @@
 Each language has a program with its rows, and rows with the same name also run between languages. A row has two cases,
 each with its own task. `PROGRAM work URL DEPLOY-WINDOW` prints their names as JSON, and serves them. With `produce`, it
 reads such names, runs the cases, and prints the grade of each: `exact`, `equal` if only the record of unset fields
-differs, or else what went wrong. Within one language, all must be exact.
+differs, or else what went wrong. Within one language, arguments must be exact. A result names no unset fields.
 """
 
 import json
@@ -23,5 +23,6 @@ def test_values_arrive(producer, worker, cleanup):
     if (producer, worker) == ("node", "python"):
         # Python leaves out an unset None, as "unset optional field" needs, and a result has no schema that restores it.
         assert grades.pop("result: unset nullable field") == "got { name: 'a' }"
-    accepted = ["exact"] if producer == worker else ["exact", "equal"]
-    assert grades and not {case: grade for case, grade in grades.items() if grade not in accepted}
+    exact = {case for case in grades if producer == worker and not case.startswith("result: ")}
+    wrong = {case: grade for case, grade in grades.items() if grade != "exact" and (case in exact or grade != "equal")}
+    assert grades and not wrong
