@@ -14,8 +14,11 @@ mod counted;
 #[cfg(feature = "server")]
 pub(crate) mod criteria;
 mod decimal;
-#[cfg(any(feature = "server", feature = "tools"))]
-#[cfg_attr(not(feature = "server"), allow(dead_code, reason = "tools derive only the IDs of dead letters"))]
+#[cfg(any(feature = "server", feature = "tools", feature = "tasks"))]
+#[cfg_attr(
+    not(feature = "server"),
+    allow(dead_code, reason = "tools and tasks derive only the IDs of dead letters")
+)]
 mod derived_id;
 mod digits;
 mod duration;

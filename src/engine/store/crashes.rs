@@ -3,8 +3,9 @@
 //! A *crash* is a lease that expires after the connection that fetched the job has closed. The jobs of a crashed worker return
 //! together, so they would meet again. A job is a *suspect* after two crashes in a row, or after one before its last attempt.
 //!
-//! This node delivers one suspect at a time, whatever their queues, and briefly backs the others off. Each suspect that does not
-//! crash lets one more run at once, so that the jobs of a lost machine do not run one by one. A crash starts over at one.
+//! This node delivers one suspect at a time, whatever their queues, and briefly backs the others off. Once eight have not
+//! crashed, each further one lets one more run at once, so that the jobs of a lost machine do not run one by one. A crash starts
+//! over at one.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +16,10 @@ use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::HISTORY;
 use crate::types::{JobId, Millis, UnixMillis, attempts};
 
-/// After this time, a suspect that still runs no longer keeps others back. Each further crash makes it four times as long.
+/// After this time, a suspect that still runs no longer keeps others back. Each further crash of both makes it four times as long.
 const WATCH_TIME: Millis = Millis(10_000);
+/// So many suspects run one by one, which separates all jobs of a typical worker.
+const SINGLE_RUNS: usize = 8;
 /// The most suspects that are watched at once.
 const MAX_WATCHED: usize = 256;
 /// The shortest backoff of a suspect that must wait, and the time between the ends of two such backoffs.
@@ -37,8 +40,16 @@ pub(crate) enum Crash {
 #[derive(Clone, Copy, Debug)]
 struct Watched {
     job: HandedJob,
-    until: UnixMillis,
+    delivered_at: UnixMillis,
+    crashes: u32,
     is_exclusive: bool,
+}
+
+impl Watched {
+    /// Until when it keeps back a suspect with so many crashes. One with fewer has not shared its further crashes.
+    fn keeps_back_until(&self, crashes: u32) -> UnixMillis {
+        self.delivered_at + Millis(WATCH_TIME.0 << (2 * crashes.min(self.crashes).saturating_sub(2)))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -107,7 +118,8 @@ impl Store {
                 nacks: job.nacks(),
                 additional_deliveries: job.additional_deliveries(),
             },
-            until: self.now + Millis(WATCH_TIME.0 << (2 * crashes.saturating_sub(2))),
+            delivered_at: self.now,
+            crashes,
             // It has crashed among other suspects, and this attempt decides whether it was the cause.
             is_exclusive: crashes > 2 && is_last,
         })
@@ -132,8 +144,10 @@ impl Store {
         self.review_watched();
         let Some(suspect) = self.as_suspect(index) else { return false };
         let Crashes { watched, passed, last_pause_ends_at, .. } = &mut self.crashes;
-        let is_exclusive = suspect.is_exclusive || watched.iter().any(|other| other.is_exclusive);
-        if watched.len() < if is_exclusive { 1 } else { MAX_WATCHED.min(*passed + 1) } {
+        let rivals = watched.iter().filter(|other| self.now < other.keeps_back_until(suspect.crashes));
+        let is_exclusive = suspect.is_exclusive || rivals.clone().any(|other| other.is_exclusive);
+        let most = (*passed + 2).saturating_sub(SINGLE_RUNS).clamp(1, MAX_WATCHED);
+        if rivals.count() < if is_exclusive { 1 } else { most } {
             return false;
         }
         *last_pause_ends_at = (*last_pause_ends_at + SPACING).max(self.now + PAUSE);
@@ -147,8 +161,9 @@ impl Store {
     /// Stops watching the suspects that have passed: their workers have outlived them, or their watch time.
     fn review_watched(&mut self) {
         let Store { crashes, jobs, now, .. } = self;
-        let has_passed =
-            |watched: &mut Watched| watched.until <= *now || jobs.find_in_flight(&watched.job).is_none();
+        let has_passed = |watched: &mut Watched| {
+            watched.keeps_back_until(watched.crashes) <= *now || jobs.find_in_flight(&watched.job).is_none()
+        };
         for Watched { job, .. } in crashes.watched.extract_if(.., has_passed) {
             crashes.passed += 1;
             crashes.unwatched.extend(jobs.find_in_flight(&job).map(|_| job));

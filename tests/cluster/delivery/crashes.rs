@@ -50,6 +50,51 @@ fn only_the_job_that_crashes_a_worker_with_eight_slots_is_dead_lettered() {
 }
 
 #[test]
+fn healthy_jobs_that_take_a_while_are_interrupted_only_twice() {
+    each(0..8, |position| {
+        let mut net = cluster(1);
+        let mut bodies = [" good"; 8];
+        bodies[position] = " bad";
+        net.call_ok(0, &format!("ADDJOBS q 1000 RETRY 5 TASKFORMAT 1 BODIES{}", bodies.concat()));
+        let (mut running, mut done, mut interrupted) = (Vec::new(), 0, 0);
+        while done < 7 {
+            let now = net.now;
+            running.extend(fetch(&mut net, 0, 8).into_iter().map(|job| (job, now)));
+            net.run(Millis(100));
+            if running.iter().any(|((body, _), since)| body == "bad" && now.since(*since) >= Millis(1500)) {
+                interrupted += running.len() - 1;
+                crash(&mut net, 0, &Vec::from_iter(running.drain(..).map(|(job, _)| job)));
+            }
+            for ((_, job), _) in running.extract_if(.., |(_, since)| now.since(*since) >= Millis(2000)) {
+                net.call(0, &format!("ACKJOB {}", job.id));
+                done += 1;
+            }
+            assert!(interrupted <= 14);
+        }
+    });
+}
+
+#[test]
+fn a_long_job_that_has_often_crashed_keeps_a_new_suspect_back_for_only_ten_seconds() {
+    let mut net = cluster(1);
+    let crash_often = |net: &mut Net, times| {
+        net.call_ok(0, "ADDJOB q x 1000 RETRY 1");
+        for _ in 0..times {
+            let jobs = fetch(net, 0, 1);
+            assert_eq!(jobs.len(), 1);
+            crash(net, 0, &jobs);
+            net.run(Millis(1500));
+        }
+    };
+    crash_often(&mut net, 5);
+    net.fetch(0, "LEASE 1h FROM q");
+    crash_often(&mut net, 2);
+    assert_eq!(fetch(&mut net, 0, 1), []);
+    net.run(Millis(8000));
+    assert_eq!(fetch(&mut net, 0, 1).len(), 1);
+}
+
+#[test]
 fn leases_that_expire_on_an_open_connection_make_no_suspects() {
     let mut net = cluster(1);
     net.call_ok(0, &format!("ADDJOBS q 1000 RETRY 1 BODIES{}", " x".repeat(8)));
@@ -95,7 +140,7 @@ fn the_long_jobs_of_two_lost_machines_soon_run_side_by_side_and_hold_no_new_job_
     }
     net.call_ok(0, "ADDJOB q new 1000");
     let mut running = Vec::new();
-    for second in 0..180 {
+    for second in 0..300 {
         running.extend(fetch(&mut net, 0, 2001).into_iter().map(|(body, _)| body));
         assert!(second != 1 || running == ["old", "new"], "{running:?}");
         net.run(Millis(1000));
