@@ -138,7 +138,7 @@ fn the_long_jobs_of_two_lost_machines_soon_run_side_by_side_and_hold_no_new_job_
         crash(&mut net, 0, &jobs);
         net.skip_seconds(3610);
     }
-    net.call_ok(0, "ADDJOB q new 1000");
+    net.call_ok(0, "ADDJOB q new 1000 RETRY 3600");
     let mut running = Vec::new();
     for second in 0..300 {
         running.extend(fetch(&mut net, 0, 2001).into_iter().map(|(body, _)| body));
