@@ -96,6 +96,8 @@ fn xor(a: [u8; BLOCK], b: [u8; BLOCK]) -> [u8; BLOCK] {
 /// In a bytewise CRC, each lookup waits for the previous one. Here only the two lookups for the state do, and
 /// the CPU runs the others in parallel. As in the `crc16` crate, the state is the remainder of the input
 /// without appended zeros, so the last two bytes of a block are XORed in without a lookup.
+// Inlined for a header, the loop is vectorized, which takes more instructions.
+#[inline(never)]
 fn update_by_table(mut state: u16, bytes: &[u8]) -> u16 {
     let (blocks, rest) = bytes.as_chunks::<BLOCK>();
     for block in blocks {

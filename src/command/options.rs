@@ -224,18 +224,24 @@ pub(super) fn parse<T>(
     other: fn(&mut T, &[u8]) -> Result<(), CommandError>,
 ) -> Result<(), CommandError> {
     let (mut at, mut seen) = (first, 0u64);
-    let find = |word: &[u8]| rows.iter().find(|row| row.token.as_bytes().eq_ignore_ascii_case(word));
+    // Most clients send capitals, which are quicker to compare.
+    let position = |word: &[u8]| {
+        rows.iter().position(|row| {
+            let token = row.token.as_bytes();
+            token.len() == word.len() && (token == word || token.eq_ignore_ascii_case(word))
+        })
+    };
+    let find = |word: &[u8]| position(word).map(|index| &rows[index]);
     while let Some(word) = args.get(at) {
-        let (row, value) = (find(word), args.get(at + 1));
-        if let Some(row) = row {
-            let bit = 1 << rows.element_offset(row).unwrap_or(0);
-            if seen & bit != 0 {
-                check_repeat(row, args, first, at)?;
+        let (index, value) = (position(word), args.get(at + 1));
+        if let Some(index) = index {
+            if seen & 1 << index != 0 {
+                check_repeat(&rows[index], args, first, at)?;
             }
-            seen |= bit;
+            seen |= 1 << index;
         }
         at += 1;
-        match (row.map(|row| &row.takes), value) {
+        match (index.map(|index| &rows[index].takes), value) {
             (Some(Takes::Nothing(set)), _) => set(into),
             (Some(Takes::Value(set)), Some(value)) => {
                 set(into, value)?;

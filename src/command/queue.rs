@@ -306,7 +306,8 @@ fn parse_getjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
         (false, timeout) => Wait::For(timeout),
     };
     let GetJobOptions { count, with, lease, .. } = options;
-    let first = match options.sources.ok_or(CommandError::Syntax)? {
+    let Some(list) = options.sources else { return Err(CommandError::Syntax) };
+    let first = match list {
         SourceList::Pairs(first) => first,
         // `FROM PATTERN prefix*`. In a longer list, PATTERN without a prefix is the name of a queue.
         SourceList::Names(first)
