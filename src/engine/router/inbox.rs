@@ -313,7 +313,9 @@ impl Engine {
             Message::OrderIncomplete { request, cause } => {
                 features.bulk.incomplete_message(sender, request, cause)
             }
-            Message::Withdrawn { job, others } => replicator.batch_withdrawn(local, job, &others),
+            Message::Withdrawn { job, others } => {
+                replicator.batch_withdrawn(local, sender, job, &others, out)
+            }
             Message::DeletionsStored { until, digest } => {
                 features.deletions.confirmed_by(local, sender, (until, digest), out)
             }

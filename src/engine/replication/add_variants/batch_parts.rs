@@ -206,7 +206,14 @@ impl Replicator {
     }
 
     /// Handles the withdrawal of a batch: drops all of its jobs, unless one has been delivered, repaired or taken over.
-    pub(crate) fn batch_withdrawn(&mut self, local: &mut Local, first: JobId, others: &[JobId]) {
+    pub(crate) fn batch_withdrawn(
+        &mut self,
+        local: &mut Local,
+        sender: NodeIndex,
+        first: JobId,
+        others: &[JobId],
+        out: &mut Effects,
+    ) {
         let store = &mut local.store;
         if let Some(parts) = self.batch_parts.incomplete.remove(&first) {
             store.release(parts.reservation);
@@ -227,7 +234,13 @@ impl Replicator {
         // If any job is missing or was touched, none is dropped.
         match ids().map(untouched).collect::<Option<Vec<JobIndex>>>() {
             Some(jobs) => jobs.into_iter().for_each(|index| store.drop_record(index)),
-            None => ids().for_each(|id| confirm_replicas_again(local, id)),
+            None => ids().for_each(|id| {
+                confirm_replicas_again(local, id);
+                // The sender has dropped the job, so a holder must take it over. Only an owner repairs.
+                if id.is_at_least_once() {
+                    self.lack_message(local, sender, *id, out);
+                }
+            }),
         }
     }
 }

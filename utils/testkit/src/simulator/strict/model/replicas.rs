@@ -128,20 +128,13 @@ impl<'a> Model<'a> {
     }
 
     /// Returns when a family was confirmed. `wait` covers "every job that was added before you ran it", and the job of a
-    /// schedule has no reply: unless it is delayed, it is confirmed when it is queued. A batch that got an error is confirmed by
-    /// its first delivery.
+    /// schedule has no reply: unless it is delayed, it is confirmed when it is queued.
     fn confirmed_at(&self, index: usize) -> u64 {
         let family = &self.families[index];
         let samples = self.members(index).flat_map(|job| &job.samples);
         let queued_at = samples.filter(|sample| sample.queued != 0).map(|sample| sample.at).min();
         let has_no_reply = family.source == Source::Schedule && !family.has("DELAY");
-        let of_call = self.families.iter().filter(|other| std::ptr::eq(other.call(), family.call()));
-        let deliveries = of_call.flat_map(|other| &other.jobs).flat_map(|job| &self.jobs[*job].deliveries);
-        let confirmed_at = match (family.id, family.source) {
-            (None, Source::Batch(_)) => deliveries.map(|delivery| delivery.at).min(),
-            _ => queued_at.filter(|_| has_no_reply),
-        };
-        confirmed_at.unwrap_or(0).max(family.finished)
+        queued_at.filter(|_| has_no_reply).unwrap_or(0).max(family.finished)
     }
 
     /// "The replicas of each job then span at least two zones", if a member outside the holders' zone can take one.
