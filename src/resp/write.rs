@@ -37,6 +37,7 @@ pub fn bulk(out: &mut Vec<u8>, bytes: &[u8]) {
 }
 
 /// Appends the header of a bulk string. The caller appends the `len` bytes and CR LF.
+#[inline(always)]
 pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
     number_line(out, b'$', false, len as u64);
 }

@@ -468,6 +468,7 @@ impl Effects {
     }
 
     /// Adds a job for the next reply, and counts it towards that reply's size.
+    #[inline(always)]
     pub(crate) fn add_row(
         &mut self,
         id: JobId,
