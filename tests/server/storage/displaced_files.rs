@@ -189,10 +189,11 @@ fn an_idle_node_creates_its_directory_again() {
 
 #[test]
 fn the_node_table_the_mark_and_the_lock_come_back_without_a_rewrite() {
-    let root = Scratch::new();
-    let mut node = Node::start(root.path(), "");
-    let paths = ["nodes.conf", "disque.aof.live", "disque.aof.lock"].map(|name| node.dir.join(name));
+    // Each change has its own node, which is not still restoring the files after the last one.
     for (what, change) in &CHANGES[..3] {
+        let root = Scratch::new();
+        let mut node = Node::start(root.path(), "");
+        let paths = ["nodes.conf", "disque.aof.live", "disque.aof.lock"].map(|name| node.dir.join(name));
         paths.iter().for_each(|path| change(path));
         wait_until(what, || {
             node.client.run("PING");
@@ -205,9 +206,9 @@ fn the_node_table_the_mark_and_the_lock_come_back_without_a_rewrite() {
             };
             has(0, "77") && has(1, LOG) && fs::metadata(&paths[2]).is_ok_and(is_locked)
         });
+        assert!(node.dir.join(BASE).exists());
+        assert_eq!(node.jobs_after_kill(), 20);
     }
-    assert!(node.dir.join(BASE).exists());
-    assert_eq!(node.jobs_after_kill(), 20);
 }
 
 #[test]
