@@ -81,14 +81,7 @@ impl KeyLookups {
             && let Some(waiter) = search.waiters.front()
         {
             // Requests behind the first may want something else, and then get their own search.
-            let (is_met, replaces) = match &waiter.operation {
-                KeyOperation::Add(addition) => (
-                    addition.is_met_by(known) && addition.predecessor().is_none(),
-                    addition.unique.replace && search.derived_id != Some(id),
-                ),
-                KeyOperation::Commit { job, replace, .. } => (false, *replace && *job != id),
-                KeyOperation::Show(_) | KeyOperation::Cancel | KeyOperation::Supersede(_) => (true, false),
-            };
+            let (is_met, replaces) = relation_to(known, &waiter.operation, search.derived_id);
             if search.stage == SearchStage::Ready && !is_met {
                 return;
             }
@@ -573,4 +566,16 @@ pub(crate) fn resolve_key_here(
         replicator.cancel_replaced(local, id, local.store.jobs[index].id, out);
     }
     true
+}
+
+/// Returns whether the job that has the key already answers a request, and whether the request is to replace that job.
+fn relation_to(known: Known, operation: &KeyOperation, derived_id: Option<JobId>) -> (bool, bool) {
+    match operation {
+        KeyOperation::Add(addition) => (
+            addition.is_met_by(known) && addition.predecessor().is_none(),
+            addition.unique.replace && derived_id != Some(known.id),
+        ),
+        KeyOperation::Commit { job, replace, .. } => (false, *replace && *job != known.id),
+        KeyOperation::Show(_) | KeyOperation::Cancel | KeyOperation::Supersede(_) => (true, false),
+    }
 }

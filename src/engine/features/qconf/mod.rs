@@ -307,7 +307,6 @@ impl Stored<'_> {
 /// Resuming or purging needs neither if the queue exists, or if the request replaces a value.
 pub(crate) fn stored_by<'a>(local: &Local, request: &'a Request<'a>) -> Option<Stored<'a>> {
     let policies = &local.store.queues.policies;
-    let row = |name: &[u8], value: usize| VALUE_BYTES + name.len() + value;
     // Whether a resume or a purge is free: it replaces a value, or it concerns existing queues and fits in the map.
     let relieves = |name: &[u8], field: Option<PolicyField>, has_room: bool| {
         field.is_some_and(|field| policies.value(name, field.name().as_bytes()).is_some())
@@ -362,23 +361,30 @@ pub(crate) fn stored_by<'a>(local: &Local, request: &'a Request<'a>) -> Option<S
         {
             (*queue, row(queue, options.bytes().len()))
         }
-        Request::Queue(QueueRequest::Cron(cron)) => match &**cron {
-            CronRequest::Declare(task) => {
-                let new = task
-                    .schedules
-                    .iter()
-                    .filter(|(name, _)| policies.value(name, SCHEDULE_FIELDS[0]).is_none());
-                (&*task.queue, new.map(|(name, it)| row(name, it.bytes().len()) + 2 * row(name, 0)).sum())
-            }
-            // The schedule's state and its last run take one row each.
-            CronRequest::Set { name, schedule } => {
-                (*name, row(name, schedule.bytes().len()) + 2 * row(name, 0))
-            }
-            _ => return None,
-        },
+        Request::Queue(QueueRequest::Cron(cron)) => stored_by_cron(policies, cron)?,
         _ => return None,
     };
     (bytes > 0).then_some(Stored { name, bytes })
+}
+
+/// Returns the name for which a CRON request stores rows, and about how many bytes.
+fn stored_by_cron<'a>(policies: &PolicyMap, request: &'a CronRequest<'a>) -> Option<(&'a [u8], usize)> {
+    // The schedule's state and its last run take one row each.
+    let rows = |name: &[u8], definition: &[u8]| row(name, definition.len()) + 2 * row(name, 0);
+    match request {
+        CronRequest::Declare(task) => {
+            let new =
+                task.schedules.iter().filter(|(name, _)| policies.value(name, SCHEDULE_FIELDS[0]).is_none());
+            Some((&task.queue, new.map(|(name, schedule)| rows(name, schedule.bytes())).sum()))
+        }
+        CronRequest::Set { name, schedule } => Some((name, rows(name, schedule.bytes()))),
+        _ => None,
+    }
+}
+
+/// Returns about how many bytes a row takes whose value has this length.
+fn row(name: &[u8], value: usize) -> usize {
+    VALUE_BYTES + name.len() + value
 }
 
 impl Source {

@@ -23,6 +23,8 @@ const SHARED_FIELDS: [PolicyField; 5] = [
     PolicyField::Weight,
 ];
 
+type Values<'a> = Vec<(PolicyField, &'a [u8])>;
+
 /// Returns a partition's name with its key percent-encoded, if that is another name.
 pub(crate) fn encoded_name(name: &[u8]) -> Option<Name> {
     let task = parents_of(name).next().filter(|_| !name.ends_with(b"*"))?;
@@ -40,7 +42,7 @@ fn decoded_name(name: &[u8]) -> Option<Name> {
 
 impl PolicyMap {
     /// Returns the name with a decoded key, and the values that it lends to `name`, which has none of its own for them.
-    pub(super) fn lent_values(&self, name: &[u8]) -> Option<(Name, Vec<(PolicyField, &[u8])>)> {
+    pub(super) fn lent_values(&self, name: &[u8]) -> Option<(Name, Values<'_>)> {
         let decoded = decoded_name(name)?;
         let entry = self.queues.get(&decoded)?;
         let fields = SHARED_FIELDS.into_iter().filter(|field| !self.is_set_exactly(name, *field));
