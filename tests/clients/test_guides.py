@@ -29,6 +29,8 @@ EXAMPLES = {"example.py": "python example.py", "example.mjs": "node example.mjs"
 READY = re.compile("ready to accept connections|connections are accepted")
 #: Pages whose unnamed blocks other tests run: manual.py, and test_worker in both packages.
 TESTED_ELSEWHERE = {"clients.md", "workers.md"}
+#: Files that a page shows whole, and that the worker scenarios run.
+LISTINGS = {"task_worker.py"}
 
 
 class Session:
@@ -119,7 +121,7 @@ def sessions_of(page, language):
     for block in re.finditer(r"^```(\S+) ?(.*?)\n(.*?)^```$", text, re.M | re.S):
         kind, argument, _ = block.groups()
         line = text.count("\n", 0, block.start()) + 1
-        is_code = kind == FENCES[language]
+        is_code = kind == FENCES[language] and argument not in LISTINGS
         assert argument or not is_code or page.name in TESTED_ELSEWHERE, f"{page}:{line}: the block names no file"
         is_action = (is_code and argument) or (kind == "sh" and argument in (language, "both"))
         if is_action and (argument in EXAMPLES or not sessions):
