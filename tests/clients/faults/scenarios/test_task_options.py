@@ -2,6 +2,7 @@
 
 import math
 
+import pytest
 from processes import wait_until
 from stage import fields, scenario
 
@@ -35,8 +36,10 @@ def test_policy_beats_default_backoff(stage):
 
 
 @scenario(plain=True)
-def test_attempts_that_only_the_worker_states(stage):
+def test_attempts_that_only_the_worker_states(stage, worker):
     """They apply to a job that was added before the worker started. Its dead letter has the error."""
+    if worker == "django":
+        pytest.xfail("its tasks share a queue, so a worker declares only the backend's options")
     stage.start({"mail": {}})
     mail = stage.enqueue("mail", "fail")
     stage.worker(tasks={"mail": {"max_attempts": 30, "backoff": 0.01}})
