@@ -49,9 +49,11 @@ static FORMS: LazyLock<Vec<Vec<Form>>> = LazyLock::new(|| {
 ///
 /// Stored users name their commands one by one, so those of earlier releases would lack a new permission. The commands of Sentinel
 /// mode reveal only the addresses that HELLO lists. DECLARE decides on retries, which a worker can also do for each job.
+/// MEMBERS reveals what SHOW does.
 pub(super) fn follows_rule_of(spec: &CommandSpec) -> Option<&'static str> {
     match spec.runs {
         Runs::InShell(ShellCommand::Discovery(_)) => Some("hello"),
+        _ if spec.name == "members" => Some("show"),
         _ => (spec.name == "declare").then_some("getjob"),
     }
 }

@@ -15,6 +15,7 @@ use crate::engine::{
     AddUnique, Attempt, Fenced, FencedAct, KeyRequest, NackReply, OnceAdded, Order, QueueRequest, Request,
     ShowGlobal, ShowPurpose, Unique, WaitJob, WorkerRequest,
 };
+use crate::types::batch::BatchAct;
 use crate::types::extras::MAX_RESULT;
 use crate::types::limits::{THEN_KEY_PREFIX, THEN_REPEATABLE};
 use crate::types::{ArgList, Args, JobId, Millis};
@@ -98,7 +99,11 @@ pub(super) const CANCEL: CommandSpec = CommandSpec {
 
 const BATCH_FORM: ArgDoc = ArgDoc {
     token: Some("BATCH"),
-    ..ArgDoc::optional("id", ArgType::Text, "a job with AFTER, and those of its members that have not ended")
+    ..ArgDoc::optional(
+        "id",
+        ArgType::Text,
+        "a job with AFTER, and those of its descendants that have not ended",
+    )
 };
 
 pub(super) const FASTACK: CommandSpec = CommandSpec {
@@ -122,7 +127,7 @@ fn parse_cancel(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if args.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"BATCH")) {
         let id = args.get(2).filter(|_| args.len() == 3).ok_or(CommandError::WrongArity("cancel"))?;
         let id = Some(arguments::job_id(id)?.ok_or(CommandError::BadJobId)?);
-        let purpose = ShowPurpose::CancelBatch;
+        let purpose = ShowPurpose::Batch(BatchAct::Cancel);
         let show = ShowGlobal {
             purpose,
             key: None,

@@ -4,7 +4,7 @@ use super::error::CommandError;
 use super::options::{self, OptionRow};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use super::{arguments, defaults, limit};
-use crate::engine::{DECLARED_FAIR, DECLARED_LEASE, QueueRequest, Request};
+use crate::engine::{DECLARED_FAILURE_HOOK, DECLARED_FAIR, DECLARED_LEASE, QueueRequest, Request};
 use crate::types::extras::{BACKOFF, COST, DEFAULT_KEEP, DEFAULT_RETRY, KEEP, MAX_DELIVERIES};
 use crate::types::{Args, Extras, Millis};
 
@@ -13,7 +13,7 @@ pub(super) const NOT_ONE_QUEUE: CommandError =
 const NO_LEASE: CommandError =
     CommandError::Form("ERR DECLARE takes a RETRY above 0; only a producer can make a job run at most once");
 const UNKNOWN_OPTION: CommandError = CommandError::Form(
-    "ERR DECLARE takes a queue, and then MAXDELIVERIES, BACKOFF, RETRY for the lease, KEEP, COST, FAIR or DEFAULT",
+    "ERR DECLARE takes a queue, and then MAXDELIVERIES, BACKOFF, RETRY for the lease, KEEP, COST, FAIR, FAILUREHOOK or DEFAULT",
 );
 const DEFAULT_FORM: CommandError =
     CommandError::Form("ERR In DECLARE, DEFAULT is followed by MAXDELIVERIES or BACKOFF");
@@ -32,7 +32,7 @@ pub(super) const DECLARE: CommandSpec = CommandSpec {
     ..CommandSpec::BASE
 };
 
-static OPTIONS: [OptionRow<Extras<'static>>; 7] = [
+static OPTIONS: [OptionRow<Extras<'static>>; 8] = [
     OptionRow::value(
         "MAXDELIVERIES",
         "count",
@@ -77,6 +77,14 @@ static OPTIONS: [OptionRow<Extras<'static>>; 7] = [
             options.set(DECLARED_FAIR, b"");
         },
     ),
+    OptionRow::flag(
+        "FAILUREHOOK",
+        "failurehook",
+        "deliver a task's callback whose batch has failed, so that the worker reports that and gives it up",
+        |options| {
+            options.set(DECLARED_FAILURE_HOOK, b"");
+        },
+    ),
     OptionRow::prefix(
         "DEFAULT",
         "MAXDELIVERIES or BACKOFF, unless the job or its queue's policy states that option",
@@ -85,7 +93,7 @@ static OPTIONS: [OptionRow<Extras<'static>>; 7] = [
     ),
 ];
 
-static DOCS: [ArgDoc; 7] = options::docs(&OPTIONS);
+static DOCS: [ArgDoc; 8] = options::docs(&OPTIONS);
 
 fn parse_declare(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     let mut given = Extras::NONE;

@@ -13,7 +13,7 @@ use super::defaults;
 use super::error::CommandError;
 use super::limit;
 use super::options::{self, OptionRow};
-use super::repeats::{ONLY_IN_ADDJOB, RepeatOptions};
+use super::repeats::{MAX_WAIT_FORM, ONLY_IN_ADDJOB, RepeatOptions};
 use super::spec::{ArgDoc, ArgType, Arity, CommandSpec, Flags, Group, Runs};
 use crate::engine::{AddJob, AddJobs, AddUnique, BatchKeys, Replication, Request, Unique};
 use crate::types::extras::{self, MAX_KEY, set_attribute};
@@ -360,9 +360,28 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
             if check_after > Millis(0) { Ok(()) } else { Err(CommandError::PreparedNotPositive) }
         },
     ),
-    OptionRow::job_ids("AFTER", "wait until these jobs have ended; up to 10000", |options, args, at| {
+    OptionRow::job_ids("AFTER", "wait until these jobs have ended; up to 100000", |options, args, at| {
         add_members(&mut options.extras, args, at)
     }),
+    OptionRow::<AddJobOptions>::flag(
+        "IFSUCCEEDED",
+        "ifsucceeded",
+        "with AFTER: dead-letter the job unless all those jobs have succeeded",
+        |options| options.extras.set(extras::IF_SUCCEEDED, &1u64.to_le_bytes()),
+    )
+    .yielding_to_pairs(),
+    OptionRow::<AddJobOptions>::value(
+        "MAXWAIT",
+        "duration",
+        ArgType::Duration,
+        "with REPLACE: the job is due at most this long after the first of the jobs that have replaced each other was added",
+        |options, value| {
+            options.extras.set(extras::MAX_WAIT, &arguments::duration(value, MAX_WAIT_FORM)?.0.to_le_bytes());
+            options.repeats.has_max_wait = true;
+            Ok(())
+        },
+    )
+    .in_upper_case_after_pairs(),
     OptionRow::pairs(
         "ATTR",
         "up to 16 attributes; the next option name ends the list",
@@ -398,14 +417,14 @@ static ADDJOB_OPTIONS: [OptionRow<AddJobOptions>; ADDJOB_OPTION_COUNT + 3] = [
 ];
 
 /// How many options ADDJOB has.
-const ADDJOB_OPTION_COUNT: usize = 26;
+const ADDJOB_OPTION_COUNT: usize = 28;
 
 const TASK_FORMAT_RANGE: CommandError = CommandError::Form("ERR TASKFORMAT must be a number from 1 to 255");
 
 static ADDJOB_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT] = options::first_docs(&ADDJOB_OPTIONS);
-/// The options of ADDJOBS: those of ADDJOB plus its own three, without the five about one key, which it refuses.
-static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 2] =
-    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE", "ONCE", "RERUN"]);
+/// The options of ADDJOBS: those of ADDJOB plus its own three, without the six about one key, which it refuses.
+static ADDJOBS_DOCS: [ArgDoc; ADDJOB_OPTION_COUNT - 3] =
+    options::docs_without(&ADDJOB_OPTIONS, &["DEDUP", "REPLACE", "WITHSTATE", "ONCE", "RERUN", "MAXWAIT"]);
 
 pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     // The options start at argument 4, after `ADDJOB queue body ms-timeout`.
@@ -415,7 +434,7 @@ pub(super) fn parse_addjob(args: Args<'_>) -> Result<Request<'_>, CommandError> 
     let mut options = AddJobOptions::NONE;
     options::parse(&ADDJOB_OPTIONS[..ADDJOB_OPTION_COUNT], &args, 4, &mut options, options::refuse)?;
     check_barrier(&args, 4, &options.extras)?;
-    check_after(&options.extras, 1)?;
+    check_after(&args, &options.extras, 1)?;
     if options.repeats.exist() {
         options.repeats.apply(options.unique.get_or_insert_default(), &mut options.extras)?;
     }
@@ -460,7 +479,7 @@ fn parse_addjobs(args: Args<'_>) -> Result<Request<'_>, CommandError> {
     if jobs > MAX_BATCH_JOBS {
         return Err(CommandError::TooManyBodies);
     }
-    check_after(&options.extras, jobs)?;
+    check_after(&args, &options.extras, jobs)?;
     let costs = std::mem::take(&mut options.costs);
     if !costs.is_empty() && costs.len() != jobs {
         return Err(limit::COSTS_FORM);

@@ -30,6 +30,7 @@ mod job;
 mod limit;
 #[cfg(feature = "internals")]
 mod manual;
+mod members;
 mod options;
 mod pause;
 mod policy;

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::types::Args;
 
-const COUNT: usize = 64;
+const COUNT: usize = 65;
 
 /// All commands. The first 32 are those of Disque 1.0-rc1 in its order, which INFO commandstats keeps.
 pub static COMMANDS: [CommandSpec; COUNT] = ROWS;
@@ -63,6 +63,7 @@ const ROWS: [CommandSpec; COUNT] = numbered([
     policy::QPURGE,
     ack::CANCEL,
     ack::WAITJOB,
+    super::members::MEMBERS,
     policy::MOVE,
     cron::CRON,
     job::ADDJOBS,
@@ -99,7 +100,7 @@ const _: () = assert!(
 
 /// The size of the hash table, which uses linear probing. It is at most half full, so most lookups need one
 /// probe.
-const SLOTS: usize = 128;
+const SLOTS: usize = 256;
 const VACANT: u8 = u8::MAX;
 const _: () = assert!(COUNT <= SLOTS / 2 && COUNT < VACANT as usize);
 
@@ -198,12 +199,12 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
 #[derive(Clone, Debug, Default)]
 pub struct CommandTable {
     /// One bit for each command whose built-in name is disabled.
-    hidden: u64,
+    hidden: u128,
     /// The new names of renamed commands. A command that is hidden and not listed here is disabled.
     renamed: Vec<(Box<[u8]>, &'static CommandSpec)>,
 }
 
-const _: () = assert!(COUNT <= u64::BITS as usize);
+const _: () = assert!(COUNT <= u128::BITS as usize);
 
 /// Why a command cannot be renamed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

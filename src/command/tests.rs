@@ -72,7 +72,7 @@ fn the_first_commands_are_those_of_the_reference_server() {
         .collect();
     assert_eq!(ours, published);
     let added: Vec<&str> = COMMANDS.iter().skip(published.len()).map(|spec| spec.name).collect();
-    let expected = "echo select reset quit multi exec discard watch unwatch readonly readwrite qconf qpurge cancel waitjob move cron addjobs qbind qunbind qbindings qread replay acl sentinel role subscribe psubscribe unsubscribe punsubscribe limit declare";
+    let expected = "echo select reset quit multi exec discard watch unwatch readonly readwrite qconf qpurge cancel waitjob members move cron addjobs qbind qunbind qbindings qread replay acl sentinel role subscribe psubscribe unsubscribe punsubscribe limit declare";
     assert_eq!(added.join(" "), expected);
 }
 
@@ -203,7 +203,7 @@ fn only_few_commands_run_without_password_or_while_loading() {
     );
     assert_eq!(
         names(|spec| spec.flags.has(Flags::NO_MULTI)),
-        "auth shutdown monitor waitjob cron qread subscribe psubscribe unsubscribe punsubscribe limit declare"
+        "auth shutdown monitor waitjob members cron qread subscribe psubscribe unsubscribe punsubscribe limit declare"
     );
     assert_eq!(names(|spec| spec.flags.has(Flags::AT_ONCE)), "reset quit multi exec discard watch");
     let handshake = with_args(&["HELLO", "3"], |args| resolve(&CommandTable::new(), &args)).expect("exists");

@@ -50,7 +50,7 @@ pub use api::input::{
     ChangedUser, ClientId, Control, HandedJob, Input, LinkId, PeerLinkId, Persistence, UnresolvedSeeds,
     UserRules, UsersChange, Via,
 };
-pub(crate) use api::policy::declaration::{DECLARED_FAIR, DECLARED_LEASE};
+pub(crate) use api::policy::declaration::{DECLARED_FAILURE_HOOK, DECLARED_FAIR, DECLARED_LEASE};
 pub use api::policy::{PolicyField, policy_manual};
 pub use api::refusal::{PartialCause, Refusal};
 pub(crate) use api::reply::StatusReport;
@@ -58,7 +58,6 @@ pub use api::reply::{
     ClusterInfo, GlobalAbout, GlobalFigures, HelloNode, JobDetails, JobEnd, LimitDetails, Moved,
     QueueDetails, QueueFacts, Reply, ScheduleDetails,
 };
-pub use api::request::ShowPurpose;
 pub use api::request::pages::AskPages;
 pub(crate) use api::request::pages::{FoundQueues, PAGE_TIMEOUT};
 pub use api::request::repeats::Repeat;
@@ -69,7 +68,8 @@ pub use api::request::{
     ReadKept, ReplayJobs, Replication, Request, Restriction, ScanBudget, Source, TopicRequest, Unique, Wait,
     WaitJob, With, WorkerRequest,
 };
-pub(crate) use api::request::{BatchKeys, JobKey, ShowGlobal};
+pub(crate) use api::request::{BatchKeys, JobKey};
+pub use api::request::{ShowGlobal, ShowPurpose};
 pub(crate) use api::schedule::TASK_SCHEDULE_PREFIX;
 pub use api::schedule::{
     CronRequest, TaskSchedules,

@@ -3,39 +3,18 @@
 //! The jobs in the list are its members. The value of the extra is their IDs, 24 bytes each. Its tag is `AFTER` while
 //! the job waits and `MEMBERS` afterwards, because version 0.7.0 takes every job with `AFTER` for a waiting one.
 
-use super::extras::{AFTER, MEMBERS, REDRIVEN, SUCCESSOR};
+use super::extras::{AFTER, FOLLOWS, HAS_MEMBERS, MEMBERS, REDRIVEN, SUCCESSOR};
 use super::{Extras, JobId};
 
 /// The maximum number of members of one job.
-pub(crate) const MAX_MEMBERS: usize = 10_000;
+pub(crate) const MAX_MEMBERS: usize = 100_000;
 /// How many members of a job the dashboard gets.
 pub(crate) const MAX_SHOWN_MEMBERS: usize = 500;
-/// How many redrives of a member a redriven job follows: all that [`JobId::later_ids`] covers.
-const FOLLOWED_REDRIVES: usize = 3;
 
 /// Returns a job's members, from the one at `first` on, whether or not it still waits for them.
 pub(crate) fn members<'a>(extras: &'a Extras<'_>, first: usize) -> impl ExactSizeIterator<Item = JobId> + 'a {
     let ids = list(extras).unwrap_or_default().as_chunks().0;
     ids.get(first..).unwrap_or_default().iter().copied().map(JobId::from_bytes)
-}
-
-/// Returns the jobs that a waiting job waits for, from the one at `first` on. These are its members, and for a redriven
-/// job also the jobs that redrives make of them, most of which never exist.
-pub(crate) fn awaited<'a>(extras: &'a Extras<'_>, first: usize) -> impl Iterator<Item = JobId> + 'a {
-    let per_member = awaited_per_member(extras);
-    members(extras, first / per_member)
-        .flat_map(|member| awaited_for(extras, member))
-        .skip(first % per_member)
-}
-
-/// Returns the jobs that a waiting job waits for because of one member or successor.
-pub(crate) fn awaited_for(extras: &Extras<'_>, member: JobId) -> impl Iterator<Item = JobId> + use<> {
-    // Every second ID is that of a dead letter.
-    [member].into_iter().chain(member.later_ids()).step_by(2).take(awaited_per_member(extras))
-}
-
-fn awaited_per_member(extras: &Extras<'_>) -> usize {
-    if is_redriven(extras) { 1 + FOLLOWED_REDRIVES } else { 1 }
 }
 
 /// Returns the job that continues the work of an ended job, from that job's outcome.
@@ -46,6 +25,12 @@ pub(crate) fn successor_in(outcome: &Extras<'_>) -> Option<JobId> {
 /// Returns the encoded members of a job that was added with AFTER.
 pub(crate) fn list<'a>(extras: &'a Extras<'_>) -> Option<&'a [u8]> {
     extras.get(AFTER).or_else(|| extras.get(MEMBERS))
+}
+
+/// Whether the job is the callback of a batch. A job with REPLACE waits for the key's running job as if by AFTER, but no client has
+/// made that its member.
+pub(crate) fn is_callback(extras: &Extras<'_>) -> bool {
+    (list(extras).is_some() || extras.get(HAS_MEMBERS).is_some()) && extras.get(FOLLOWS).is_none()
 }
 
 /// Whether a redrive has made the job.
@@ -76,12 +61,22 @@ pub(crate) fn wait_again(extras: &mut Extras<'_>) {
     }
 }
 
-/// Removes the members for which `keep` returns false.
-pub(crate) fn retain_members(extras: &mut Extras<'_>, keep: impl FnMut(&JobId) -> bool) {
-    let kept: Vec<JobId> = members(extras, 0).filter(keep).collect();
-    if kept.len() < members(extras, 0).len() {
-        set_members(extras, &kept);
+/// Replaces each member by what `replace` returns for it, if anything.
+pub(crate) fn replace_members(extras: &mut Extras<'_>, replace: impl FnMut(JobId) -> Option<JobId>) {
+    let new: Vec<JobId> = members(extras, 0).filter_map(replace).collect();
+    if !members(extras, 0).eq(new.iter().copied()) {
+        set_members(extras, &new);
     }
+}
+
+/// Whether a callback with the members `known` would not wait for all of `wanted`. An empty list stands for one that is lost.
+pub(crate) fn lacks_any(known: &[JobId], wanted: &[JobId]) -> bool {
+    if known.is_empty() || known == wanted {
+        return false;
+    }
+    let mut sorted = known.to_vec();
+    sorted.sort_unstable();
+    wanted.iter().any(|id| sorted.binary_search(id).is_err())
 }
 
 /// Whether a job with these extras still waits for other jobs.

@@ -6,7 +6,8 @@ use super::JobId;
 pub(crate) const START: &[u8] = br#"{"$after":["#;
 /// A queue's name cannot contain this, because its quotes are escaped.
 const END_OF_MEMBERS: &[u8] = br#"],"$body":"#;
-const ONLY_IF_SUCCEEDED: &[u8] = b" only-if-succeeded";
+/// Follows the body of a callback from before 0.14.0 whose worker must check that all members have succeeded.
+pub(crate) const ONLY_IF_SUCCEEDED: &[u8] = b" only-if-succeeded";
 
 /// Returns the data of a callback: the arguments of its task. Returns `None` for any other body, and for one that is
 /// cut off before its data.

@@ -64,6 +64,11 @@ impl JobId {
         })
     }
 
+    /// Returns an ID that no job has, for use in place of a job that a user may not see.
+    pub(crate) fn stand_in(self) -> JobId {
+        self.derive(Derivation::Question, b"")
+    }
+
     /// Returns this derived ID with the at-least-once bit cleared.
     pub(crate) fn at_most_once(self) -> JobId {
         let mut bytes = *self.bytes();

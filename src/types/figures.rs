@@ -101,14 +101,22 @@ pub struct QueueFigures {
     pub holdups: Holdups,
     /// Jobs that have ended so far.
     pub ended: Ended,
+    /// Jobs that wait on a node where the queue's output is paused.
+    pub paused_jobs: u64,
+    /// Clients that wait for a job on such a node.
+    pub paused_clients: u64,
+    /// Connections whose last GETJOB has named the queue. The network layer counts them, for the query about one queue.
+    pub workers: u64,
 }
 
 /// The number of values that precede the counts of ended jobs in the encoding.
 const FIXED_FIELDS: usize = 15;
+/// The position of the limit, which follows those counts.
+const LIMIT_AT: usize = FIXED_FIELDS + EndReason::ALL.len();
 
 impl QueueFigures {
     /// The number of values in the encoding.
-    pub const NUMBERS: usize = FIXED_FIELDS + EndReason::ALL.len() + 1;
+    pub const NUMBERS: usize = LIMIT_AT + 4;
 
     /// Returns the values in the order in which they are sent. New values must be added at the end.
     pub fn numbers(&self) -> [u64; QueueFigures::NUMBERS] {
@@ -135,14 +143,16 @@ impl QueueFigures {
             .iter_mut()
             .zip(self.ended.iter())
             .for_each(|(number, (_, count))| *number = count);
-        numbers[QueueFigures::NUMBERS - 1] = self.holdups.limit.map_or(0, HeldBy::number);
+        let limit = self.holdups.limit.map_or(0, HeldBy::number);
+        numbers[LIMIT_AT..].copy_from_slice(&[limit, self.paused_jobs, self.paused_clients, self.workers]);
         numbers
     }
 
     /// Builds the statistics from the values of [`QueueFigures::numbers`]. Missing values are 0.
     pub fn new(name: Box<[u8]>, numbers: [u64; QueueFigures::NUMBERS]) -> QueueFigures {
         let [len, blocked, jobs_in, jobs_out, in_flight, oldest, paused_in, paused_out, rest @ ..] = numbers;
-        let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, ended @ .., limit] = rest;
+        let [delayed, retrying, dead, letters, groups, behind_groups, over_limits, rest @ ..] = rest;
+        let [ended @ .., limit, paused_jobs, paused_clients, workers] = rest;
         let mut figures = QueueFigures {
             name,
             len,
@@ -159,6 +169,9 @@ impl QueueFigures {
             letters,
             holdups: Holdups { groups, behind_groups, over_limits, limit: HeldBy::from_number(limit) },
             ended: Ended::default(),
+            paused_jobs,
+            paused_clients,
+            workers,
         };
         EndReason::ALL.iter().zip(ended).for_each(|(reason, count)| figures.ended.set(*reason, count));
         figures
@@ -168,8 +181,7 @@ impl QueueFigures {
     pub fn add(&mut self, other: &QueueFigures) {
         let mut sums = self.numbers();
         sums.iter_mut().zip(other.numbers()).for_each(|(sum, number)| *sum = sum.saturating_add(number));
-        sums[QueueFigures::NUMBERS - 1] =
-            self.holdups.limit.max(other.holdups.limit).map_or(0, HeldBy::number);
+        sums[LIMIT_AT] = self.holdups.limit.max(other.holdups.limit).map_or(0, HeldBy::number);
         let (name, oldest) = (std::mem::take(&mut self.name), self.oldest.max(other.oldest));
         *self = QueueFigures { oldest, ..QueueFigures::new(name, sums) };
     }

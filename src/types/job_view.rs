@@ -57,7 +57,7 @@ pub enum Detail {
     Whole = 0,
     /// No body, and an empty list in place of its members.
     Brief = 1,
-    /// No body, but its members.
+    /// For a node of 0.13.0: no body, but its members.
     WithMembers = 2,
     /// Only its queue, its status and what has replaced it.
     Fate = 3,

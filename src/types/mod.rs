@@ -7,6 +7,8 @@ mod args;
 #[cfg(feature = "server")]
 pub(crate) mod attempts;
 mod backoff;
+#[cfg(feature = "server")]
+pub mod batch;
 mod body;
 #[cfg(feature = "server")]
 pub(crate) mod callback;
@@ -63,6 +65,8 @@ pub(crate) mod tls_advice;
 #[cfg(feature = "server")]
 pub(crate) mod ttl;
 pub mod value;
+#[cfg(feature = "server")]
+pub(crate) mod why;
 
 pub use args::{ArgList, Args, Span};
 pub(crate) use backoff::ExpBackoff;

@@ -267,6 +267,8 @@ impl Net {
             let record = Record::decode(*kind, payload, &mut nodes).expect("a record").map(Entry::Record);
             let owner = || OwnerRecord::decode(*kind, payload).map(Entry::Owner);
             engine.restore_entry(record.or_else(owner).expect("a known kind"));
+            // The server reports its memory while it loads.
+            engine.step(now, Input::Control(Control::ShellMemory(0)), &mut Effects::new());
         }
         engine.finish_restore(now, Requeueing::Own);
         place

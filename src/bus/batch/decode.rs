@@ -138,6 +138,7 @@ impl<'a> Input<'a> {
             }
             kind::ASKSHOWS => Message::AskShows { request_id: self.number(u64::MAX)?, jobs: self.job_ids() },
             kind::SHOWN => self.shown()?,
+            kind::ASKFATES..=kind::BATCHIS => return self.fates_message(message_kind),
             kind::ASKPAGE => return self.ask_page(),
             kind::PAGE => return self.page_answer(),
             kind::ASKPIECE => {
@@ -251,7 +252,7 @@ impl<'a> Input<'a> {
     }
 
     /// Decodes the rest of the message as retained jobs: each is an ID and the retained bytes.
-    fn retained_jobs(&mut self) -> Decoded<Vec<(JobId, Vec<u8>)>> {
+    pub(super) fn retained_jobs(&mut self) -> Decoded<Vec<(JobId, Vec<u8>)>> {
         let mut jobs = Vec::new();
         while !self.rest.is_empty() {
             jobs.push((self.job_id()?, self.name("kept job")?.to_vec()));

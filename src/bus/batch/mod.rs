@@ -60,6 +60,7 @@
 //! | 87 TRYPERMITS |                             | round, received, used, wanted: numbers; queue: name   |
 //! | 100 WANTJOBS, 101 HAVEJOBS |                | see `routing.rs`                                      |
 //! | 102 to 106   |                              | see `permits.rs`                                      |
+//! | 107 to 110   |                              | see `fates.rs`                                        |
 //! | 135 ASKPAGE, 136 PAGE |                     | see `pages.rs`                                        |
 //!
 //! Kinds 21 and 55 to 60 are described in `ownership.rs`.
@@ -104,6 +105,7 @@
 mod decode;
 mod encode;
 mod entries;
+mod fates;
 mod ownership;
 mod pages;
 mod payload;

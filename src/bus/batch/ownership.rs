@@ -113,7 +113,7 @@ impl<'a> Input<'a> {
     }
 
     /// Decodes the rest of the message as a list, by calling `item` repeatedly.
-    fn list<T>(&mut self, item: impl Fn(&mut Input<'a>) -> Decoded<T>) -> Decoded<Vec<T>> {
+    pub(super) fn list<T>(&mut self, item: impl Fn(&mut Input<'a>) -> Decoded<T>) -> Decoded<Vec<T>> {
         std::iter::from_fn(|| (!self.rest.is_empty()).then(|| item(self))).collect()
     }
 

@@ -4,6 +4,7 @@ use super::super::message::{Message, extensions, frames, short_entries};
 use super::super::ownership::{Bid, JobReport};
 use super::super::words::{Ballot, GroupMessage, KeyAnswer, KeyStage, Matching, Motion};
 use super::encode::{encode_job, put_name, put_number};
+use super::fates::put_fates;
 use super::ownership::put_report;
 use super::permits::put_permits;
 use super::routing::{put_request, put_supply_report};
@@ -43,6 +44,10 @@ pub(super) fn put(message: &Message<'_>, now: UnixMillis, out: &mut Vec<u8>) {
         }
         Message::WantJobs { .. } | Message::HaveJobs { .. } => put_routing(message, to),
         Message::AskShow { .. } | Message::AskShows { .. } | Message::Shown { .. } => put_status(message, to),
+        Message::AskFates { .. }
+        | Message::Fates { .. }
+        | Message::AskBatch { .. }
+        | Message::BatchIs { .. } => put_fates(message, to),
         Message::Demands { .. }
         | Message::Grants { .. }
         | Message::TryPermits { .. }

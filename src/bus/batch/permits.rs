@@ -201,7 +201,7 @@ impl<'a> Input<'a> {
         self.number(u64::MAX).map(u64::cast_signed)
     }
 
-    fn count(&mut self) -> Decoded<u32> {
+    pub(super) fn count(&mut self) -> Decoded<u32> {
         Ok(self.number(u32::MAX.into())? as u32)
     }
 }

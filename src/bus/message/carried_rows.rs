@@ -165,14 +165,14 @@ macro_rules! with_carried_rows {
                 /// The member, which has just answered the sender.
                 node: NodeId,
             } = HEARD(57), Current, Immediate;
-            /// Asks for JOBSTATES, and subscribes to the jobs that are unfinished at the receiver.
+            /// ASKFATES, to or from a node of 0.13.0.
             AskJobs {
                 /// The request ID.
                 round: u64,
                 /// Jobs that other jobs wait for.
                 jobs: Vec<JobId>,
             } = ASKJOBS(58), Current, Immediate;
-            /// Answers ASKJOBS, or reports the end of a subscribed job.
+            /// FATES, to or from a node of 0.13.0.
             JobStates {
                 /// The request ID, or 0.
                 round: u64,
@@ -183,7 +183,7 @@ macro_rules! with_carried_rows {
                 /// Those of them that have a successor, each with its ID.
                 successors: Vec<(JobId, JobId)>,
             } = JOBSTATES(59), Current, Immediate;
-            /// The sender no longer holds a subscribed job, which may not have ended.
+            /// To or from a node of 0.13.0: the sender no longer holds a subscribed job, which may not have ended.
             JobLeft {
                 /// The job.
                 job: JobId,

@@ -9,6 +9,7 @@ use crate::bus::ownership::{End, EndRange};
 use crate::bus::permits::{Demand, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching};
+use crate::types::batch::{BatchAct, BatchAnswer};
 use crate::types::job_view::Detail;
 use crate::types::pages::{Answer, Page, PageRequest};
 use crate::types::{
@@ -35,7 +36,8 @@ macro_rules! samples {
 }
 
 samples! {
-    default: bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, Demand, Piece<'static>, ReplicaStatus, UnixMillis;
+    default: BatchAnswer, bool, u32, u64, Box<[u8]>, Ctime, HybridClock, JobSearch<'static>, Level, Millis, Demand, Piece<'static>, ReplicaStatus, UnixMillis;
+    BatchAct = BatchAct::List { cursor: 1, count: 2, state: None };
     Detail = Detail::Brief;
     End = End { reason: None, digest: 1, number: None, has_successor: false, is_uncounted: false, age: 0, sent_at: None };
     EndRange = EndRange { first: 0, len: 1 };

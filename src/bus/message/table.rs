@@ -20,6 +20,7 @@ use crate::bus::permits::{Demand, Grant, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
+use crate::types::batch::{BatchAct, BatchAnswer, Curiosity};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::pages::{Answer, PageRequest};
 use crate::types::{
@@ -158,8 +159,7 @@ with_carried_rows! {
         /// The content of the message.
         word: Matching,
     } = MATCH(38), Current, Immediate;
-    /// Reports how a job ended. Without extras, it reports that the sender knows the job and it has not
-    /// ended.
+    /// Reports how a job ended. Without extras, it tells a node of 0.13.0 that the job has not.
     Trace {
         /// The job.
         job: JobId,
@@ -168,7 +168,7 @@ with_carried_rows! {
         /// Reason, time and result.
         extras: Extras<'a>,
     } = TRACE(40), Current, Immediate;
-    /// Asks how a job ended.
+    /// From a node of 0.13.0: asks how a job ended.
     AskEnd {
         /// The job.
         job: JobId,
@@ -341,12 +341,12 @@ with_carried_rows! {
         /// Whether such records cannot be written.
         is_failing: bool,
     } = UNWRITTEN(69), Current, Immediate;
-    /// Like ASKEND, for several jobs.
+    /// To or from a node of 0.13.0: like ASKEND, for several jobs.
     AskEnds {
         /// The jobs.
         jobs: Vec<JobId>,
     } = ASKENDS(81), Current, Immediate;
-    /// Answers ASKENDS for the jobs that the sender holds, and that have not ended. Each ended job gets a TRACE.
+    /// To or from a node of 0.13.0: answers ASKENDS for the unfinished jobs. Each ended job gets a TRACE.
     OpenJobs {
         /// The jobs.
         jobs: Vec<JobId>,
@@ -362,8 +362,7 @@ with_carried_rows! {
         /// How much of each job is wanted.
         detail: Detail,
     } = ASKSHOW(85), Current, Immediate;
-    /// Like ASKSHOW, for the fates of several jobs and of their redrives. Subscribes to the unfinished ones, as ASKJOBS
-    /// does.
+    /// From a node of 0.13.0: like ASKSHOW, for several jobs and their redrives. Subscribes to the unfinished ones.
     AskShows {
         /// The request ID.
         request_id: u64,
@@ -439,4 +438,36 @@ with_carried_rows! {
         /// The queues.
         rows: Vec<(Box<[u8]>, Grant)>,
     } = GRANTS(106), Current, Immediate;
+    /// Asks what has become of jobs, and subscribes to those that are unfinished at the receiver.
+    AskFates {
+        /// The request ID.
+        round: u64,
+        /// The jobs.
+        jobs: Vec<(JobId, Curiosity)>,
+    } = ASKFATES(107), Current, Immediate;
+    /// Answers ASKFATES, or reports that a subscribed job has ended or left.
+    Fates {
+        /// The request ID, or 0.
+        round: u64,
+        /// The jobs that the sender knows, each with the extras that `engine/features/watch/fate.rs` describes.
+        jobs: Vec<(JobId, Vec<u8>)>,
+    } = FATES(108), Current, Immediate;
+    /// Forwards a client's request about a batch to a node that holds its callback.
+    AskBatch {
+        /// The request ID.
+        request_id: u64,
+        /// The callback.
+        job: JobId,
+        /// What the client wants.
+        act: BatchAct,
+        /// The permissions of its user, or nothing if that may use all queues.
+        user: Box<[u8]>,
+    } = ASKBATCH(109), Current, Immediate;
+    /// Answers ASKBATCH.
+    BatchIs {
+        /// The request ID.
+        request_id: u64,
+        /// The result.
+        answer: Box<BatchAnswer>,
+    } = BATCHIS(110), Current, AfterLog;
 }

@@ -10,6 +10,7 @@ use crate::bus::permits::{Demand, Grant, LimitAnswer};
 use crate::bus::replica_status::ReplicaStatus;
 use crate::bus::routing::{Report, Request};
 use crate::bus::words::{GroupMessage, KeyAnswer, Matching, Sibling};
+use crate::types::batch::{BatchAct, BatchAnswer, Curiosity};
 use crate::types::job_view::{Detail, JobView};
 use crate::types::pages::{Answer, PageRequest};
 use crate::types::{
@@ -44,7 +45,7 @@ macro_rules! to_static {
 }
 
 to_static! {
-    owned: LimitAct, LimitAnswer, Demand, (Box<[u8]>, Demand), (Box<[u8]>, Grant), HeldBy, bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), (JobId, JobId), Bid, Ctime, Detail, End, EndRange, EndReason, Gossip, GroupMessage, HybridClock, JobId,
+    owned: BatchAct, BatchAnswer, (JobId, Curiosity), LimitAct, LimitAnswer, Demand, (Box<[u8]>, Demand), (Box<[u8]>, Grant), HeldBy, bool, u8, u32, u64, Box<[u8]>, (JobId, Vec<u8>), (JobId, u32), (JobId, JobId), Bid, Ctime, Detail, End, EndRange, EndReason, Gossip, GroupMessage, HybridClock, JobId,
         Answer, PageRequest, (NodeId, Millis), ReplicaStatus, JobReport, KeyAnswer, KeyMark, Level, Matching, Millis, NodeId, Notice, PolicyRow, Report, Request, QueueFigures, Totals, crate::types::UnixMillis;
     borrowing: Extras, JobImage, JobSearch, JobView, Piece, Sibling;
 }

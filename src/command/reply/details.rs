@@ -13,8 +13,10 @@ use crate::engine::{
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::after;
 use crate::types::attempts::{self, FailedAttempt};
+use crate::types::batch::MemberRow;
 use crate::types::extras::{self, Audience, ENDED_IN, ExtraKind, ExtraRow, HISTORY, LAST_ERROR, Pairs};
 pub use crate::types::job_view::WorkerFacts;
+use crate::types::why::Why;
 use crate::types::{Body, Millis, NodeId, QueueFigures, QueueUse};
 
 /// Encodes the reply to SHOW: 15 pairs, then the extras that the job has. A long body is not copied.
@@ -56,13 +58,10 @@ pub(crate) fn status_with(
         ("error", error.map_or(Value::NullBulk, bulk)),
         ("silent", count(report.silent)),
     ];
-    if let Some(members) = report.members {
-        fields.extend([
-            ("members-open", count(members.open)),
-            ("members-succeeded", count(members.succeeded)),
-            ("members-failed", count(members.failed)),
-            ("members-unknown", count(members.unknown)),
-        ]);
+    fields.extend(why_fields(report.why.as_ref(), report.silent.max(report.silent_about_queue).into()));
+    if let Some(tally) = report.members {
+        let counts = tally.members.into_iter().chain(tally.descendants).map(count);
+        fields.extend(TALLY_FIELDS.into_iter().zip(counts));
     }
     if report.with_worker {
         fields.extend(worker_fields(job, worker));
@@ -72,6 +71,44 @@ pub(crate) fn status_with(
         write::bulk(out.bytes_mut(), b"letter");
         job_with(letter, &[], 0, effects, protocol, out);
     }
+}
+
+/// The names of a tally's counts, in their order.
+const TALLY_FIELDS: [&str; 10] = [
+    "members-open",
+    "members-succeeded",
+    "members-failed",
+    "members-cancelled",
+    "members-unknown",
+    "descendants-open",
+    "descendants-succeeded",
+    "descendants-failed",
+    "descendants-cancelled",
+    "descendants-unknown",
+];
+
+fn why_fields(why: Option<&Why>, silent: u64) -> [(&'static str, Value); 4] {
+    let field = |value: &dyn Fn(&Why) -> Option<Value>| why.and_then(value).unwrap_or(Value::NullBulk);
+    [
+        ("wait-reason", field(&|why| Some(bulk(why.reason.word().as_bytes())))),
+        ("wait-on", field(&|why| (!why.on.is_empty()).then(|| bulk(&why.on)))),
+        ("wait-until", field(&|why| why.until.map(|at| count(at.0)))),
+        ("wait-text", field(&|why| Some(bulk(why.text(silent).as_bytes())))),
+    ]
+}
+
+/// Builds the reply to MEMBERS.
+pub(super) fn members(cursor: u32, rows: &[MemberRow]) -> Value {
+    let row = |row: &MemberRow| {
+        let queue = if row.queue.is_empty() { Value::NullBulk } else { bulk(&row.queue) };
+        Value::Array(vec![
+            bulk(&row.member.text()),
+            bulk(row.state.word().as_bytes()),
+            bulk(&row.latest.text()),
+            queue,
+        ])
+    };
+    Value::Array(vec![bulk(cursor.to_string().as_bytes()), Value::Array(rows.iter().map(row).collect())])
 }
 
 fn worker_fields(job: &JobDetails, worker: Option<&WorkerFacts>) -> [(&'static str, Value); 4] {
@@ -94,7 +131,7 @@ fn job_with(
     protocol: Protocol,
     out: &mut Output,
 ) {
-    let fields = job_fields(job);
+    let (fields, is_plain) = (job_fields(job), more.is_empty());
     let history = job
         .extras
         .get(HISTORY)
@@ -115,13 +152,14 @@ fn job_with(
     }
     write::bulk(bytes, b"body");
     match &job.body {
+        _ if is_plain && super::last_release::write_shown_body(job, effects, out) => {}
         // A spilled body. Details without a queue are of a job that has ended or is not known here, and show
         // none.
         None if let Some(body) = effects.shown_body(&job.id).filter(|_| job.queue.is_some()) => {
             super::encoding::spilled_bulk(body, out)
         }
-        None => write::null(bytes, protocol),
-        Some(Body::Small(body)) => write::bulk(bytes, body),
+        None => write::null(out.bytes_mut(), protocol),
+        Some(Body::Small(body)) => write::bulk(out.bytes_mut(), body),
         Some(Body::Shared(body)) => super::encoding::shared_bulk(body, out),
     }
     for (row, value) in job.extras.known() {
@@ -289,7 +327,10 @@ pub(super) fn global(found: &GlobalFigures) -> Value {
             Value::Array(vec![count(len), count(found.age.0)])
         }
         GlobalAbout::Queue => match found.queues.first() {
-            Some(queue) => fields(queue_statistics(queue).into_iter().chain(source).chain(delayed(queue))),
+            Some(queue) => {
+                let why = why_fields(found.why.as_ref(), found.silent);
+                fields(queue_statistics(queue).into_iter().chain(source).chain(delayed(queue)).chain(why))
+            }
             None => Value::NullArray,
         },
         GlobalAbout::Scan { cursor } => {

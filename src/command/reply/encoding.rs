@@ -3,12 +3,12 @@
 //! `Effects` is the output of one call of the engine, and holds the jobs (rows) to which a reply refers.
 
 use super::refusal::{dead_letter_purge_text, partition_name_text, refusal_text, topic_pause_text};
-use super::{ReplyContext, details, job_and_worker_with};
+use super::{ReplyContext, details, job_and_worker_with, last_release};
 use crate::engine::{BodyRef, ClusterInfo, Effects, HelloNode, JobEnd, Reply, Rows, With};
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::attempts;
 use crate::types::extras::{
-    COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TASK_FORMAT, TOKEN, Tag,
+    BATCH_FAILURE, COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TASK_FORMAT, TOKEN, Tag,
 };
 use crate::types::{Body, JobId, NodeId, PendingBody};
 
@@ -51,6 +51,7 @@ pub fn encode_reply(reply: &Reply, effects: &Effects, ctx: &ReplyContext, out: &
         // The engine does not know connections. A caller that knows the worker encodes this reply itself.
         Reply::JobAndWorker(job) => job_and_worker_with(job, None, effects, protocol, out),
         Reply::Status(report) => details::status_with(report, report.worker.as_ref(), effects, protocol, out),
+        Reply::Members { cursor, rows } => details::members(*cursor, rows).encode(protocol, bytes),
         Reply::Queue(queue) => details::queue(queue, None).encode(protocol, bytes),
         Reply::QueueOfPausedTopic(queue, topic) => details::queue(queue, Some(topic)).encode(protocol, bytes),
         // These replies are for the server itself, and are never sent to a client.
@@ -99,6 +100,7 @@ fn words(rows: &[Vec<Vec<u8>>], bytes: &mut Vec<u8>) {
 /// if requested.
 fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut Output) {
     let is_plain = with == With::default();
+    let is_for_last_release = !is_plain && last_release::is_old_fetch(with);
     write::array(out.bytes_mut(), rows.len());
     for row in effects.rows(rows) {
         let bytes = out.bytes_mut();
@@ -110,13 +112,16 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
                 + usize::from(with.token)
                 + usize::from(with.attempt)
                 + usize::from(with.chunk)
-                + usize::from(with.task_format);
+                + if with.task_format { 1 + effects.extras(row).get(BATCH_FAILURE).iter().len() } else { 0 };
             // Queue, ID and body, and then a name and a value for each further field.
             write::array(bytes, 3 + 2 * (numbers + extras));
         }
         write::bulk(bytes, effects.queue(row));
         job_id(&row.id, bytes);
         match (effects.pending_body(row), effects.body(row)) {
+            _ if is_for_last_release && last_release::needs_signs(effects, row) => {
+                last_release::write_body(effects, row, out)
+            }
             (Some(body), _) => spilled_bulk(body, out),
             (None, BodyRef::Inline(body)) => write::bulk(bytes, body),
             (None, BodyRef::Shared(body)) => shared_bulk(body, out),
@@ -161,6 +166,10 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
         if with.task_format {
             write::bulk(out.bytes_mut(), b"task-format");
             write::int(out.bytes_mut(), effects.extras(row).integer(TASK_FORMAT).unwrap_or(0));
+            if let Some(failure) = effects.extras(row).get(BATCH_FAILURE) {
+                write::bulk(out.bytes_mut(), b"batch-failure");
+                write::bulk(out.bytes_mut(), failure);
+            }
         }
     }
 }

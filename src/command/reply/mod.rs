@@ -8,6 +8,7 @@
 
 mod details;
 pub(super) mod encoding;
+mod last_release;
 pub(super) mod refusal;
 
 use std::net::IpAddr;

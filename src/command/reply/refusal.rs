@@ -23,6 +23,12 @@ const AT_MOST_ONCE_RESENT: &str = "ERR A job that runs at most once is not added
 const BARRIER_WITHOUT_GROUP: &str =
     "ERR BARRIER waits for the earlier jobs of its group; name the group with GROUP";
 const BARRIER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for BARRIER; upgrade all nodes first";
+const MAX_WAIT_UNSUPPORTED: &str =
+    "ERR A node of the cluster is too old for MAXWAIT; upgrade all nodes first";
+const CYCLE: &str =
+    "ERR The successor would wait for a job that waits for it; add it with ADDJOB instead of THEN";
+const MORE_MEMBERS: &str = "ERR The job with this key does not wait for all of these members; use another key, \
+    and cancel that job if it is not wanted";
 const AFTER_UNSUPPORTED: &str = "ERR A node of the cluster is too old for AFTER; upgrade all nodes first";
 const TOO_MANY_BINDINGS: &str = "ERR The limit for bindings is reached: those of one topic may take 1 MB, and a name 16 KB; remove some with QUNBIND";
 const STALE: &str = "STALE The job is over, or another worker has got it since, or this node does not hold it; stop working on it";
@@ -140,6 +146,9 @@ pub fn refusal_text(refusal: Refusal) -> Cow<'static, [u8]> {
         Refusal::BarrierWithoutGroup => BARRIER_WITHOUT_GROUP,
         Refusal::BarrierUnsupported => BARRIER_UNSUPPORTED,
         Refusal::AfterUnsupported => AFTER_UNSUPPORTED,
+        Refusal::MaxWaitUnsupported => MAX_WAIT_UNSUPPORTED,
+        Refusal::Cycle => CYCLE,
+        Refusal::MoreMembers => MORE_MEMBERS,
         Refusal::Stale => STALE,
         Refusal::NotEnoughDisks => NOT_ENOUGH_DISKS,
         Refusal::NoFile => NO_FILE,

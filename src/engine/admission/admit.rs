@@ -24,9 +24,10 @@ use crate::engine::store::derived::is_resend_key;
 use crate::engine::store::queue::capacity::Capacity;
 use crate::engine::store::tag_set::TagSet;
 use crate::engine::store::{Draft, JobFlags, Phase, Store, Usage};
-use crate::types::after::{awaited, is_awaiting};
+use crate::types::after::{self, is_awaiting};
 use crate::types::extras::{
-    AFTER, BARRIER, DEAD_LETTER, DEFAULT_KEEP, GROUP, ORIGINAL_DELAY, OWN_LEASE, PREPARED, TASK_FORMAT,
+    AFTER, BARRIER, DEAD_LETTER, DEFAULT_KEEP, GROUP, IF_SUCCEEDED, MAX_WAIT, ORIGINAL_DELAY, OWN_LEASE,
+    PREPARED, TASK_FORMAT,
 };
 use crate::types::ttl::{NO_TTL, is_unlimited};
 use crate::types::{BodyArg, Ctime, Extras, JobId, Millis, NodeSet, Span32, limits};
@@ -331,10 +332,17 @@ pub(super) fn default_ttl(job: &AddJob<'_>, policy: &Policy) -> Millis {
     if waits { Span32::new(Millis(2 * ttl.0)).millis() } else { ttl }
 }
 
-/// Returns the default TTL of a job with AFTER, which leaves it the queue's TTL after the last awaited job has expired.
+/// Returns the default TTL of a job with AFTER, which leaves it the queue's TTL after its last member has expired.
 #[cold]
 fn ttl_beyond_awaited(store: &Store, job: &AddJob<'_>, policy: &Policy) -> Millis {
-    let longest = awaited(&job.extras, 0).map(|id| store.longest_time_left(&id).0).max().unwrap_or(0);
+    if is_unlimited(policy.ttl.millis()) {
+        return default_ttl(job, policy);
+    }
+    // A redriven job also waits for what redrives make of its members. Every second of these IDs is that of a dead letter.
+    let redrives = if after::is_redriven(&job.extras) { usize::MAX } else { 0 };
+    let with_redrives = |id: JobId| [id].into_iter().chain(id.later_ids().take(redrives).skip(1).step_by(2));
+    let awaited = after::members(&job.extras, 0).flat_map(with_redrives);
+    let longest = awaited.map(|id| store.longest_time_left(&id).0).max().unwrap_or(0);
     Span32::new(Millis(longest.saturating_add(policy.ttl.millis().0))).millis().max(default_ttl(job, policy))
 }
 
@@ -467,14 +475,29 @@ fn check_queue(
     }
 }
 
+/// Refuses the uses of AFTER and MAXWAIT that a member would ignore.
+#[cold]
+fn check_releases(local: &Local, extras: &Extras<'_>) -> Result<(), Refusal> {
+    let has_last_release = local.nodes.members().iter().any(|node| local.nodes.runs_last_release(node));
+    // The redrive of a job must not depend on the versions of the nodes.
+    let is_new = extras.get(IF_SUCCEEDED).or(extras.get(PREPARED)).is_some() && !after::is_redriven(extras);
+    if is_awaiting(extras) && (local.nodes.has_rc1_member() || has_last_release && is_new) {
+        Err(Refusal::AfterUnsupported)
+    } else if extras.get(MAX_WAIT).is_some() && (local.nodes.has_rc1_member() || has_last_release) {
+        Err(Refusal::MaxWaitUnsupported)
+    } else {
+        Ok(())
+    }
+}
+
 /// Refuses options that contradict each other, or that a member does not support.
 #[inline(always)]
 fn check_options(local: &Local, job: &AddJob<'_>, terms: &Terms) -> Result<(), Refusal> {
     if is_barrier(job) {
         check_barrier(local, job)?;
     }
-    if is_awaiting(&job.extras) && local.nodes.has_rc1_member() {
-        return Err(Refusal::AfterUnsupported);
+    if !job.extras.is_empty() && job.extras.iter().any(|(tag, _)| tag == AFTER || tag == MAX_WAIT) {
+        check_releases(local, &job.extras)?;
     }
     if !job.extras.is_empty()
         && (terms.retry.is_zero() || job.replication == Replication::Async)

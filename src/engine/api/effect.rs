@@ -21,7 +21,7 @@ use super::reply::Reply;
 use crate::aof::NewSegment;
 use crate::bus::{Durability, End, Features, Message, NodesConf, Notice, Sibling};
 use crate::types::job_view::JobView;
-use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, Span32, UnixMillis};
+use crate::types::{BodyArg, Ctime, Extras, JobId, JobImage, NodeId, QueueFigures, Span32, UnixMillis};
 
 /// One action for the driver to perform. Effects must be performed in the order of their list.
 #[derive(Clone, Debug)]
@@ -304,6 +304,17 @@ impl Effects {
                 _ => &mut [],
             },
             _ => &mut [],
+        })
+    }
+
+    /// Returns the statistics in the FIGURES message of this step, to which the driver adds the number of workers.
+    pub(crate) fn queue_statistics_mut(&mut self) -> Option<&mut Vec<QueueFigures>> {
+        self.list.iter_mut().find_map(|effect| match effect {
+            Effect::Send { message: Outgoing::Other(message), .. } => match &mut **message {
+                Message::Figures { queues, .. } => Some(queues),
+                _ => None,
+            },
+            _ => None,
         })
     }
 

@@ -173,6 +173,12 @@ pub enum Refusal {
     BarrierUnsupported,
     /// AFTER while a node is too old for it, and would deliver the job at once.
     AfterUnsupported,
+    /// MAXWAIT while a node is too old for it.
+    MaxWaitUnsupported,
+    /// A successor would wait for a job that waits for its predecessor.
+    Cycle,
+    /// The job that has the key does not wait for all members of the new one.
+    MoreMembers,
     /// A command may have left jobs out.
     Partial {
         /// How many jobs the command has handled.

@@ -8,8 +8,10 @@ use super::request::states::JobState;
 use super::request::{PauseState, With};
 use super::schedule::definition::Schedule;
 use crate::bus::NodesConf;
+use crate::types::batch::{MemberRow, Tally};
 use crate::types::extras::ENDED;
 use crate::types::job_view::{JobStatus, WorkerFacts};
+use crate::types::why::Why;
 use crate::types::{
     Body, Comings, Ctime, Ended, Extras, HeldBy, Holdups, JobId, LimitUse, Millis, NodeId, QueueFigures,
     UnixMillis,
@@ -54,6 +56,13 @@ pub enum Reply {
     JobAndWorker(Box<JobDetails>),
     /// SHOW … GLOBAL.
     Status(Box<StatusReport>),
+    /// MEMBERS.
+    Members {
+        /// The cursor of the next page, or 0.
+        cursor: u32,
+        /// The members.
+        rows: Vec<MemberRow>,
+    },
     /// QSTAT.
     Queue(Box<QueueDetails>),
     /// QSCAN.
@@ -183,18 +192,10 @@ pub struct StatusReport {
     /// How many nodes that might know better have not answered.
     pub(crate) silent: u32,
     /// With BRIEF: what has become of the job's members, if it has any.
-    pub(crate) members: Option<MemberCounts>,
-}
-
-/// How many members of a job are in each state. A member has the state of its latest redrive or successor.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct MemberCounts {
-    pub(crate) open: u32,
-    pub(crate) succeeded: u32,
-    /// Those that have ended in any other way.
-    pub(crate) failed: u32,
-    /// Those that no node remembers, or that the user may not read.
-    pub(crate) unknown: u32,
+    pub(crate) members: Option<Tally>,
+    /// Why the job waits, if it does, and how many nodes have not answered about its queue.
+    pub(crate) why: Option<Why>,
+    pub(crate) silent_about_queue: u32,
 }
 
 /// The fields of SHOW for one job, in the order of the reply.
@@ -284,6 +285,8 @@ pub struct GlobalFigures {
     pub silent: u64,
     /// The maximum age of the statistics.
     pub age: Millis,
+    /// For QSTAT: why the queue's jobs wait, if it has any.
+    pub(crate) why: Option<Why>,
 }
 
 /// The command that requested cluster-wide statistics.

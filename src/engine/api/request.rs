@@ -22,8 +22,9 @@ use super::policy::PolicyField;
 use crate::types::{ArgList, BodyArg, Extras, Filter, JobId, LimitAct, Millis, NodeId, Span32, UnixMillis};
 
 pub use fenced::{Fenced, FencedAct};
+pub(crate) use nested::JobKey;
+pub use nested::ShowGlobal;
 pub use nested::ShowPurpose;
-pub(crate) use nested::{JobKey, ShowGlobal};
 pub use nested::{Query, QueueRequest, WorkerRequest};
 pub use restriction::Restriction;
 pub(crate) use restriction::WaitRestriction;

@@ -10,11 +10,13 @@ use super::job_commands::Context;
 use crate::engine::admission::add;
 use crate::engine::admission::owned::OwnedAdd;
 use crate::engine::admission::unique::KeyLookups;
+use crate::engine::admission::unique::resolve::refusal_unless_repeated;
 use crate::engine::api::request::nested::AddRequest;
 use crate::engine::api::{ClientId, Effects, OnceAdded, Refusal};
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::types::JobId;
+use crate::types::extras::TOKEN;
+use crate::types::{JobId, after};
 
 impl FeatureSet {
     /// Handles ADDJOB in any form, THEN and ADDJOBS.
@@ -38,6 +40,12 @@ impl FeatureSet {
             }
             AddRequest::Batch(jobs) => add::add_jobs(local, replicator, client, jobs, out),
             AddRequest::Unique(job) => {
+                if let Some(OnceAdded::EndJob { id, .. }) = job.unique.once_added
+                    && after::is_awaiting(&job.job.extras)
+                    && refusal_unless_repeated(job.job.extras.number(TOKEN)).is_none()
+                {
+                    self.note_split(local, replicator, id, after::members(&job.job.extras, 0).collect(), out);
+                }
                 let cx = &mut Context { local, replicator, searches, out };
                 if let Some(job) = self.forwards.verify_token(cx, &mut self.commands, client, job) {
                     searches.add_unique(local, replicator, Some(client), job, out);

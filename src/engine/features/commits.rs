@@ -8,7 +8,7 @@
 mod forwarding;
 
 use super::job_commands::{Act, Caller, Context, JobCommands};
-use super::{after, prepared};
+use super::{batches, prepared};
 use crate::engine::admission::unique::resolve::is_prepared;
 use crate::engine::api::{ClientId, Effects, Hold, Refusal, Reply};
 use crate::engine::local::Local;
@@ -67,7 +67,7 @@ pub(super) fn enqueue(
         return (!is_resolving_key).then(|| commit(cx, id));
     }
     if phase == Phase::AwaitingJobs {
-        return Some(after::enqueue(&mut cx.local.store, index));
+        return Some(batches::enqueue(&mut cx.local.store, index));
     }
     // A job that is being replaced by its dead letter, or by a job in another queue, must not be queued.
     let is_replaced = phase.is_held() && handoff::is_replaced(&cx.local.store, id);

@@ -23,8 +23,8 @@ use crate::engine::store::derived::DEAD_SUFFIX;
 use crate::engine::store::derived::is_result_queue;
 use crate::engine::store::{Draft, Due, Job, JobFlags, Phase, Store, successor_of};
 use crate::types::extras::{
-    self, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, FOLLOWS, HAD_NO_FAN_OUT, KEY, NO_FAN_OUT,
-    ORIGINAL_QUEUE, ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
+    self, BATCH_FAILURE, DEAD_LETTER, DEAD_LETTER_PENDING, FAN_OUT_DEFERRED, FOLLOWS, HAD_NO_FAN_OUT, KEY,
+    NO_FAN_OUT, ORIGINAL_QUEUE, ORIGINAL_RETRY, ORIGINAL_TTL, PREPARED, Pairs, TARGETS,
 };
 use crate::types::ownership::Stage;
 use crate::types::value::Value as _;
@@ -63,10 +63,14 @@ pub(crate) enum DeadLetterReason {
     KeptFailing,
     /// The job was prepared, and was neither committed nor cancelled in time.
     Uncommitted,
+    /// The job has IFSUCCEEDED, and a member has not.
+    MemberFailed,
+    /// The job waits for itself.
+    Cycle,
 }
 
 impl DeadLetterReason {
-    const ALL: [DeadLetterReason; 9] = [
+    const ALL: [DeadLetterReason; 11] = [
         DeadLetterReason::MaxDeliveries,
         DeadLetterReason::Exhausted,
         DeadLetterReason::Rejected,
@@ -76,6 +80,8 @@ impl DeadLetterReason {
         DeadLetterReason::Unmatched,
         DeadLetterReason::KeptFailing,
         DeadLetterReason::Uncommitted,
+        DeadLetterReason::MemberFailed,
+        DeadLetterReason::Cycle,
     ];
 
     const fn word(self) -> &'static str {
@@ -87,6 +93,8 @@ impl DeadLetterReason {
             DeadLetterReason::Unmatched => "unmatched",
             DeadLetterReason::KeptFailing => "kept-failing",
             DeadLetterReason::Uncommitted => "uncommitted",
+            DeadLetterReason::MemberFailed => "member-failed",
+            DeadLetterReason::Cycle => "cycle",
         }
     }
 }
@@ -149,7 +157,7 @@ pub(super) fn dead_letter_uncommitted(
     true
 }
 
-/// Retries dead-lettering a job whose dead letter did not fit on the disk. Returns false for any other job.
+/// Retries dead-lettering a job whose dead letter did not fit on the disk, or whose batch has failed. Returns false for any other job.
 pub(super) fn retry_dead_letter(
     local: &mut Local,
     replicator: &mut Replicator,
@@ -158,6 +166,8 @@ pub(super) fn retry_dead_letter(
 ) -> bool {
     let why = local.store.jobs.extras_at(index).get(DEAD_LETTER_PENDING);
     let why = DeadLetterReason::ALL.into_iter().find(|death| why == Some(&[*death as u8]));
+    let why =
+        why.or(local.store.jobs.extras_at(index).get(BATCH_FAILURE).map(|_| DeadLetterReason::MemberFailed));
     why.is_some_and(|why| dead_letter(local, replicator, index, why, out))
 }
 
@@ -331,6 +341,8 @@ fn admit_dead_letter(
         DeadLetterReason::Exhausted
         | DeadLetterReason::NoRoom
         | DeadLetterReason::Unmatched
+        | DeadLetterReason::MemberFailed
+        | DeadLetterReason::Cycle
         | DeadLetterReason::Uncommitted => false,
     };
     let deliveries = store.jobs.failures_with(index, is_failing).to_string();

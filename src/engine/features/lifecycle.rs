@@ -15,8 +15,8 @@ use crate::types::{Filter, UnixMillis};
 impl FeatureSet {
     pub(crate) fn on_lifecycle(&mut self, local: &mut Local, event: &Lifecycle, out: &mut Effects) {
         if event.may_follow_lost_messages() {
-            self.waiting_jobs.messages_may_be_lost(&mut local.store);
-            self.statuses.tallies.messages_may_be_lost();
+            self.watch.messages_may_be_lost(&mut local.store);
+            self.batches.messages_may_be_lost(local);
             self.commands.forwarded_commits.messages_may_be_lost(&mut local.store);
         }
         match *event {
@@ -50,10 +50,9 @@ impl FeatureSet {
                 self.moves = Moves::default();
                 self.commands.flush(local, out);
                 self.replays.clear();
-                self.waiting_jobs = Default::default();
-                self.statuses.tallies.jobs_were_flushed(&mut local.store);
+                self.watch = Default::default();
+                self.batches.jobs_were_flushed(local, &mut self.watch, out);
                 self.keyed_batches = Default::default();
-                self.end_waits.forget_subscriptions(&mut local.store);
                 self.joining.jobs_were_flushed();
                 self.bulk.jobs_were_flushed();
                 self.schedules.load_schedules(&mut local.store);
@@ -155,9 +154,8 @@ impl FeatureSet {
             self.retirement.next_deadline(),
             adding.into_iter().flatten().min().filter(|_| !local.rt.is_joining),
             self.missed_bindings.next_deadline().filter(|_| windows.is_open(Bulk::Move)),
-            self.end_waits.next_deadline(),
-            self.waiting_jobs.next_deadline(),
-            self.renewal.next_deadline(&local.store),
+            self.watch.next_deadline(),
+            self.batches.next_deadline(),
             self.schedules.next_deadline(),
             self.shipments.next_deadline().filter(|_| windows.is_open(Bulk::Shipment)),
             self.readings.next_deadline(),
@@ -189,9 +187,7 @@ impl FeatureSet {
         self.retirement.continue_retiring(local, &mut self.purges, out);
         self.resumption.resume_suspended_jobs(&mut local.store);
         self.missed_bindings.hand_off_missed_jobs(local, replicator, out);
-        self.end_waits.poll_for_due_ends(local, out);
-        self.waiting_jobs.continue_waits(local, replicator, &self.bulk, out);
-        self.renewal.continue_renewing(local, out);
+        self.continue_watching(local, replicator, out);
         self.schedules.run_schedules(local, replicator, searches, out);
         self.moves.continue_moves(local, replicator, out);
         self.shipments.continue_shipping(local, out);
@@ -202,7 +198,7 @@ impl FeatureSet {
             self.replays.replay_page(local, replicator, searches, page, out);
         }
         self.global_queries.continue_requests(local, out);
-        self.statuses.continue_inquiries(local, replicator, out);
+        self.statuses.continue_inquiries(local, out);
         self.keyed_batches.continue_batches(local, replicator, searches, out);
         self.pages.time_out_pages(local, out);
         self.forwards.time_out_forwards(local, out);

@@ -2,7 +2,7 @@
 //! feature keeps its state, if it has any, in a private struct in [`FeatureSet`].
 
 pub(crate) mod adding;
-mod after;
+mod batches;
 pub(crate) mod bulk;
 mod catch_up;
 pub(crate) mod commits;
@@ -27,9 +27,12 @@ pub(crate) mod timers;
 pub(crate) mod topics;
 pub(crate) mod versions;
 pub(crate) mod waitjob;
+mod watch;
+mod watching;
+pub(crate) mod why;
 pub(crate) mod worker;
 
-use after::WaitingJobs;
+use batches::Batches;
 use bulk::by_state::BulkOperations;
 use bulk::moving::Moves;
 use bulk::purge::Purges;
@@ -50,6 +53,7 @@ use timers::Resumption;
 use topics::fan_out::MissedBindings;
 use topics::subscriptions::Subscriptions;
 use waitjob::EndWaits;
+use watch::JobWatch;
 
 /// The state of all features.
 #[derive(Default)]
@@ -57,8 +61,9 @@ pub(crate) struct FeatureSet {
     /// WAITJOB.
     pub(crate) end_waits: EndWaits,
     /// ADDJOB … AFTER.
-    pub(crate) waiting_jobs: WaitingJobs,
-    renewal: after::Renewal,
+    pub(crate) batches: Batches,
+    /// The ends of jobs, for those two.
+    pub(crate) watch: JobWatch,
     /// ADDJOBS … KEYED.
     keyed_batches: keyed_batches::KeyedBatches,
     pub(crate) schedules: Schedules,

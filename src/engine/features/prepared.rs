@@ -29,9 +29,9 @@ use crate::engine::replication::ends::cancel;
 use crate::engine::runtime::JobIndex;
 use crate::engine::store::derived::{CHECK_SUFFIX, CHECKED_JOB};
 use crate::engine::store::{Cause, Change, Due, JobFlags, Phase, Store};
-use crate::types::extras::{ATTRIBUTES, ORIGINAL_DELAY, PREPARED, Pairs, REDRIVEN, set_attribute};
+use crate::types::extras::{ATTRIBUTES, PREPARED, Pairs, REDRIVEN, set_attribute};
 use crate::types::ownership::Stage;
-use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis};
+use crate::types::{Derivation, EndReason, ExpBackoff, Extras, JobId, Millis, UnixMillis, after};
 
 /// The maximum interval between two status checks.
 const MAX_CHECK_INTERVAL: Millis = Millis(3_600_000);
@@ -113,10 +113,13 @@ pub(super) fn commit_prepared(
         replicator.end_known(local, index, EndReason::Dropped, out);
         return true;
     }
+    if after::is_awaiting(local.store.jobs.extras_at(index)) {
+        local.store.commit_and_await(index);
+        local.store.announce(index, Counts::NONE);
+        return true;
+    }
     local.store.commit(index);
-    let job = &local.store.jobs[index];
-    let delay = Millis(local.store.jobs.extras(job).number(ORIGINAL_DELAY).unwrap_or(0));
-    let left = Millis(delay.0.saturating_sub(local.store.now.since(job.ctime.millis()).0));
+    let (job, left) = (&local.store.jobs[index], local.store.delay_left(index));
     if left > Millis(0) {
         // The announcement tells the other holders that the job is no longer prepared.
         local.store.jobs.marks(index).flags_mut().remove(JobFlags::ANNOUNCED);

@@ -11,7 +11,7 @@ use crate::engine::api::Reply;
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Cause, Due, JobFlags, Phase, Store};
-use crate::types::extras::FOLLOWED;
+use crate::types::extras::{DUE_BY, FOLLOWED};
 use crate::types::{JobId, KeyMark, Millis, UnixMillis};
 
 /// The names of the commands when they are forwarded to the owner.
@@ -27,6 +27,8 @@ const RUNNING: i64 = 0;
 const HELD: i64 = 1;
 const DEQUEUED: i64 = 2;
 const POSTPONED: i64 = 1 << 16;
+/// For a job with MAXWAIT, the bits from this one on have the milliseconds that are left of that, plus one.
+const DUE_WITHIN_SHIFT: u32 = 20;
 
 /// How long a job is suspended. By then its replacement exists, or the node that was adding it has failed.
 const SUSPENSION: Millis = Millis(2000);
@@ -67,8 +69,10 @@ pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
     let Some(index) = store.jobs.find(id) else { return Reply::NoJob };
     let job = &store.jobs[index];
     let (left, phase, is_owned) = (job.requeue_at().since(store.now), job.phase, job.is_owned());
-    Reply::Int(match phase {
-        Phase::Leased | Phase::HandingOff => RUNNING,
+    let due_by = store.jobs.extras_at(index).number(DUE_BY).map(UnixMillis);
+    let due_within = due_by.map_or(0, |at| at.since(store.wall_now()).0.min(1 << 40) as i64 + 1);
+    let result = match phase {
+        Phase::Leased | Phase::HandingOff => return Reply::Int(RUNNING),
         Phase::Queued if is_owned => {
             store.take_out_of_queue(index);
             // Its return to the queue must not count as a further attempt.
@@ -78,7 +82,8 @@ pub(super) fn suspend(store: &mut Store, id: &JobId) -> Reply {
         }
         _ if left < SUSPENSION && set_timer(store, index, SUSPENSION) => POSTPONED + left.0 as i64,
         _ => HELD,
-    })
+    };
+    Reply::Int(due_within << DUE_WITHIN_SHIFT | result)
 }
 
 /// Keeps a running job from being retried. If it has returned meanwhile, its follower replaces it now.
@@ -132,14 +137,16 @@ fn set_timer(store: &mut Store, index: JobIndex, span: Millis) -> bool {
 
 /// Converts a SUSPEND result into the event for the search of the key.
 pub(super) fn answer(key: KeyMark, job: JobId, reply: &Reply, now: UnixMillis) -> Event {
-    let result = match *reply {
-        Reply::Int(RUNNING) => Suspension::Running,
-        Reply::Int(DEQUEUED) => Suspension::Dequeued,
-        Reply::Int(number @ POSTPONED..) => {
+    let number = if let Reply::Int(number) = *reply { number } else { HELD };
+    let due_within = (number >> DUE_WITHIN_SHIFT).unsigned_abs().checked_sub(1).map(Millis);
+    let result = match number & ((1 << DUE_WITHIN_SHIFT) - 1) {
+        RUNNING => Suspension::Running,
+        DEQUEUED => Suspension::Dequeued,
+        number @ POSTPONED.. => {
             let left = Millis((number - POSTPONED) as u64).min(SUSPENSION);
             Suspension::Postponed { due: now + left, until: now + SUSPENSION }
         }
         _ => Suspension::Held,
     };
-    Event::SuspendedForKey { key, job, result }
+    Event::SuspendedForKey { key, job, result, due_within }
 }

@@ -12,6 +12,7 @@ use crate::engine::api::Effects;
 use crate::engine::cluster::{Cluster, StepContext};
 use crate::engine::runtime::{Event, JobIndex, Lifecycle, Runtime};
 use crate::engine::store::membership::Membership;
+use crate::engine::store::outcomes::holds::Peers;
 use crate::engine::store::restore::Restoring;
 use crate::engine::store::spill::Spiller;
 use crate::engine::store::{Draft, Job, JobFlags, Phase, Store};
@@ -144,7 +145,8 @@ impl Local {
     /// Does the due background work of the store and the policies.
     pub(crate) fn do_store_work(&mut self, out: &mut Effects) {
         self.store.report_losses();
-        self.store.expire_outcomes();
+        let is_any_silent = !self.nodes.absent_peers().intersection(self.nodes.possible_holders()).is_empty();
+        self.store.expire_outcomes(if is_any_silent { Peers::SomeSilent } else { Peers::AllPresent });
         self.store.continue_purging_outcomes();
         self.store.continue_tenant_scan();
         self.store.continue_relisting();

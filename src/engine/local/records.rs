@@ -24,6 +24,7 @@ impl Local {
     /// Applies one AOF record.
     pub(crate) fn restore(&mut self, record: Record<'_>) {
         let Local { store, nodes, policies, restoring, .. } = self;
+        store.outcomes.dependencies.is_loading = true;
         match record {
             // `keeps_pauses` says that `nodes.conf` has the pauses. Until it does, they are taken from the AOF.
             Record::Pause { queue, input, output } if !policies.keeps_pauses => {
@@ -40,7 +41,7 @@ impl Local {
     /// Completes the restore after the last record. Returns how many jobs were queued.
     pub(crate) fn finish_restore(&mut self, now: UnixMillis, requeueing: Requeueing) -> u64 {
         let Local { store, policies, .. } = self;
-        store.now = store.now.max(now);
+        (store.now, store.outcomes.dependencies.is_loading) = (store.now.max(now), false);
         store.agenda.work_by(self.nodes.references.next_check().unwrap_or(UnixMillis::NEVER));
         // Complete the migration: from now on, `nodes.conf` stores the pauses.
         if !std::mem::replace(&mut policies.keeps_pauses, true) {

@@ -277,8 +277,8 @@ pub(super) fn keep_until_replaced(
     if !lacks_successor(local, job) {
         return false;
     }
-    // A prepared job stays as it is, because any other stage would commit it.
-    if job.phase != Phase::Prepared {
+    // A prepared or waiting job stays as it is, because any other stage would let it run.
+    if !job.phase.is_uncommitted() {
         local.store.emit(Event::BecameReplica(id));
         local.store.await_successor(index, sender, local.store.now + HAND_OFF_TIMEOUT);
     }

@@ -107,8 +107,8 @@ impl Engine {
             | Event::ResumeSuspended(..) => {
                 command_event(features, &mut Context { local, replicator, searches, out }, event)
             }
-            Event::SuspendedForKey { key, job, result } => {
-                searches.suspended(local, replicator, key, job, result, out)
+            Event::SuspendedForKey { key, job, result, due_within } => {
+                searches.suspended(local, replicator, key, job, (result, due_within), out)
             }
             Event::FanOutUnconfirmed { node, created } => {
                 replicator.check_fan_out(&mut local.store, node, created)
@@ -123,9 +123,10 @@ impl Engine {
             Event::UniqueJobSettled { origin, result } => {
                 features.unique_job_settled(local, replicator, searches, origin, result, out)
             }
-            Event::JobEnded(job) => features.end_waits.job_has_ended(local, job, out),
-            Event::JobIsOpen(job) => features.end_waits.job_is_open(&mut local.store, job),
-            Event::Dependency(event) => features.on_dependency(local, replicator, event, out),
+            Event::JobFound(lookup) => features.explain_wait(local, delivery, lookup, out),
+            Event::Dependency(_) | Event::WaitExplained(_) | Event::CallbackRepeated { .. } => {
+                features.on_batch_event(local, replicator, event, out)
+            }
             Event::KeyedJobFound { client, show } => features.statuses.show_global(local, client, *show, out),
             Event::PurgeNameChecked { client, name, filter } => {
                 features.purge_named(local, client, &name, filter, out)
@@ -157,7 +158,9 @@ impl Engine {
             Some(what @ (WaitsFor::Replicas(_) | WaitsFor::Batch(_))) => {
                 self.replicator.producer_gone(&mut self.local, what, out)
             }
-            Some(WaitsFor::Outcomes) => self.features.end_waits.drop_wait(&mut self.local, client),
+            Some(WaitsFor::Outcomes) => {
+                self.features.end_waits.drop_wait(&mut self.local, &mut self.features.watch, client)
+            }
             Some(WaitsFor::Key | WaitsFor::Nodes) | None => {}
         }
     }
@@ -171,7 +174,12 @@ impl Engine {
             };
             match what {
                 WaitsFor::Job(slot) => self.delivery.time_out_waiter(&mut self.local, slot, out),
-                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(
+                    &mut self.local,
+                    &mut self.features.watch,
+                    client,
+                    out,
+                ),
                 WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key | WaitsFor::Nodes => {
                     unreachable!("their owners set no deadline")
                 }
@@ -187,7 +195,12 @@ impl Engine {
                 WaitsFor::Replicas(_) | WaitsFor::Batch(_) | WaitsFor::Key => {
                     self.local.rt.blocked.answer(client, Reply::Refused(Refusal::GoneBeforeReplicated), out)
                 }
-                WaitsFor::Outcomes => self.features.end_waits.answer_wait(&mut self.local, client, out),
+                WaitsFor::Outcomes => self.features.end_waits.answer_wait(
+                    &mut self.local,
+                    &mut self.features.watch,
+                    client,
+                    out,
+                ),
                 // The round of requests to the other nodes runs to its end, and replies then.
                 WaitsFor::Nodes => {}
             }

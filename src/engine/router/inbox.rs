@@ -18,6 +18,8 @@ use crate::engine::features::job_commands::Context;
 use crate::engine::features::qconf::gossip;
 use crate::engine::features::query::{dashboard, status};
 use crate::engine::features::topics::fan_out;
+use crate::engine::features::why;
+use crate::engine::local::Local;
 use crate::engine::replication::add_variants::body_reference;
 use crate::engine::replication::adding::late_replicas;
 use crate::engine::replication::adding::replica_receiver::Confirm;
@@ -114,11 +116,13 @@ impl Engine {
             Message::Trace { job, left, extras } => {
                 outcome::outcome_message(&mut local.store, job, left, &extras)
             }
-            Message::AskEnd { job } => features.end_waits.ask_end(local, sender, job, out),
-            Message::AskEnds { jobs } => features.end_waits.ask_ends(local, sender, jobs, out),
-            Message::OpenJobs { jobs } => {
-                jobs.into_iter().for_each(|job| features.end_waits.job_is_open(&mut local.store, job))
-            }
+            Message::AskFates { .. }
+            | Message::Fates { .. }
+            | Message::AskBatch { .. }
+            | Message::BatchIs { .. }
+            | Message::AskEnd { .. }
+            | Message::AskEnds { .. }
+            | Message::OpenJobs { .. } => features.on_watch_message(local, replicator, sender, message, out),
             Message::AskKey { key, request_id, job, adds } => {
                 searches.ask_key(local, replicator, sender, KeyQuestion { key, request_id, job, adds }, out);
             }
@@ -323,7 +327,7 @@ impl Engine {
                 features.retirement.ask_purged_message(local, &features.purges, sender, digests, out)
             }
             Message::AskJobs { .. } | Message::JobStates { .. } | Message::JobLeft { .. } => {
-                features.on_awaited_jobs(local, sender, message, out)
+                features.on_watch_message(local, replicator, sender, message, out)
             }
             Message::Purged { digests } => features.retirement.purged_message(local, sender, digests, out),
             Message::AskReplicas { round, has_lost_jobs } => {
@@ -408,7 +412,7 @@ impl Engine {
 
     /// Handles the messages that collect statistics and job lists from all nodes.
     fn query_message(&mut self, sender: NodeIndex, message: Message<'_>, out: &mut Effects) {
-        let Engine { local, features, .. } = self;
+        let Engine { local, delivery, features, .. } = self;
         match message {
             Message::AskFigures { request_id, queue, after, count } => {
                 features.global_queries.answer_statistics_request(
@@ -435,10 +439,12 @@ impl Engine {
                 dashboard::answer_page(local, sender, request_id, &request, &Default::default(), out);
             }
             Message::AskShow { request_id, job, follows, detail } => {
-                status::answer_show(local, sender, request_id, job, follows, detail, out)
+                let why =
+                    |local: &Local, id: &JobId| why::of_job(&local.store, delivery, &features.batches, id);
+                status::answer_show(local, sender, request_id, (job, follows, detail), why, out)
             }
             Message::AskShows { request_id, jobs } => {
-                status::answer_shows(local, sender, request_id, jobs, out)
+                status::answer_shows(local, sender, request_id, &jobs, out)
             }
             Message::Shown { request_id, views } => {
                 features.statuses.shown_message(local, sender, request_id, views, out)

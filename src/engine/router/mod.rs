@@ -355,13 +355,8 @@ impl Engine {
             }
             Request::Key(request) => return self.searches.ask_about_key(&mut self.local, client, &request),
             Request::WaitJob(request, restriction) => {
-                return self.features.end_waits.wait_job(
-                    &mut self.local,
-                    client,
-                    &request,
-                    &restriction,
-                    out,
-                );
+                let Engine { local, features: FeatureSet { end_waits, watch, .. }, .. } = self;
+                return end_waits.wait_job(local, watch, client, &request, *restriction, out);
             }
             Request::FastAck { ids } => self.replicator.fast_ack_jobs(&mut self.local, ids, out),
             Request::DelJob { ids } => self.replicator.delete_jobs(&mut self.local, ids, out),

@@ -4,9 +4,10 @@
 
 use super::handles::QueueId;
 use crate::bus::Counts;
+use crate::engine::api::reply::StatusReport;
 use crate::engine::api::request::ShowGlobal;
-use crate::engine::api::{ClientId, OnceAdded, Refusal};
-use crate::types::{Ctime, EndReason, Filter, JobId, KeyMark, Millis, NodeIndex, NodeSet, UnixMillis};
+use crate::engine::api::{ClientId, OnceAdded, Refusal, Reply};
+use crate::types::{Ctime, EndReason, Filter, JobId, KeyMark, Millis, NodeId, NodeIndex, UnixMillis};
 
 /// An event for a component in a higher layer. `router/events.rs` maps each to its handler.
 #[derive(Debug)]
@@ -52,8 +53,8 @@ pub(crate) enum Event {
     KeyedJobFound { client: ClientId, show: Box<ShowGlobal> },
     /// The job with a key is about to be replaced, so its owner must suspend it.
     SuspendForKey { key: KeyMark, job: JobId },
-    /// The result of `SuspendForKey`, from the job's owner or from a timeout.
-    SuspendedForKey { key: KeyMark, job: JobId, result: Suspension },
+    /// The result of `SuspendForKey`, from the job's owner or from a timeout. `due_within` is what is left of the job's MAXWAIT.
+    SuspendedForKey { key: KeyMark, job: JobId, result: Suspension, due_within: Option<Millis> },
     /// A job that was suspended is not replaced after all.
     ResumeSuspended(JobId, Suspension),
     /// A job with REPLACE was added that follows this running one.
@@ -74,12 +75,14 @@ pub(crate) enum Event {
     FanOutUnconfirmed { node: NodeIndex, created: Ctime },
     /// A request for a unique job, for which a replay or a schedule waits, has succeeded or failed.
     UniqueJobSettled { origin: OnceAdded, result: Result<JobId, Refusal> },
-    /// A job that a client waits for has ended.
-    JobEnded(JobId),
-    /// Another node holds a job that a client waits for, and the job has not ended.
-    JobIsOpen(JobId),
-    /// Something has happened to a job that waits for other jobs, or to one of those.
+    /// Something has happened to a job with members, or to a watched job.
     Dependency(Dependency),
+    /// The job of a client's SHOW … GLOBAL, MEMBERS or CANCEL BATCH was found. What it waits for is still to be added.
+    JobFound(Box<Lookup>),
+    /// The same with that, and without what its batch has to add.
+    WaitExplained(Box<Lookup>),
+    /// An ADDJOB with these members has found that `job` has its key. `reply` is right if that job has them all.
+    CallbackRepeated { client: ClientId, job: JobId, members: Vec<JobId>, reply: Box<Reply> },
     /// The name in a client's QPURGE is not meant as that of a prefix's dead letters, so the purge may run.
     PurgeNameChecked { client: ClientId, name: Box<[u8]>, filter: Option<Box<Filter>> },
     /// The queues with this name or pattern were purged.
@@ -96,15 +99,29 @@ pub(crate) enum Event {
     ScheduleChanged(Box<[u8]>),
 }
 
-/// An event about a job with AFTER, or about a job that it waits for.
+/// A client's request about one job, and what has been found.
+#[derive(Debug)]
+pub(crate) struct Lookup {
+    pub(crate) client: ClientId,
+    pub(crate) request: ShowGlobal,
+    pub(crate) report: StatusReport,
+    /// The node that the report comes from.
+    pub(crate) node: NodeId,
+}
+
+/// An event about a job with members, or about a watched job.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Dependency {
-    /// This node has become the owner of a waiting job.
+    /// This node has got a replica of a job with members.
+    Held(JobId),
+    /// This node has become the owner of such a job, which waits.
     Waits(JobId),
-    /// That job was released, has ended, or has another owner.
-    NoLongerWaits(JobId),
-    /// A watched job has ended for the reason `why`, or else is no longer held here. `subscribers` are the nodes that have asked for it.
-    AwaitedGone { id: JobId, why: Option<EndReason>, subscribers: NodeSet },
+    /// Such a job has ended for this reason, or else has left this node.
+    NoLongerHeld(JobId, Option<EndReason>),
+    /// A watched job has ended, has left this node, or has got an outcome.
+    Changed(JobId),
+    /// A job was cancelled with its batch, and has got a successor at the same time.
+    ContinuedAfterCancel(JobId),
 }
 
 /// The result of suspending a job that is about to be replaced.

@@ -158,6 +158,11 @@ impl Store {
         true
     }
 
+    /// Whether a job that backs off does so because of [`Store::hold_back_suspect`].
+    pub(crate) fn is_held_back_as_suspect(&self, index: JobIndex) -> bool {
+        self.jobs[index].requeue_at() <= self.crashes.last_pause_ends_at && self.as_suspect(index).is_some()
+    }
+
     /// Stops watching the suspects that have passed: their workers have outlived them, or their watch time.
     fn review_watched(&mut self) {
         let Store { crashes, jobs, now, .. } = self;

@@ -1,63 +1,49 @@
-//! The store's part of ADDJOB … AFTER: which waiting jobs this node owns, and which jobs are watched for their end.
+//! The store's part of ADDJOB … AFTER and of WAITJOB: which jobs with members this node holds, and which jobs are watched for their end.
 //!
 //! A waiting job has the extra `AFTER`, and is in [`Phase::AwaitingJobs`] on all of its holders. To *release* it is
-//! to rename that extra, which makes it an ordinary delayed job. `features/after` decides when.
+//! to rename that extra, which makes it an ordinary delayed job. `features/batches` decides when.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::job::Job;
-use super::{Change, JobTable, Phase, Store, Usage};
+use super::{Change, Due, JobTable, Phase, Store, Usage};
 use crate::engine::runtime::event::Dependency;
 use crate::engine::runtime::{Event, JobIndex, QueueId};
-use crate::types::extras::{AFTER, ENDED, MEMBERS, ORIGINAL_DELAY};
+use crate::types::extras::{AFTER, BATCH_COUNTS, BATCH_FAILURE, MEMBERS, ORIGINAL_DELAY};
 use crate::types::ttl::NO_TTL;
-use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
-
-/// What this node knows about an awaited job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AwaitedState {
-    Ended,
-    /// The job was cancelled or purged. The same command may be about to remove the jobs that wait for it.
-    Removed,
-    /// This node holds the job, which has not ended.
-    Unfinished,
-    Unknown,
-}
-
-impl AwaitedState {
-    /// Returns the state of a job that has left this node, or has ended here for the reason `why`.
-    pub(crate) fn after_end(why: Option<EndReason>) -> AwaitedState {
-        match why {
-            // DELJOB leaves the replicas of other nodes.
-            None | Some(EndReason::Deleted) => AwaitedState::Unknown,
-            Some(EndReason::Cancelled | EndReason::Purged) => AwaitedState::Removed,
-            Some(_) => AwaitedState::Ended,
-        }
-    }
-}
+use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet, after};
 
 /// Who watches a job.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Watchers {
-    /// Whether a waiting job of this node does.
-    is_watched_here: bool,
-    /// The other nodes that have asked about the job.
-    subscribers: NodeSet,
+    /// How many clients and batches of this node do.
+    users: u32,
+    subscribers: Subscribers,
 }
 
-impl Watchers {
-    const NONE: Watchers = Watchers { is_watched_here: false, subscribers: NodeSet::EMPTY };
+/// The other nodes that have asked about a job.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Subscribers {
+    pub(crate) nodes: NodeSet,
+    /// Whether the job is the member of a batch at one of them.
+    pub(crate) has_batch: bool,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Dependencies {
-    /// The waiting jobs that this node owns. A redriven one has the size of its body, as counted in `reserved`.
+    /// The unfinished jobs that have members.
+    held: BTreeSet<JobIndex>,
+    /// Those of them that wait, and that this node owns. A redriven one has the size of its body, as counted in `reserved`.
     owned: BTreeMap<JobIndex, Option<u32>>,
     /// The queue capacity that redriven jobs hold while they wait, so that their release makes no queue overflow.
     reserved: BTreeMap<QueueId, Usage>,
     watched: BTreeMap<JobId, Watchers>,
-    /// When the outcomes of awaited jobs are next renewed. `None` if no job here has awaited jobs.
-    pub(crate) renewal_at: Option<UnixMillis>,
+    /// The jobs whose outcomes the batches of this node need, and how many do (`outcomes/holds.rs`).
+    pub(super) pins: BTreeMap<JobId, u32>,
+    /// Whether batches have yet to pin some of their members.
+    pub(crate) lacks_pins: bool,
+    /// Whether the AOF is being loaded. Its records change jobs without events, so no job may be watched yet.
+    pub(crate) is_loading: bool,
 }
 
 impl Dependencies {
@@ -66,15 +52,28 @@ impl Dependencies {
         !self.watched.is_empty()
     }
 
-    /// The bytes that count against the memory limit. A tree is about half full.
-    pub(crate) fn bytes(&self) -> usize {
-        2 * (self.owned.len() * size_of::<(JobIndex, Option<u32>)>()
-            + self.watched.len() * size_of::<(JobId, Watchers)>())
+    #[inline(always)]
+    pub(super) fn has_jobs_with_members(&self) -> bool {
+        !self.held.is_empty()
     }
 
-    /// Whether a job of this or another node is known to wait for this one.
-    pub(super) fn is_watched(&self, id: &JobId) -> bool {
-        self.watched.contains_key(id)
+    /// The bytes that count against the memory limit. A tree is about half full.
+    pub(crate) fn bytes(&self) -> usize {
+        2 * (self.held.len() * size_of::<JobIndex>()
+            + self.owned.len() * size_of::<(JobIndex, Option<u32>)>()
+            + self.watched.len() * size_of::<(JobId, Watchers)>()
+            + self.pins.len() * size_of::<(JobId, u32)>())
+    }
+
+    /// Whether a client or a job, of this or another node, waits for this job. It then leaves an outcome even without KEEP.
+    #[inline]
+    pub(crate) fn is_watched(&self, id: &JobId) -> bool {
+        self.watches_any() && self.watched.contains_key(id)
+    }
+
+    /// Whether a batch of this or another node needs the job's outcome.
+    pub(super) fn is_needed(&self, id: &JobId) -> bool {
+        self.pins.contains_key(id) || self.watched.get(id).is_some_and(|by| by.subscribers.has_batch)
     }
 
     pub(crate) fn reserved_in(&self, queue: QueueId) -> Usage {
@@ -90,47 +89,66 @@ impl Dependencies {
         };
     }
 
-    /// Asks for an event when a job ends or leaves this node.
+    /// Asks for an event whenever a job ends, leaves this node or gets an outcome, until [`Store::unwatch`].
     pub(crate) fn watch(&mut self, id: JobId) {
-        self.watched.entry(id).or_insert(Watchers::NONE).is_watched_here = true;
+        self.watched.entry(id).or_default().users += 1;
     }
 
-    pub(crate) fn unwatch(&mut self, id: &JobId) {
+    /// Like [`Dependencies::watch`], on behalf of other nodes. The job must be unfinished here. The subscription ends with the
+    /// first event, so it needs no expiry.
+    pub(crate) fn subscribe(&mut self, id: JobId, more: Subscribers) {
+        let known = &mut self.watched.entry(id).or_default().subscribers;
+        *known = Subscribers {
+            nodes: known.nodes.union(more.nodes),
+            has_batch: known.has_batch || more.has_batch,
+        };
+    }
+
+    /// Ends the subscriptions to a job, and returns them.
+    pub(crate) fn take_subscribers(&mut self, id: &JobId) -> Subscribers {
         match self.watched.get_mut(id) {
-            Some(watchers) if !watchers.subscribers.is_empty() => watchers.is_watched_here = false,
-            _ => _ = self.watched.remove(id),
+            Some(watchers) if watchers.users > 0 => std::mem::take(&mut watchers.subscribers),
+            _ => self.watched.remove(id).unwrap_or_default().subscribers,
         }
     }
+}
 
-    /// Like [`Dependencies::watch`], on behalf of another node. The job must be unfinished here. The subscription ends
-    /// with that event, so it needs no expiry.
-    pub(crate) fn subscribe(&mut self, id: JobId, node: NodeIndex) {
-        let watchers = self.watched.entry(id).or_insert(Watchers::NONE);
-        watchers.subscribers = watchers.subscribers.union(NodeSet::only(node));
+impl Subscribers {
+    pub(crate) fn only(node: NodeIndex) -> Subscribers {
+        Subscribers { nodes: NodeSet::only(node), has_batch: false }
     }
 }
 
 impl JobTable {
-    /// Finds a job that waits for its awaited jobs, if this node owns it.
+    /// Finds a job that waits for its members, if this node owns it.
     pub(crate) fn find_waiting(&self, id: &JobId) -> Option<JobIndex> {
         self.find(id).filter(|index| is_awaited_here(&self[*index]))
     }
 }
 
 impl Store {
-    /// Returns what the job's record, its outcome or its tombstone says about its end.
-    pub(crate) fn awaited_state(&self, id: &JobId) -> AwaitedState {
-        let why = match self.jobs.by_id(id) {
-            Some(job) if job.phase != Phase::Ended => return AwaitedState::Unfinished,
-            Some(job) => job.end_reason().or(Some(EndReason::Acknowledged)),
-            None => {
-                let recorded = self.outcomes.get(id).and_then(|outcome| outcome.extras.get(ENDED));
-                recorded
-                    .and_then(EndReason::from_name)
-                    .or_else(|| self.tombstones.removed.reason(id, self.now))
+    /// Undoes one [`Dependencies::watch`], and returns whether that was the last. A delivered at-most-once job can then be
+    /// evicted again.
+    pub(crate) fn unwatch(&mut self, id: &JobId) -> bool {
+        let watched = &mut self.outcomes.dependencies.watched;
+        let Some(watchers) = watched.get_mut(id) else { return true };
+        watchers.users -= 1;
+        let is_last = watchers.users == 0;
+        if is_last && watchers.subscribers.nodes.is_empty() {
+            watched.remove(id);
+            if let Some(index) = self.jobs.find_live(id).filter(|_| !id.is_at_least_once()) {
+                self.list_job(index);
             }
-        };
-        AwaitedState::after_end(why)
+        }
+        is_last
+    }
+
+    /// Reports that a job has ended, has left this node or has got an outcome, if anybody watches it.
+    #[inline]
+    pub(crate) fn report_to_watchers(&mut self, id: JobId) {
+        if self.outcomes.dependencies.is_watched(&id) {
+            self.emit(Event::Dependency(Dependency::Changed(id)));
+        }
     }
 
     /// Returns the job that continues the work of an ended job, if its outcome is here and names one.
@@ -143,16 +161,27 @@ impl Store {
     pub(crate) fn longest_time_left(&self, id: &JobId) -> Millis {
         match self.jobs.find_live(id) {
             Some(index) => self.jobs[index].expires_at().since(self.now),
-            None if self.membership.is_alone || self.awaited_state(id) != AwaitedState::Unknown => Millis(0),
+            None if self.membership.is_alone || self.remembers(id) => Millis(0),
             None => id.longest_ttl().unwrap_or(NO_TTL),
         }
     }
 
-    /// Has the outcomes of an inserted job's awaited jobs renewed, if it has any.
+    /// Reports an inserted job that has members. Does nothing for any other job.
     #[inline(never)]
-    pub(super) fn note_awaited(&mut self, index: JobIndex) {
+    pub(super) fn note_members(&mut self, index: JobIndex) {
         if self.jobs.extras_at(index).iter().any(|(tag, _)| tag == AFTER || tag == MEMBERS) {
-            self.schedule_renewal();
+            self.outcomes.dependencies.held.insert(index);
+            self.emit(Event::Dependency(Dependency::Held(self.jobs[index].id)));
+        }
+    }
+
+    /// Reports a job with members that ends for the reason `why`, or else leaves this node. Does nothing for any other job.
+    #[inline]
+    pub(super) fn forget_members(&mut self, index: JobIndex, why: Option<EndReason>) {
+        if self.outcomes.dependencies.has_jobs_with_members()
+            && self.outcomes.dependencies.held.remove(&index)
+        {
+            self.emit(Event::Dependency(Dependency::NoLongerHeld(self.jobs[index].id, why)));
         }
     }
 
@@ -171,7 +200,7 @@ impl Store {
         }
     }
 
-    /// Reports a waiting job that is released, ends, or gets another owner. Does nothing for any other job.
+    /// Stops counting a waiting job that is released, ends, or gets another owner. Does nothing for any other job.
     #[inline]
     pub(super) fn stop_awaiting(&mut self, index: JobIndex) {
         let job = &self.jobs[index];
@@ -182,11 +211,36 @@ impl Store {
                 self.outcomes.dependencies.release_capacity(job.queue, body);
             }
             self.statistics.delayed.remove(job.queue);
-            self.emit(Event::Dependency(Dependency::NoLongerWaits(job.id)));
         }
     }
 
-    /// Ends a job's wait for its awaited jobs. The caller sets its due time.
+    /// Commits a prepared job that has members, and goes on to wait for them.
+    pub(crate) fn commit_and_await(&mut self, index: JobIndex) {
+        self.commit(index);
+        if self.jobs[index].is_owned() {
+            self.set_due(index, Due::In(self.delay_left(index)));
+            self.begin_awaiting(index);
+        }
+    }
+
+    /// Returns what is left of the delay of a prepared or waiting job.
+    pub(crate) fn delay_left(&self, index: JobIndex) -> Millis {
+        let delay = Millis(self.jobs.extras_at(index).number(ORIGINAL_DELAY).unwrap_or(0));
+        Millis(delay.0.saturating_sub(self.now.since(self.jobs[index].ctime.millis()).0))
+    }
+
+    /// Stores in a job what its owner has concluded from the ends of its members, if `conclusions` has any of that.
+    pub(crate) fn adopt_conclusions(&mut self, index: JobIndex, conclusions: &Extras<'_>) {
+        for (tag, value) in conclusions.iter().filter(|(tag, _)| [BATCH_COUNTS, BATCH_FAILURE].contains(tag))
+        {
+            if self.jobs.extras_at(index).get(tag) != Some(value) {
+                self.change_extras(index, |jobs| jobs.set_extra(index, tag, value));
+                self.journal.mark_changed(index, Change::New);
+            }
+        }
+    }
+
+    /// Ends a job's wait for its members. The caller sets its due time.
     pub(crate) fn release_from_wait(&mut self, index: JobIndex) {
         self.stop_awaiting(index);
         let mut extras = self.jobs.extras_at(index).clone();
@@ -199,39 +253,23 @@ impl Store {
         self.journal.mark_changed(index, Change::New);
     }
 
-    /// Reports a watched job that ends for the reason `why`, or whose record is removed if there is none.
-    #[inline(never)]
-    pub(super) fn report_to_watchers(&mut self, id: JobId, why: Option<EndReason>) {
-        let Some(Watchers { is_watched_here, subscribers }) = self.outcomes.dependencies.watched.remove(&id)
-        else {
-            return;
-        };
-        if is_watched_here {
-            self.outcomes.dependencies.watch(id);
-        }
-        self.emit(Event::Dependency(Dependency::AwaitedGone { id, why, subscribers }));
-    }
-
     /// Checks the set of owned waiting jobs, and that only unfinished jobs have subscribers.
     pub(super) fn audit_dependencies(&self) -> Result<(), String> {
+        let Dependencies { owned, watched, .. } = &self.outcomes.dependencies;
         let exist: BTreeSet<JobIndex> =
             self.jobs.iter().filter(|(_, job)| is_awaited_here(job)).map(|(index, _)| index).collect();
-        if !exist.iter().eq(self.outcomes.dependencies.owned.keys()) {
-            return Err(format!(
-                "waiting jobs: {:?} listed, {exist:?} exist",
-                self.outcomes.dependencies.owned
-            ));
+        if !exist.iter().eq(owned.keys()) {
+            return Err(format!("waiting jobs: {owned:?} listed, {exist:?} exist"));
         }
-        let mut subscribed =
-            self.outcomes.dependencies.watched.iter().filter(|(_, by)| !by.subscribers.is_empty());
-        match subscribed.find(|(id, _)| self.awaited_state(id) != AwaitedState::Unfinished) {
+        let mut subscribed = watched.iter().filter(|(_, by)| !by.subscribers.nodes.is_empty());
+        match subscribed.find(|(id, _)| self.jobs.find_live(id).is_none()) {
             Some((id, _)) => Err(format!("job {id} has subscribers, but is not unfinished")),
             None => Ok(()),
         }
     }
 }
 
-/// Whether a job waits for its awaited jobs, and this node is the one that checks them.
+/// Whether a job waits for its members, and this node is the one that releases it.
 pub(super) fn is_awaited_here(job: &Job) -> bool {
     job.phase == Phase::AwaitingJobs && job.is_owned()
 }

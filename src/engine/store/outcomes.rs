@@ -2,19 +2,19 @@
 //!
 //! The job's own record is removed as usual. Its outcome is stored on every node that held the job, and in the AOF. A
 //! job leaves an outcome if it was added with KEEP, if its deduplication key stays reserved, if it was acknowledged
-//! with a result or a successor, if it ended before its commit, or if a client is waiting for its end.
+//! with a result or a successor, if it ended before its commit, or if a client or a batch is waiting for its end.
 //!
 //! An outcome's contents are extras. An outcome with `RETAINED` *retains* the job with its body, which may be spilled
 //! to a file. `WINDOW` says how long the deduplication key stays reserved.
 
 mod eviction;
 mod expiry;
+pub(crate) mod holds;
 mod purge;
-mod renewal;
 mod rows;
 pub(crate) mod uncommitted;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use super::Store;
@@ -27,16 +27,20 @@ use super::phase::Phase;
 use super::retained::{self, RetainedIndex};
 use super::tag_set::TagSet;
 use super::topic_successors::TopicSuccessors;
-use crate::engine::api::ClientId;
+use crate::engine::runtime::event::Dependency;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::types::extras::{
-    ENDED, ENDED_AT, ENDED_IN, KEEP, KEY, MAX_ENDED_IN, PREPARED, REDRIVEN, REPEATABLE, REPLACED_BY, RESULT,
-    RESULT_DROPPED, RETAINED, SPILLED, SUCCESSOR, Tag, WINDOW,
+    BATCH_COUNTS, CANCELLED_WITH_BATCH, ENDED, ENDED_AT, ENDED_IN, HELD, KEEP, KEY, MAX_ENDED_IN, MEMBERS,
+    PREPARED, REDRIVEN, REPEATABLE, REPLACED_BY, RESULT, RESULT_DROPPED, RETAINED, SPILLED, SUCCESSOR, Tag,
+    WINDOW,
 };
 use crate::types::limits::THEN_REPEATABLE;
-use crate::types::{Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis};
+use crate::types::{
+    Ctime, Derivation, EndReason, Extras, JobId, KeyMark, Millis, SpilledBody, UnixMillis, after,
+};
 pub(super) use eviction::EvictedFor;
 use expiry::{Expiry, ExpiryInfo};
+use holds::Peers;
 pub(super) use rows::KEY_ENTRY_BYTES;
 use rows::{ROW_BYTES, Rows};
 use uncommitted::{UNCOMMITTED_KEEP, loses_work};
@@ -45,9 +49,13 @@ use uncommitted::{UNCOMMITTED_KEEP, loses_work};
 pub(crate) const SHORT_KEEP: Millis = Millis(60_000);
 
 /// Returns how long this outcome is kept if no KEEP was given. One that names a successor must outlast its job's
-/// tombstone, which would say that nothing is left to wait for.
+/// tombstone, which would say that nothing is left to wait for. A job that was cancelled with its batch may still name one.
 pub(crate) fn default_keep(outcome: &Extras<'_>) -> Millis {
-    if outcome.get(SUCCESSOR).is_some() { THEN_REPEATABLE } else { SHORT_KEEP }
+    if outcome.get(SUCCESSOR).or(outcome.get(CANCELLED_WITH_BATCH)).is_some() {
+        THEN_REPEATABLE
+    } else {
+        SHORT_KEEP
+    }
 }
 
 /// What every outcome counts against the memory limit apart from its extras: its row, its entry in the expiry index, and
@@ -116,8 +124,6 @@ pub(crate) struct Outcomes {
     queue_bytes: BTreeMap<Box<[u8]>, u64>,
     /// The index of the outcomes that retain their job.
     pub(crate) retained: RetainedIndex,
-    /// The jobs whose end clients wait for. They get an outcome even without KEEP.
-    watchers: BTreeSet<(JobId, ClientId)>,
     /// The jobs that wait for the end of other jobs, and those that they watch.
     pub(crate) dependencies: Dependencies,
 }
@@ -234,8 +240,7 @@ impl Outcomes {
     }
 
     pub(crate) fn clear(&mut self) {
-        let (rows, watchers) = (self.rows.emptied(), std::mem::take(&mut self.watchers));
-        *self = Outcomes { rows, watchers, ..Outcomes::default() };
+        *self = Outcomes { rows: self.rows.emptied(), ..Outcomes::default() };
     }
 
     /// Returns when the next outcome is due in the expiry index.
@@ -268,20 +273,6 @@ impl Outcomes {
             ));
         }
         Ok(())
-    }
-
-    /// Registers a client that waits for the end of a job.
-    pub(crate) fn watch(&mut self, id: JobId, client: ClientId) {
-        self.watchers.insert((id, client));
-    }
-
-    /// The clients that wait for the end of a job.
-    pub(crate) fn watchers_of(&self, id: JobId) -> impl Iterator<Item = ClientId> {
-        self.watchers.range((id, ClientId(0))..=(id, ClientId(u64::MAX))).map(|(_, client)| *client)
-    }
-
-    pub(crate) fn is_watched(&self, id: JobId) -> bool {
-        !self.watchers.is_empty() && self.watchers_of(id).next().is_some()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -332,6 +323,7 @@ impl Store {
     pub(super) fn revise_outcome(&mut self, id: JobId, why: EndReason) {
         if let Some(known) = self.outcomes.get(&id).filter(|known| known.is_of_job()) {
             self.put_outcome(id, known.until, known.extras.with(ENDED, why.word().as_bytes()));
+            self.report_to_watchers(id);
         }
     }
 
@@ -346,21 +338,24 @@ impl Store {
     /// A fast check that is false for most jobs, which need no outcome.
     #[inline]
     pub(super) fn may_record_outcome(&self, index: JobIndex) -> bool {
-        self.jobs[index].has_extras()
-            || !self.outcomes.watchers.is_empty()
-            || self.outcomes.dependencies.watches_any()
+        self.jobs[index].has_extras() || self.outcomes.dependencies.watches_any()
     }
 
-    /// Records the outcome if the job's options, its result or a waiting client call for one. Reports the end to the
-    /// jobs that wait for this one.
+    /// Records the outcome if one is needed, and reports the end to whoever waits for it.
     #[inline(never)]
     fn record_wanted_outcome(&mut self, index: JobIndex, why: EndReason) {
-        if self.outcomes.dependencies.watches_any() {
-            self.report_to_watchers(self.jobs[index].id, Some(why));
-        }
+        self.store_outcome(index, why);
+        self.forget_members(index, Some(why));
+        self.report_to_watchers(self.jobs[index].id);
+    }
+
+    /// Stores the outcome if the job's options, its result or a watcher call for one.
+    #[inline(always)]
+    fn store_outcome(&mut self, index: JobIndex, why: EndReason) {
         let job = &self.jobs[index];
         let (id, extras) = (job.id, self.jobs.extras_at(index));
-        let is_waited_for = self.outcomes.is_watched(id);
+        let batch_user = if why == EndReason::Cancelled { extras.get(CANCELLED_WITH_BATCH) } else { None };
+        let is_waited_for = self.outcomes.dependencies.is_watched(&id) || batch_user.is_some();
         let tags = TagSet::of(extras);
         // An ID derived from a key must not be reused. A deleted job gets no ordinary tombstone, because that would
         // also end the replicas that DELJOB leaves on other nodes.
@@ -398,6 +393,7 @@ impl Store {
         }
         let mut outcome = end_at(self.now, why, result);
         prepared.into_iter().for_each(|first_check| outcome.set(PREPARED, first_check));
+        batch_user.into_iter().for_each(|user| outcome.set(CANCELLED_WITH_BATCH, user));
         if tags.has_any(&[SUCCESSOR, REPLACED_BY]) {
             let links = extras.iter().filter(|(tag, _)| [SUCCESSOR, REPLACED_BY].contains(tag));
             links.for_each(|(tag, job)| outcome.set(tag, job));
@@ -412,8 +408,14 @@ impl Store {
     }
 
     /// Copies the job's queue into its outcome. Permissions and the dashboard's lists depend on it. Also copies the mark
-    /// of a redrive, by which a callback tells a redriven member from a dead letter that was moved elsewhere.
+    /// of a redrive, by which a callback tells a redriven member from a dead letter that was moved elsewhere, and a callback's
+    /// members and final counts.
     pub(crate) fn note_origin(&self, index: JobIndex, outcome: &mut Extras<'static>) {
+        let extras = self.jobs.extras_at(index);
+        if self.outcomes.dependencies.has_jobs_with_members() && after::is_callback(extras) {
+            extras.get(BATCH_COUNTS).into_iter().for_each(|counts| outcome.set(BATCH_COUNTS, counts));
+            after::list(extras).into_iter().for_each(|members| outcome.set(MEMBERS, members));
+        }
         if self.jobs[index].id.may_be_derived()
             && let Some(mark) = self.jobs.extras_at(index).get(REDRIVEN)
         {
@@ -428,7 +430,7 @@ impl Store {
     }
 
     /// Stores an outcome, dropping a result that exceeds a tenant's quota. If the job already has an outcome, only adds
-    /// a missing result or successor.
+    /// a missing result or successor, or that its batch was cancelled.
     pub(crate) fn keep_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
         self.drop_result_beyond_quota(&mut extras);
         self.keep_admitted_outcome(id, until, extras);
@@ -442,19 +444,23 @@ impl Store {
         mut extras: Extras<'static>,
     ) {
         if let Some(known) = self.outcomes.get(&id) {
+            const LATE: [Tag; 3] = [RESULT, SUCCESSOR, CANCELLED_WITH_BATCH];
             let is_news = |tag: &Tag| extras.get(*tag).is_some() && known.extras.get(*tag).is_none();
-            if ![RESULT, SUCCESSOR].iter().any(is_news) {
+            if !LATE.iter().any(is_news) {
                 return;
             }
             let mut more = known.extras.clone();
             if is_news(&RESULT) {
                 more.remove(RESULT_DROPPED);
             }
-            let news = extras.iter().filter(|(tag, _)| [RESULT, SUCCESSOR].contains(tag) && is_news(tag));
+            let news = extras.iter().filter(|(tag, _)| LATE.contains(tag) && is_news(tag));
             news.for_each(|(tag, value)| more.set(tag, value));
             (until, extras) = (until.max(known.until), more);
+            if extras.get(CANCELLED_WITH_BATCH).and(extras.get(SUCCESSOR)).is_some() {
+                self.emit(Event::Dependency(Dependency::ContinuedAfterCancel(id)));
+            }
         }
-        self.reclaim_for_outcome(&mut extras);
+        self.reclaim_for_outcome(&id, &mut extras);
         // The result is charged twice: for the log and for the next AOF base. It is not charged while the log cannot be
         // written.
         if extras
@@ -465,9 +471,7 @@ impl Store {
             extras.set(RESULT_DROPPED, b"disk");
         }
         self.put_outcome(id, until, extras);
-        if self.outcomes.is_watched(id) {
-            self.emit(Event::JobEnded(id));
-        }
+        self.report_to_watchers(id);
     }
 
     /// Stores and logs an outcome, replacing any with the same ID. A leaving node also emits an event, so that the
@@ -480,7 +484,8 @@ impl Store {
     }
 
     /// Like [`Store::put_outcome`], for a change that does not concern other nodes.
-    pub(super) fn replace_outcome(&mut self, id: JobId, until: UnixMillis, extras: Extras<'static>) {
+    pub(super) fn replace_outcome(&mut self, id: JobId, until: UnixMillis, mut extras: Extras<'static>) {
+        self.note_hold(&id, &mut extras);
         self.journal.log_outcome(id, until, &extras);
         self.insert_outcome(id, Outcome { until, extras });
     }
@@ -488,11 +493,11 @@ impl Store {
     /// Applies an outcome record from the AOF. A job's last record wins, even if it has expired.
     pub(super) fn restore_outcome(&mut self, id: JobId, until: UnixMillis, extras: &Extras<'_>) {
         let spilled = SpilledBody::of(extras);
-        if until > self.now && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
-            self.insert_outcome(
-                id,
-                Outcome { until, extras: extras.to_static() }.without_spent_key(self.now),
-            );
+        let is_kept = until > self.now || extras.get(HELD).is_some();
+        if is_kept && !spilled.is_some_and(|at| self.memory.segments.is_emptied(at)) {
+            let mut extras = extras.to_static();
+            self.note_hold(&id, &mut extras);
+            self.insert_outcome(id, Outcome { until, extras }.without_spent_key(self.now));
         } else {
             spilled.into_iter().for_each(|at| self.memory.segments.skip(at));
             self.remove_outcome(&id);
@@ -530,8 +535,8 @@ impl Store {
         Some(outcome)
     }
 
-    /// Removes expired outcomes, and updates those whose keys are no longer reserved.
-    pub(crate) fn expire_outcomes(&mut self) {
+    /// Removes expired outcomes, and updates those whose keys are no longer reserved or whose holds are due.
+    pub(crate) fn expire_outcomes(&mut self, peers: Peers) {
         const OUTCOMES_PER_ADVANCE: usize = 1000;
         for _ in 0..OUTCOMES_PER_ADVANCE {
             let Some(entry) = self.outcomes.expiry.first().filter(|entry| { entry.due } <= self.now) else {
@@ -539,23 +544,15 @@ impl Store {
             };
             let (id, _) = self.outcomes.rows.at(entry.row);
             let outcome = self.remove_outcome(&id).expect("every entry has its outcome");
-            if outcome.until > self.now {
+            if outcome.extras.get(HELD).is_some() {
+                self.review_hold(id, outcome, peers);
+            } else if outcome.until > self.now {
                 // Only the window of its key has ended. The AOF needs no record, because loading applies the same rule.
                 self.insert_outcome(id, outcome.without_spent_key(self.now));
             } else if outcome.extras.get(SPILLED).is_some() {
                 // Otherwise a clock that is set back could revive the outcome after its segment file is deleted.
                 self.journal.log_outcome_removal(id);
             }
-        }
-    }
-
-    /// Unregisters a client that has waited for the end of a job. A delivered at-most-once job can be evicted again.
-    pub(crate) fn unwatch_end(&mut self, id: JobId, client: ClientId) {
-        self.outcomes.watchers.remove(&(id, client));
-        if !id.is_at_least_once()
-            && let Some(index) = self.jobs.find_live(&id)
-        {
-            self.list_job(index);
         }
     }
 

@@ -339,6 +339,14 @@ impl Queue {
         })
     }
 
+    /// Returns the limit for which the queue is parked on this node, or waits in line at it. The jobs may be on another node.
+    pub(crate) fn stopping_limit(&self, now: UnixMillis) -> Option<HeldBy> {
+        let limiter = self.limiter()?;
+        limiter.held_by(now).filter(|_| {
+            limiter.requester.is_parked() || limiter.ledger.is_waiting() && limiter.ledger.is_held()
+        })
+    }
+
     fn is_over_limits(&self, blocked: u32) -> bool {
         self.lacks_permit() && (blocked > 0 || self.is_parked())
     }

@@ -214,6 +214,7 @@ impl Restoring {
         };
         self.set_queued(index, false);
         store.restore_done(index);
+        store.forget_members(index, None);
         // A record without holders is a placeholder for a job that this node did not know.
         store.jobs.set_extras(index, Extras::NONE);
         let holders =

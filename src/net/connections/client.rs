@@ -476,7 +476,6 @@ impl Client {
     }
 
     /// Remembers which queues a worker fetches from.
-    #[cold]
     pub(in crate::net) fn note_fetched_queues(&mut self, request: &Request<'_>) {
         self.details.fetched_queues.note(request);
     }

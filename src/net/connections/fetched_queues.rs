@@ -1,6 +1,8 @@
-//! Remembers from which queues a worker fetches, for the dashboard.
+//! Remembers from which queues a worker fetches, for the dashboard and for the answer to why a job waits.
 
-use crate::engine::Request;
+use super::Connections;
+use crate::engine::{Request, is_derived_queue_hidden_from};
+use crate::types::why::{WaitReason, Why};
 
 /// The limit for the names of one connection, with their lengths. It holds about 2,000 names of tasks.
 const MAX_BYTES: usize = 64 * 1024;
@@ -47,7 +49,7 @@ impl FetchedQueues {
         })
     }
 
-    /// Whether no GETJOB was recorded, because the client has sent none or this node's dashboard is off.
+    /// Whether no GETJOB was recorded.
     pub(in crate::net) fn is_empty(&self) -> bool {
         self.names.is_empty() && !self.is_truncated
     }
@@ -59,5 +61,24 @@ impl FetchedQueues {
 
     pub(super) fn heap_bytes(&self) -> usize {
         self.names.capacity()
+    }
+}
+
+impl Connections {
+    /// Counts the connections whose last GETJOB has named a queue, or a pattern that matches it. The queue may be a pattern too.
+    pub(in crate::net) fn workers_of(&self, queue: &[u8]) -> u64 {
+        let is_below = |pattern: &[u8], name: &[u8]| {
+            pattern
+                .strip_suffix(b"*")
+                .is_some_and(|prefix| name.starts_with(prefix) && !is_derived_queue_hidden_from(prefix, name))
+        };
+        let matches = |source: &[u8]| source == queue || is_below(source, queue) || is_below(queue, source);
+        self.iter().filter(|(_, client)| client.fetched_queues().iter().any(matches)).count() as u64
+    }
+
+    /// Whether the engine has found no worker for a queue, although a busy one is connected to this node.
+    pub(in crate::net) fn has_overlooked_worker(&self, why: Option<&Why>, queue: Option<&[u8]>) -> bool {
+        why.is_some_and(|why| why.reason == WaitReason::NoWorker)
+            && queue.is_some_and(|queue| self.workers_of(queue) > 0)
     }
 }

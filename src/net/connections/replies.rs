@@ -10,6 +10,7 @@ use crate::net::peers::Members;
 use crate::net::storage::OutputHold;
 use crate::resp::{Output, Protocol, Value, write};
 use crate::types::NodeId;
+use crate::types::why::Why;
 
 /// Describes the engine step that produced a reply.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +34,9 @@ impl Connections {
     ) {
         match reply {
             Reply::JobAndWorker(job) => return self.reply_with_worker(id, job, effects, cause),
+            Reply::Status(_) | Reply::Global(_) if let Some(amended) = self.with_busy_workers(reply) => {
+                return self.reply_from_engine(id, &amended, effects, cause, port);
+            }
             Reply::Status(report) => return self.reply_with_status(id, report, effects, cause),
             _ => {}
         }
@@ -44,6 +48,29 @@ impl Connections {
             Reply::Jobs { rows, .. } => self.record_deliveries(id, effects.rows(*rows)),
             Reply::Refused(_) => self.note_refusal(slot_of(id)),
             _ => {}
+        }
+    }
+
+    /// Returns a corrected reply if the engine has found no worker for a queue, although a busy one is connected to this node.
+    #[cold]
+    pub(in crate::net) fn with_busy_workers(&self, reply: &Reply) -> Option<Reply> {
+        match reply {
+            Reply::Status(report)
+                if self.has_overlooked_worker(report.why.as_ref(), report.job.queue.as_deref()) =>
+            {
+                let mut report = report.clone();
+                report.why.iter_mut().for_each(Why::note_worker);
+                Some(Reply::Status(report))
+            }
+            Reply::Global(found)
+                if self
+                    .has_overlooked_worker(found.why.as_ref(), found.queues.first().map(|it| &*it.name)) =>
+            {
+                let mut found = found.clone();
+                found.why.iter_mut().for_each(Why::note_worker);
+                Some(Reply::Global(found))
+            }
+            _ => None,
         }
     }
 

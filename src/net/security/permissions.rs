@@ -21,6 +21,7 @@ use crate::engine::{
 };
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
+use crate::types::extras::IF_SUCCEEDED;
 use crate::types::extras::{MAX_ENDED_IN, PREPARED};
 use crate::types::{ArgList, Args, JobId, Span, UnixMillis, after};
 
@@ -220,10 +221,13 @@ impl Security {
         // A job whose holder is out of reach may be the user's own, and must not be treated as unknown.
         let is_hidden =
             |id: &JobId| self.lookups.queue_of(id, engine).is_none() && !self.lookups.may_be_out_of_reach(id);
-        // A job does not wait for other users' jobs, just as it does not wait for unknown ones.
+        // Other users' jobs count as unknown members, which matter only with IFSUCCEEDED.
         let hide_members = |job: &mut AddJob<'_>| {
             if after::is_awaiting(&job.extras) && !user.may_read(b"*") {
-                after::retain_members(&mut job.extras, |id| !is_hidden(id));
+                let needs_success = job.extras.get(IF_SUCCEEDED).is_some();
+                after::replace_members(&mut job.extras, |id| {
+                    if is_hidden(&id) { needs_success.then(|| id.stand_in()) } else { Some(id) }
+                });
             }
         };
         match request {

@@ -339,13 +339,12 @@ impl Server {
     /// Passes a request to the engine. The client is blocked until the reply, which usually comes in the same step.
     pub(super) fn ask_engine(&mut self, requester: Requester, request: Request<'_>) {
         let slot = requester.slot;
-        // The dashboard shows from which queues each worker fetches, and which jobs it has.
-        let mut renewed = None;
-        if self.config.http_page {
-            self.connections.client_mut(slot).note_fetched_queues(&request);
-            renewed = renewed_job(&request);
-        }
+        // The dashboard shows which jobs each worker has.
+        let renewed = if self.config.http_page { renewed_job(&request) } else { None };
         let client = self.connections.client_mut(slot);
+        if matches!(request, Request::GetJob(_) | Request::GetFromSources(_)) {
+            client.note_fetched_queues(&request);
+        }
         client.has_sent_key |= matches!(request, Request::AddUnique(_));
         let client = client.block();
         self.effects.clear();

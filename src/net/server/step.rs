@@ -22,6 +22,7 @@ use crate::net::storage::AofError;
 use crate::net::storage::{OutputHold, Stall};
 use crate::types::JobId;
 use crate::types::JobImage;
+use crate::types::QueueFigures;
 use crate::types::UnixMillis;
 use crate::types::job_view::JobStatus;
 use crate::types::pages::Report;
@@ -493,6 +494,9 @@ impl Server {
             self.send_report(report, request_id, Input::Message { via, header, message });
         } else if let Message::AskShow { .. } = message {
             self.answer_with_workers(Input::Message { via, header, message });
+        } else if let Message::AskFigures { queue: Some(queue), count: 1, .. } = &message {
+            let queue = Box::from(&**queue);
+            self.answer_with_number_of_workers(queue, Input::Message { via, header, message });
         } else {
             self.step(Input::of_message(via, header, message, sent_at, self.reactor.now()));
         }
@@ -541,6 +545,22 @@ impl Server {
         for view in self.effects.job_views_mut().filter(|view| view.status == JobStatus::Running) {
             let JobImage { id, nacks, additional_deliveries, .. } = view.job;
             view.worker = self.connections.worker_with(HandedJob { id, nacks, additional_deliveries });
+        }
+        self.perform(None);
+    }
+
+    /// Answers another node's request for the statistics of one queue, with the number of its workers at this node.
+    #[cold]
+    fn answer_with_number_of_workers(&mut self, name: Box<[u8]>, input: Input<'_>) {
+        self.effects.clear();
+        self.engine.step(self.reactor.now(), input, &mut self.effects);
+        let workers = self.connections.workers_of(&name);
+        match self.effects.queue_statistics_mut().filter(|_| workers > 0) {
+            Some(queues) if queues.is_empty() => {
+                queues.push(QueueFigures { name, workers, ..QueueFigures::default() })
+            }
+            Some(queues) => queues[0].workers = workers,
+            None => {}
         }
         self.perform(None);
     }

@@ -192,6 +192,27 @@ extras! {
     73: pub(crate) FOLLOWS, Dropped, Individual;
     /// In a job without a TTL that was renewed without FOR: when its current worker got it, in eight bytes.
     74: pub(crate) DELIVERED_AT, Dropped, Individual;
+    /// The job runs only if all its members have succeeded. The value is 1, in eight bytes.
+    75: pub(crate) IF_SUCCEEDED, Inherited, Individual, shown(29, "if-succeeded", Integer, 8, Observers);
+    /// In a job with members: why it must not run.
+    76: pub(crate) BATCH_FAILURE, Dropped, Individual;
+    /// In a job whose descendants have all ended, and in its outcome: their counts, as `batch.rs` encodes them.
+    77: pub(crate) BATCH_COUNTS, Dropped, Individual;
+    /// In an outcome that a batch needs: when this node next checks whether it still does, in eight bytes.
+    78: pub(crate) HELD, Dropped, Individual;
+    /// In a job that CANCEL BATCH ends, and in its outcome: the permissions of that command's user.
+    79: pub(crate) CANCELLED_WITH_BATCH, Dropped, Individual;
+    /// In messages, and in copies of outcomes: stands for the job's list of members. The value is 1 while the job waits for
+    /// them, and otherwise 0, in one byte.
+    80: pub(crate) HAS_MEMBERS, Dropped, Individual;
+    /// Only in messages: the job's creation time in milliseconds, in eight bytes.
+    81: pub(crate) CREATED_AT, Dropped, Individual;
+    /// Only in messages: why the job waits, as `why.rs` encodes it.
+    82: pub(crate) WHY, Dropped, Individual;
+    /// The duration of MAXWAIT.
+    83: pub(crate) MAX_WAIT, Dropped, Individual, shown(30, "max-wait", Span, 8, Observers);
+    /// In a job with MAXWAIT: the wall time by which it is due, and so is a job that replaces it, in eight bytes.
+    84: pub(crate) DUE_BY, Dropped, Individual;
 }
 
 /// Sorts rows by their positions, which must be 1 to `N`.

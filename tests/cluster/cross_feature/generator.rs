@@ -18,6 +18,7 @@ const STEPS: &[&str] = &[
     "WAITJOB TIMEOUT {5|3000}{| ANY} $any%i{| $any%i}",
     "SHOW $any%i HISTORY",
     "{SHOW|CANCEL} KEY %q k{1|2}",
+    "{MEMBERS $any%i 0|SHOW $any%i GLOBAL BRIEF}",
     "{ENQUEUE|CANCEL} IN %q STATE {delayed|retrying|working|queued|dead}",
     "{JSCAN 0 BUSYLOOP|JSCAN 0 REPLY all|JSCAN 0 STATE done|QPEEK %q -3|QSTAT %q GLOBAL|QSCAN 0 GLOBAL|QREAD %q}",
     "MOVE %q{| %q| %q}{| COUNT 2}{| RATE 5}{|| WHERE n=1}",
@@ -69,10 +70,10 @@ const OPTIONS: &[&str] = &[
     "DEFAULT {RETRY 2|KEEP 10s|BACKOFF 1s}",
     "PRIORITY %i",
     "GROUP g{1|2}{|| BARRIER}",
-    "DEDUP k{1|2}{| WINDOW 5s| REPLACE| RERUN}",
+    "DEDUP k{1|2}{| WINDOW 5s| REPLACE| RERUN| REPLACE MAXWAIT 1s}",
     "{TASKFORMAT 1|ONCE t%i}",
     "PREPARED {50ms|2s}",
-    "AFTER {1 $any%i|2 $any%i $taken%i}",
+    "AFTER {1 $any%i|2 $any%i $taken%i}{|| IFSUCCEEDED}",
     "ATTR n 1",
 ];
 

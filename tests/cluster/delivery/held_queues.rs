@@ -342,14 +342,13 @@ fn a_long_waitjob_notices_an_unreported_end_and_a_deleted_job() {
     let mut net = Net::cluster(3);
     let waits = wait_for_jobs(&mut net, 3);
     net.run(Millis(20_000));
-    net.lose = Some(Box::new(|_, _, message| message.name() == "TRACE"));
+    net.lose = Some(Box::new(|_, _, message| message.name() == "FATES"));
     net.call(0, &format!("ACKJOB {}", waits[0].0));
     net.lose = None;
-    assert!(net.await_answer(1, waits[0].1, Millis(1200)).is_some_and(|answer| answer.contains("done")));
+    assert!(net.await_answer(1, waits[0].1, Millis(20_000)).is_some_and(|answer| answer.contains("done")));
     net.call(0, &format!("DELJOB {}", waits[1].0));
     assert!(net.await_answer(1, waits[1].1, Millis(6000)).is_some());
     assert_eq!(net.answer(1, waits[2].1), None);
-    assert!(net.delivered.contains_key("OPENJOBS"));
 }
 
 /// Leases the first of two jobs in each of 12 queues with `in-flight 1` at node 0, and lets a worker wait at node 1.

@@ -138,14 +138,14 @@ fn a_filtered_read_examines_a_bounded_number_of_jobs_in_each_round() {
 }
 
 #[test]
-fn polls_for_the_ends_of_many_jobs_are_spread_over_steps() {
+fn polls_for_the_ends_of_many_jobs_are_spread_over_rounds() {
     let mut net = Net::cluster(2);
     let ids = add(&mut net, 0, "q", 1100, " KEEP 60", "x").join(" ");
     net.call(0, &format!("ACKJOB {ids}"));
     let waiter = net.send(1, &format!("WAITJOB {ids}"));
-    let (answer, largest) = largest_step(&mut net, 1, waiter, |net| delivered(net, "ASKEND"));
+    let answer = net.await_answer(1, waiter, Millis(100)).expect("an answer");
     assert_eq!(answer.matches(" done").count(), 1100);
-    assert!((1..=1024).contains(&largest), "{largest}");
+    assert_eq!(delivered(&net, "ASKFATES"), 2);
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_holder_tells_of_an_end_so_that_a_long_wait_needs_few_polls() {
     let ids = add(&mut net, 0, "q", 300, "", "x");
     let waiter = net.send(1, &format!("WAITJOB {}", ids.join(" ")));
     net.run(Millis(1000));
-    assert!(delivered(&net, "ASKEND") <= 3 * ids.len(), "{}", delivered(&net, "ASKEND"));
+    assert_eq!(delivered(&net, "ASKFATES"), 1);
     net.call(0, &format!("ACKJOB {}", ids.join(" ")));
     let answer = net.await_answer(1, waiter, Millis(5)).expect("an answer without a poll");
     assert_eq!(answer.matches(" done").count(), ids.len());

@@ -328,7 +328,8 @@ fn move_redrives_a_member_on_another_node_before_the_job_that_waits_for_it() {
 fn redriven_jobs_that_wait_again_do_not_make_their_queue_overflow() {
     let mut net = cluster(3);
     let jobs = values(&net.call_ok(0, &format!("ADDJOBS q 1000 AFTER 1 {FOREIGN} BODIES a b c d e")));
-    net.call_ok(0, &format!("NACK {} DEAD", jobs.join(" ")));
+    net.run(Millis(100));
+    assert_eq!(net.call_ok(0, &format!("NACK {} DEAD", jobs.join(" "))), ":5");
     net.call_ok(0, "QCONF SET q max-length 2 overflow drop-oldest");
     net.call_ok(0, "MOVE q.dead q");
     assert_eq!(net.work_for(2, "q", "ACKJOB %").len(), 5);

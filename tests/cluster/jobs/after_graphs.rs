@@ -34,6 +34,9 @@ struct Step {
     awaited: Vec<String>,
     has_one_replica: bool,
     redrives: usize,
+    added_at: UnixMillis,
+    /// The last time at which it was known to wait.
+    waited_until: UnixMillis,
     due: UnixMillis,
     expires: UnixMillis,
 }
@@ -113,6 +116,8 @@ impl Run {
             awaited,
             has_one_replica,
             redrives: 0,
+            added_at: self.net.now,
+            waited_until: UnixMillis(0),
             due,
             expires,
         });
@@ -198,7 +203,7 @@ impl Run {
                 self.steps[at].members.iter().map(|member| self.steps[*member].id.clone()).collect();
             let step = &mut self.steps[at];
             (step.id, step.awaited, step.due, step.expires) = (id, awaited, self.net.now, expires);
-            (step.state, step.redrives) = (State::Waiting, step.redrives + 1);
+            (step.state, step.redrives, step.added_at) = (State::Waiting, step.redrives + 1, self.net.now);
         }
     }
 
@@ -209,17 +214,31 @@ impl Run {
         steps
     }
 
+    fn has_unfinished_descendant(&self, step: &Step) -> bool {
+        let mut members = step.members.iter().map(|member| &self.steps[*member]);
+        members.any(|member| member.is_unfinished() || self.has_unfinished_descendant(member))
+    }
+
+    /// Whether `step` has an unfinished member, also below members that have ended while they and `callback` waited.
+    fn must_wait(&self, callback: &Step, step: &Step) -> bool {
+        let members = step.members.iter().map(|member| &self.steps[*member]);
+        members.filter(|member| step.awaited.contains(&member.id)).any(|member| {
+            let was_seen = member.waited_until > callback.added_at;
+            member.is_unfinished() || was_seen && self.must_wait(callback, member)
+        })
+    }
+
     fn check(&mut self) {
+        for step in self.steps.iter_mut().filter(|step| step.state == State::Waiting) {
+            step.waited_until = self.net.now + Millis(1);
+        }
         self.net.run(Millis(100));
         let queued = self.steps_in("");
         for at in self.steps_where(|step| step.state == State::Waiting && step.due <= self.net.now) {
             let step = &self.steps[at];
-            let unfinished =
-                || step.members.iter().map(|member| &self.steps[*member]).filter(|it| it.is_unfinished());
-            let must_wait = unfinished().any(|member| step.awaited.contains(&member.id));
-            // A redriven job may also wait for a member that was redriven after it.
-            let may_wait = step.redrives > 0 && unfinished().count() > 0;
-            if !must_wait && (!may_wait || queued.contains(&at)) {
+            // A job may also wait for a redriven member, and for the members of one that had ended before it was added.
+            let may_wait = self.has_unfinished_descendant(step);
+            if !self.must_wait(step, step) && (!may_wait || queued.contains(&at)) {
                 self.steps[at].state = State::Queued;
             }
         }

@@ -14,11 +14,15 @@ fn add_batch(net: &mut Net, per_node: usize, options: &str) -> (Vec<String>, Str
     (members, callback)
 }
 
-/// Returns the counts of open, succeeded, failed and unknown members, and of silent nodes.
+/// Returns the counts of open, succeeded, failed or cancelled, and unknown members, and of silent nodes.
 fn counts(net: &mut Net, place: NodeNumber, callback: &str) -> [usize; 5] {
     let reply = net.call_within(place, &format!("SHOW {callback} GLOBAL FOLLOW BRIEF"), Millis(2100));
-    ["members-open", "members-succeeded", "members-failed", "members-unknown", "silent"]
-        .map(|name| field(&reply, name).unwrap_or_else(|| panic!("{reply}")).parse().unwrap())
+    let count =
+        |name: &str| field(&reply, name).unwrap_or_else(|| panic!("{reply}")).parse::<usize>().unwrap();
+    let [open, succeeded, failed, cancelled, unknown] =
+        ["open", "succeeded", "failed", "cancelled", "unknown"]
+            .map(|state| count(&format!("members-{state}")));
+    [open, succeeded, failed + cancelled, unknown, count("silent")]
 }
 
 fn assert_counts(net: &mut Net, callback: &str, members: &[String], expected: [usize; 3]) {
@@ -72,10 +76,7 @@ fn beside_a_silent_node_the_counts_are_partial_until_it_is_back() {
             counts(&mut net, 1, &callback);
         }
         net.freeze(4);
-        assert_eq!(
-            counts(&mut net, 1, &callback),
-            if has_polled { [10, 0, 0, 0, 1] } else { [8, 0, 0, 2, 1] }
-        );
+        assert_eq!(counts(&mut net, 1, &callback), [10, 0, 0, 0, 1]);
         net.thaw(4);
         net.run(Millis(3000));
         net.call_ok(4, &format!("ACKJOB {}", members[9]));
@@ -94,7 +95,8 @@ fn a_poll_sends_the_same_for_few_members_as_for_many() {
         (0..5).for_each(|place| assert_eq!(counts(&mut net, place, &callback)[0], 5 * per_node));
         // The list of the members alone would take more.
         assert!(net.traffic().1 - bytes < 24 * 1200, "{}", net.traffic().1 - bytes);
-        ["ASKSHOW", "ASKSHOWS", "SHOWN"].map(|name| net.delivered[name] - before[name])
+        ["ASKSHOW", "SHOWN", "ASKBATCH", "BATCHIS", "ASKFATES", "FATES"]
+            .map(|name| net.delivered[name] - before[name])
     });
     assert_eq!(few, many);
 }

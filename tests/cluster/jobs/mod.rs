@@ -16,6 +16,7 @@ mod keyed_batches;
 mod late_fan_out;
 mod members;
 mod moves;
+mod nested_batches;
 mod origin_policies;
 pub mod origins;
 mod phases;

@@ -123,6 +123,7 @@ fn the_reply_has_the_fields_of_the_node_that_knows_best() {
             Vec::from_iter(global.drain(at..at + 6)),
             ["status", "running", "attempt", "error", "first", "silent"]
         );
+        assert!(global.drain(at..at + 8).skip(1).step_by(2).all(|reason| reason == "nil"));
         assert_eq!(global, local, "at {place}");
         assert_eq!(
             net.field_of(place, &format!("SHOW {id} GLOBAL WORKER"), "in-flight").as_deref(),
@@ -201,7 +202,7 @@ fn a_node_with_a_replica_asks_only_the_owner_and_the_former_one() {
 }
 
 #[test]
-fn a_silent_node_without_a_replica_delays_no_answer() {
+fn a_silent_node_without_a_replica_delays_only_the_reason_for_a_wait() {
     each([&[][..], &["fetch", "NACK $ DEAD"], &["fetch", "ACKJOB $"]], |steps| {
         let mut net = cluster(7);
         let (id, _) = live(&mut net, "KEEP 60", steps);
@@ -210,10 +211,9 @@ fn a_silent_node_without_a_replica_delays_no_answer() {
         net.freeze(silent);
         for place in (0..7).filter(|place| *place != silent) {
             let (reply, took, _) = measured(&mut net, place, &id);
-            assert!(
-                field(&reply, "silent").as_deref() == Some("0") && took < Millis(20),
-                "{took:?}: {reply}"
-            );
+            // The silent node may have a worker for a waiting job.
+            let limit = if steps.is_empty() { Millis(270) } else { Millis(20) };
+            assert!(field(&reply, "silent").as_deref() == Some("0") && took < limit, "{took:?}: {reply}");
         }
     });
 }

@@ -67,11 +67,8 @@ fn each_delayed_job_is_counted_once_until_it_is_due_or_deleted() {
     let mut net = Net::cluster(3);
     let ids = [(0, 5), (1, 60), (2, 60)]
         .map(|(place, delay)| net.add_job(place, &format!("ADDJOB q b 0 DELAY {delay}")));
-    let delayed = |net: &mut Net| {
-        net.call(0, "QSTAT q GLOBAL")
-            .split_once("$7 delayed ")
-            .map(|(_, rest)| rest.replace(" $8 retrying :0", ""))
-    };
+    let delayed =
+        |net: &mut Net| net.field_of(0, "QSTAT q GLOBAL", "delayed").map(|count| format!(":{count}"));
     assert_eq!(delayed(&mut net).as_deref(), Some(":3"));
     net.run(Millis(6000));
     assert_eq!(delayed(&mut net).as_deref(), Some(":2"));
@@ -93,7 +90,7 @@ fn each_retrying_job_is_counted_once_until_it_is_due_or_deleted() {
     let expect_after = |net: &mut Net, millis, count| {
         net.run(Millis(millis));
         let reply = net.call(0, "QSTAT q GLOBAL");
-        assert!(reply.ends_with(&format!("delayed :0 $8 retrying :{count}")), "{reply}");
+        assert!(reply.contains(&format!("delayed :0 $8 retrying :{count} ")), "{reply}");
     };
     expect_after(&mut net, 2000, 3);
     expect_after(&mut net, 4000, 2);

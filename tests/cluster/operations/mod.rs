@@ -15,4 +15,5 @@ mod purge_times;
 mod queue_controls;
 mod searches;
 mod selection;
+mod wait_reasons;
 mod written_texts;

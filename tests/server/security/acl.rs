@@ -72,6 +72,7 @@ pub const WAYS: &[&str] = &[
     "QCONF DEL $queue declared",
     "JSCAN QUEUE $queue",
     "SHOW $job",
+    "MEMBERS $job 0",
     "SHOW KEY $queue k",
     "CANCEL KEY $queue k",
     "ENQUEUE $job",

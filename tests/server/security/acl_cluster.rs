@@ -323,6 +323,32 @@ fn a_job_that_left_only_its_dead_letter_is_its_tenants_on_every_node_and_nobody_
 }
 
 #[test]
+fn a_user_counts_lists_and_cancels_only_its_own_descendants_at_any_node() {
+    let dirs = [Scratch::new(), Scratch::new()];
+    let [holder, other] = dirs.each_ref().map(|dir| node(dir, CLOSED));
+    ok(&holder, "ACL SETUSER shop on >secret ~shop.* +@all");
+    join(&holder, &other);
+    wait_for_users(&other, "default shop");
+    let mut operator = holder.connect();
+    for server in [&holder, &other] {
+        let mut add = |job: &str| text(&operator.run(&format!("ADDJOB {job} REPLICATE 1")));
+        let [own, foreign, direct] = ["shop.page x 0", "secret x 0", "secret x 0"].map(&mut add);
+        let inner = add(&format!("shop.merge x 0 AFTER 2 {own} {foreign}"));
+        let report = add(&format!("shop.report x 0 AFTER 2 {inner} {direct}"));
+
+        let mut shop = log_in(server, "shop");
+        let shown = all_text(&shop.run(&format!("SHOW {report} GLOBAL BRIEF")));
+        for count in ["members-open Int(1)", "members-unknown Int(1)", "descendants-open Int(2)"] {
+            assert!(shown.contains(count), "{shown}");
+        }
+        let members = all_text(&shop.run(&format!("MEMBERS {report} 0")));
+        assert!(members.contains(&format!("{direct} unknown")) && !members.contains("secret"), "{members}");
+        assert_eq!(shop.run(&format!("CANCEL BATCH {report}")), Value::Int(3));
+        assert_eq!(operator.run(&format!("ACKJOB {own} {foreign} {direct}")), Value::Int(2));
+    }
+}
+
+#[test]
 fn deleting_a_user_closes_a_connection_whose_add_waits_for_replicas() {
     let dirs = [Scratch::new(), Scratch::new()];
     let [first, second] = dirs.each_ref().map(|dir| node(dir, CLOSED));

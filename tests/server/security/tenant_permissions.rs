@@ -201,7 +201,7 @@ fn a_tenant_cannot_touch_the_jobs_of_others_at_a_node_without_a_replica() {
 /// Every command and subcommand that concerns the server, or a queue or job of another user. `ID` is such a job.
 const CLOSED_TO_TENANTS: &str = "ADDJOB other x 0, ADDJOBS other 0 BODIES x, CANCEL ID, GETJOB NOHANG FROM other, \
     ACKJOB ID, FASTACK ID, NACK ID, WORKING ID, SHOW ID, QLEN other, QPEEK other 1, QSTAT other, JSCAN 0 QUEUE other, \
-    WAITJOB TIMEOUT 1 ID, QBINDINGS other, QREAD other, PAUSE other state, PAUSE other in, QCONF GET other, \
+    WAITJOB TIMEOUT 1 ID, MEMBERS ID 0, QBINDINGS other, QREAD other, PAUSE other state, PAUSE other in, QCONF GET other, \
     QCONF SET other retry 1, QCONF DEL other, CRON GET other, CRON SET other @daily QUEUE other BODY x, CRON DEL other, \
     CRON PAUSE other, CRON RESUME other, CRON RUN other, MOVE other STATE, MOVE other shop.a, REPLAY other STATE, \
     REPLAY other, DELJOB ID, ENQUEUE ID, DEQUEUE ID, QPURGE other, QBIND other shop.a, QUNBIND other shop.a, \

@@ -31,6 +31,7 @@
 
 pub(crate) mod asking;
 mod backpressure;
+mod callbacks;
 pub(crate) mod conflicts;
 pub(crate) mod following;
 mod lookup;
@@ -197,6 +198,8 @@ pub(super) struct Search {
     running: Option<JobId>,
     /// The answer of the replaced job's owner to the request to suspend it.
     suspension: Option<Suspension>,
+    /// The wall time by which the MAXWAIT of the replaced job makes the new one due.
+    due_by: Option<UnixMillis>,
     /// For THEN: an ended job whose window still covers the key. It satisfies the request unless the
     /// predecessor has the key and passes it on (`is_inherited`).
     ended: Option<Known>,
@@ -371,6 +374,9 @@ impl KeyLookups {
         if is_plain_add(&job, &unique) && !self.by_key.contains_key(&key) {
             match find_key(&local.store, key) {
                 Some(known) if known.is_final() => {
+                    if callbacks::refuse_or_defer(local, client, known.id, (&unique, &job.extras), out) {
+                        return;
+                    }
                     return self.answer_known(local, replicator, client, known.id, &unique, out);
                 }
                 known => is_free = known.is_none() && local.nodes.is_alone() && !unique.is_cause,
@@ -456,6 +462,7 @@ impl KeyLookups {
             replaced: None,
             running: None,
             suspension: None,
+            due_by: None,
             ended: None,
             is_inherited: false,
             has_stalled: false,
@@ -557,6 +564,7 @@ impl KeyLookups {
         (search.derived_id, search.is_used, search.replaced) = (derived_id, is_used, None);
         (search.request_id, search.stage, search.began) = (request_id, SearchStage::Asking, local.store.now);
         (search.ended, search.is_inherited, search.suspension, search.running) = (None, false, None, None);
+        search.due_by = None;
         match known.filter(|known| self.resolves(key, *known)) {
             // The job has existed before. `key_is_free` replies with its ID, and adds nothing.
             _ if is_used => self.key_is_free(local, replicator, key, out),

@@ -5,9 +5,7 @@ use crate::engine::api::{ClientId, Effects, Hold, OnceAdded, Refusal, Reply, Uni
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
 use crate::engine::runtime::Event;
-use crate::engine::store::Store;
-use crate::engine::store::dependencies::AwaitedState;
-use crate::types::{JobId, after};
+use crate::types::JobId;
 
 /// Performs the request's [`OnceAdded`] action, now that its job exists.
 pub(super) fn once_added(
@@ -37,29 +35,12 @@ pub(super) fn key_reply(unique: &Unique, id: JobId, is_new: bool) -> Reply {
     if unique.with_state { Reply::JobWithKey { id, is_new } } else { Reply::JobId(id) }
 }
 
-/// Names `job` in the outcome of the job that a THEN is about to acknowledge. Call this only if the THEN has added it.
-/// Another job with the key does not continue the chain, which could otherwise become a cycle.
+/// Names `job` in the outcome of the job that a THEN is about to acknowledge.
 pub(super) fn note_successor(local: &mut Local, request: &AddRequest, job: JobId) {
-    let Some(predecessor) = request.predecessor() else { return };
-    // The request has given its extras to the job, if this node has added that.
-    let extras = local.store.jobs.by_id(&job).map_or(&request.job.extras, |job| local.store.jobs.extras(job));
-    if !after::members(extras, 0)
-        .any(|member| member != predecessor && may_wait_for_others(&local.store, &member))
-    {
-        Replicator::note_successor(local, predecessor, job);
-    }
-}
-
-/// Whether a successor's member may in turn wait for a job, perhaps for the predecessor. Such a successor does not continue the
-/// chain either, or both would wait for ever.
-fn may_wait_for_others(store: &Store, member: &JobId) -> bool {
-    match store.awaited_state(member) {
-        AwaitedState::Unfinished => {
-            store.jobs.by_id(member).is_some_and(|job| after::is_awaiting(store.jobs.extras(job)))
-        }
-        AwaitedState::Ended | AwaitedState::Removed => store.successor_after(member).is_some(),
-        AwaitedState::Unknown => !store.membership.is_alone,
-    }
+    request
+        .predecessor()
+        .into_iter()
+        .for_each(|predecessor| Replicator::note_successor(local, predecessor, job));
 }
 
 pub(super) fn refuse(

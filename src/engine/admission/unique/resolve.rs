@@ -12,8 +12,8 @@
 
 use super::replies::{answer_key, key_reply, note_successor, once_added, refuse};
 use super::{
-    AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, conflicts, find_key, following,
-    repeats, show,
+    AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, callbacks, conflicts, find_key,
+    following, repeats, show,
 };
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
@@ -32,8 +32,8 @@ use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::extras::{PREPARED, REPEATABLE, REPLACES, TOKEN};
-use crate::types::{BodyArg, Derivation, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
+use crate::types::extras::{DUE_BY, MAX_WAIT, PREPARED, REPEATABLE, REPLACES, TOKEN};
+use crate::types::{BodyArg, Extras, JobId, JobImage, KeyMark, Millis, Span32, UnixMillis};
 
 impl KeyLookups {
     /// Whether `known` resolves the first waiting request. If not, the search continues as if the key were
@@ -110,15 +110,17 @@ impl KeyLookups {
                 {
                     answer_key(client, Reply::Refused(why), out)
                 }
+                KeyOperation::Add(addition)
+                    if !is_own
+                        && callbacks::refuse_or_defer(
+                            local,
+                            client,
+                            id,
+                            (&addition.unique, &addition.job.extras),
+                            out,
+                        ) => {}
                 KeyOperation::Add(addition) => {
-                    // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
-                    let may_roll_back = addition.is_prepared() && !known.is_prepared && !is_own;
-                    let id = if may_roll_back { id.derive(Derivation::Question, b"") } else { id };
-                    if is_own {
-                        note_successor(local, &addition, id);
-                    } else {
-                        repeats::remember_reply(local, key, &addition.unique, id, out);
-                    }
+                    let id = addition.stand_for(local, key, known, is_own, out);
                     self.answer_known(local, replicator, client, id, &addition.unique, out)
                 }
                 KeyOperation::Commit { job, client, .. } => {
@@ -241,13 +243,14 @@ impl KeyLookups {
         replicator: &mut Replicator,
         key: KeyMark,
         id: JobId,
-        result: Suspension,
+        (result, due_within): (Suspension, Option<Millis>),
         out: &mut Effects,
     ) {
         let is_awaited =
             |search: &&mut Search| search.stage == SearchStage::Suspending && search.replaced == Some(id);
         let Some(search) = self.by_key.get_mut(&key).filter(is_awaited) else { return };
         (search.stage, search.suspension) = (SearchStage::Asking, Some(result));
+        search.due_by = due_within.map(|left| local.store.wall_now() + left);
         // A worker has got the old job meanwhile, so it is not replaced.
         if result == Suspension::Running {
             (search.replaced, search.suspension) = (None, None);
@@ -289,6 +292,7 @@ impl KeyLookups {
         else {
             return;
         };
+        addition.apply_max_wait(search.due_by, wall_now);
         let origin = match (&addition.unique.once_added, search.suspension) {
             (Some(OnceAdded::Replayed { .. }), _) => Origin::Replay,
             (_, Some(Suspension::Dequeued)) => Origin::Replacement,
@@ -485,6 +489,40 @@ impl KeyLookups {
     }
 }
 
+impl AddRequest {
+    /// Records that `known` stands for this request's job, and returns the ID for the reply. `is_own` says that an earlier attempt of
+    /// the same request has added it.
+    fn stand_for(
+        &self,
+        local: &mut Local,
+        key: KeyMark,
+        known: Known,
+        is_own: bool,
+        out: &mut Effects,
+    ) -> JobId {
+        // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
+        let may_roll_back = self.is_prepared() && !known.is_prepared && !is_own;
+        let id = if may_roll_back { known.id.stand_in() } else { known.id };
+        // The work of a chain goes on in the unfinished job that has its successor's key.
+        if is_own || known.stage != KeyStage::Over {
+            note_successor(local, self, known.id);
+        }
+        if !is_own {
+            repeats::remember_reply(local, key, &self.unique, id, out);
+        }
+        id
+    }
+
+    /// Shortens the delay of a job with MAXWAIT, so that it is due no later than the job that it replaces had to be.
+    fn apply_max_wait(&mut self, due_by: Option<UnixMillis>, wall_now: UnixMillis) {
+        let Some(max_wait) = self.job.extras.number(MAX_WAIT).map(Millis) else { return };
+        let due_by = due_by.unwrap_or(UnixMillis::NEVER).min(wall_now + max_wait);
+        self.job.extras.set(DUE_BY, &due_by.0.to_le_bytes());
+        self.job.at = self.job.at.map(|at| at.min(due_by));
+        self.job.delay = Span32::new(self.job.delay.millis().min(due_by.since(wall_now)));
+    }
+}
+
 /// Replaces the token of a THEN whose predecessor is unknown to all nodes that have answered.
 pub(crate) const UNVERIFIED_TOKEN: u64 = u64::MAX;
 /// These replace the token, or its absence, if the user's permission for the predecessor is unknown.
@@ -507,7 +545,7 @@ pub(crate) fn refusal_unless_repeated(token: Option<u64>) -> Option<Refusal> {
 }
 
 /// Checks that THEN may add its job: the predecessor was not cancelled, and was not delivered to another
-/// worker.
+/// worker, and the job would not wait for itself.
 ///
 /// A request that is repeated after its success finds the predecessor ended. So a token for an ended
 /// predecessor is stale only if `is_new`, which means that the successor is about to be created.
@@ -525,7 +563,13 @@ pub(super) fn check_predecessor(store: &Store, addition: &AddRequest, is_new: bo
     });
     let why =
         if addition.token == Some(UNVERIFIED_TOKEN) { Refusal::OwnerUnanswered } else { Refusal::Stale };
-    if is_stale { Err(why) } else { Ok(()) }
+    if is_stale {
+        Err(why)
+    } else if is_new && callbacks::closes_cycle(store, id, &addition.job.extras) {
+        Err(Refusal::Cycle)
+    } else {
+        Ok(())
+    }
 }
 
 /// Whether `known` keeps a prepared job from taking the key at its commit. A prepared or tentative job does

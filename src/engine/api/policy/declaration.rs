@@ -15,6 +15,7 @@ pub(crate) const DECLARED: &[u8] = b"declared";
 /// The value of RETRY, in milliseconds.
 pub(crate) const DECLARED_LEASE: Tag = Tag(1000);
 pub(crate) const DECLARED_FAIR: Tag = Tag(1001);
+pub(crate) const DECLARED_FAILURE_HOOK: Tag = Tag(1002);
 
 /// The defaults of a task's job. With these attempts and delays, it outlasts an outage of two hours.
 pub(crate) const TASK_DELIVERIES: u32 = 14;
@@ -54,6 +55,8 @@ pub(crate) struct Declaration {
     pub(crate) cost: Option<u32>,
     /// Whether the task's partitions take turns.
     pub(crate) is_fair: bool,
+    /// Whether the workers want the callbacks of failed batches, in order to report their failure.
+    pub(crate) has_failure_hook: bool,
 }
 
 impl Declaration {
@@ -67,6 +70,7 @@ impl Declaration {
             keep: span(KEEP),
             cost: list.number(COST).and_then(|cost| u32::try_from(cost).ok()),
             is_fair: list.get(DECLARED_FAIR).is_some(),
+            has_failure_hook: list.get(DECLARED_FAILURE_HOOK).is_some(),
         })
     }
 

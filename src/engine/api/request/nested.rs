@@ -7,6 +7,7 @@ use super::{
 };
 use crate::engine::api::PolicyField;
 use crate::engine::api::schedule::CronRequest;
+use crate::types::batch::BatchAct;
 use crate::types::search::Search;
 use crate::types::value::Value as _;
 use crate::types::{ArgList, Extras, Filter, JobId, Millis};
@@ -201,8 +202,8 @@ pub enum ShowPurpose {
     Whole,
     /// To show it without its body, and with counts in place of its members.
     Brief,
-    /// To cancel it and its open members.
-    CancelBatch,
+    /// To cancel it with its descendants, or to list its members.
+    Batch(BatchAct),
     /// To tell ENQUEUE whether it has ended before its commit.
     Commit,
 }
@@ -216,7 +217,7 @@ pub struct JobKey {
     pub key: Box<[u8]>,
 }
 
-/// SHOW … GLOBAL, or CANCEL BATCH.
+/// SHOW … GLOBAL, MEMBERS or CANCEL BATCH.
 #[derive(Debug)]
 pub struct ShowGlobal {
     /// What is done with the job.

@@ -29,6 +29,7 @@
 //!   or moves.
 //! * A voter agrees only to a token above all that it has recorded for the job, or for the job's strict group.
 
+mod blockers;
 mod rules;
 pub(crate) mod tokens;
 mod vote_table;

@@ -70,6 +70,11 @@ impl VoteTable {
         self.by_token.insert(token, vote);
     }
 
+    /// Returns a job that the voters have named as coming before this one, if they have refused it.
+    pub(super) fn blocker_of(&self, job: &JobId) -> Option<JobId> {
+        self.by_token.values().find(|vote| vote.job == *job && vote.is_blocked)?.ahead.first().copied()
+    }
+
     pub(super) fn remove(&mut self, token: u64) -> Option<Vote> {
         let vote = self.by_token.remove(&token)?;
         if !self.timers.remove(&(vote.due, token)) {

@@ -189,7 +189,11 @@ fn send_job_state(local: &mut Local, caller: NodeIndex, id: JobId, out: &mut Eff
 
 /// Returns the jobs that block a job at `position`: the unfinished earlier jobs and, except for a barrier, the later
 /// jobs that workers of this node already have.
-fn ahead_of(store: &Store, position: GroupEntry, is_barrier: bool) -> impl Iterator<Item = JobIndex> {
+pub(super) fn ahead_of(
+    store: &Store,
+    position: GroupEntry,
+    is_barrier: bool,
+) -> impl Iterator<Item = JobIndex> {
     let later = (!is_barrier).then(|| leased_from(store, position));
     store.jobs.groups().before(position).chain(later.into_iter().flatten())
 }

@@ -11,7 +11,7 @@ use super::moving::{self, MOST_IN_TRANSIT};
 use crate::engine::api::request::Order;
 use crate::engine::api::spill::Purpose;
 use crate::engine::api::{Effects, Refusal};
-use crate::engine::features::after;
+use crate::engine::features::batches;
 use crate::engine::features::query::matcher::JobMatcher;
 use crate::engine::local::Local;
 use crate::engine::replication::adding::placement::replica_bytes;
@@ -254,7 +254,7 @@ fn queue_now(
         | Phase::Leased
         | Phase::Standby
         | Phase::AwaitingFanOut => !is_letter && local.store.queue(index, Cause::Command),
-        Phase::AwaitingJobs => after::enqueue(&mut local.store, index),
+        Phase::AwaitingJobs => batches::enqueue(&mut local.store, index),
         // A prepared job is committed only by an ENQUEUE that names its ID.
         Phase::Prepared => false,
         Phase::Queued | Phase::Replicating | Phase::HandingOff | Phase::Ended => false,

@@ -17,15 +17,19 @@ use crate::engine::api::reply::{GlobalAbout, GlobalFigures};
 use crate::engine::api::request::Global;
 use crate::engine::api::{ClientId, Effects, Outgoing, Refusal, Reply};
 use crate::engine::features::bulk::purge_names::{queue_meant_by, refusal_of};
+use crate::engine::features::why;
 use crate::engine::local::Local;
+use crate::engine::runtime::event::Lookup;
 use crate::engine::runtime::{Event, Gather, Gathered, QueueId, WaitsFor};
 use crate::engine::store::derived::is_derived_queue_hidden_from;
 use crate::engine::store::queue_table::scan_order::scan_position;
 use crate::engine::store::{Queue, Store};
-use crate::types::{Filter, Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
+use crate::types::{Filter, Holdups, Millis, NodeId, NodeIndex, QueueFigures, UnixMillis};
 
 /// How long other nodes may take to answer.
 const ANSWER_TIMEOUT: Millis = Millis(1000);
+/// The same for the question why a job waits, which must not slow the polls of its status beside a silent node.
+const EXPLAIN_TIMEOUT: Millis = Millis(250);
 /// The most queues in one answer.
 const MOST_QUEUES: usize = 10_000;
 /// In a request for one queue, this count asks for the queue that a purge of the name may mean.
@@ -50,6 +54,8 @@ struct PendingRequest {
     scanned: u64,
     /// The QPURGE that waits for the answers (`bulk/purge_names.rs`), with its filter.
     purge: Option<Option<Box<Filter>>>,
+    /// The SHOW … GLOBAL that does, to say why its job waits.
+    lookup: Option<Box<Lookup>>,
 }
 
 /// A request for the next queues of a scan, from another node or from this one.
@@ -121,8 +127,18 @@ impl GlobalQueries {
         self.ask(local, PendingRequest { purge: Some(filter), ..request }, after, count, out);
     }
 
+    /// Asks all nodes about the queue of a job that waits in line. Then emits `WaitExplained`.
+    pub(crate) fn ask_for_job(&mut self, local: &mut Local, lookup: Box<Lookup>, out: &mut Effects) {
+        let queue = Some(lookup.report.job.queue.as_deref().unwrap_or_default());
+        let request = PendingRequest::new(lookup.client, GlobalAbout::Queue, queue, local.store.now);
+        if local.rt.blocked.waits_for(lookup.client).is_some() {
+            self.ask(local, PendingRequest { lookup: Some(lookup), ..request }, 0, 1, out);
+        }
+    }
+
     fn ask(&mut self, local: &mut Local, merged: PendingRequest, after: u64, count: u32, out: &mut Effects) {
-        let (asked, deadline) = (local.nodes.query_recipients(), local.store.now + ANSWER_TIMEOUT);
+        let timeout = if merged.lookup.is_some() { EXPLAIN_TIMEOUT } else { ANSWER_TIMEOUT };
+        let (asked, deadline) = (local.nodes.query_recipients(), local.store.now + timeout);
         let (client, name) = (merged.client, merged.name.clone());
         let queue = name.as_deref();
         let request_id = self.asked.begin(merged, local.nodes.members(), asked, deadline);
@@ -241,7 +257,13 @@ fn answer_request(local: &mut Local, gathered: Gathered<PendingRequest>, out: &m
             }),
         };
     }
-    local.rt.blocked.answer(pending.client, pending.answer(silent, local.store.now), out);
+    if let Some(mut lookup) = pending.lookup.take() {
+        let unknown = QueueFigures { name: pending.name.unwrap_or_default(), ..QueueFigures::default() };
+        why::add_queue(&local.store, &mut lookup, pending.queues.values().next().unwrap_or(&unknown));
+        lookup.report.silent_about_queue = silent;
+        return local.store.emit(Event::WaitExplained(lookup));
+    }
+    local.rt.blocked.answer(pending.client, pending.answer(&local.store, silent), out);
 }
 
 /// Returns the statistics of the next `count` queues after the scan position `after`, and whether these are the last.
@@ -269,6 +291,7 @@ fn sum_of_prefix(store: &Store, name: &[u8]) -> Option<QueueFigures> {
 pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueFigures {
     let (pause, blocked) = (store.queues.policy(id).pause, store.queues.blocked(id, queue, &store.jobs));
     let (delayed, retrying) = store.statistics.delayed_and_retrying(id);
+    let holdups = queue.holdups(blocked, store.now);
     QueueFigures {
         name: store.queues.name(id).into(),
         len: queue.len() as u64,
@@ -282,7 +305,9 @@ pub(crate) fn statistics_of(store: &Store, id: QueueId, queue: &Queue) -> QueueF
         delayed,
         retrying,
         ended: queue.ended(),
-        holdups: queue.holdups(blocked, store.now),
+        holdups: Holdups { limit: holdups.limit.or_else(|| queue.stopping_limit(store.now)), ..holdups },
+        paused_jobs: if pause.output { queue.len() as u64 } else { 0 },
+        paused_clients: if pause.output { blocked.into() } else { 0 },
         ..QueueFigures::default()
     }
 }
@@ -299,6 +324,7 @@ impl PendingRequest {
             name,
             scanned: u64::MAX,
             purge: None,
+            lookup: None,
         }
     }
 
@@ -318,7 +344,7 @@ impl PendingRequest {
     }
 
     /// Builds the reply from the merged answers. `silent` is the number of nodes that did not answer.
-    fn answer(mut self, silent: u32, now: UnixMillis) -> Reply {
+    fn answer(mut self, store: &Store, silent: u32) -> Reply {
         // The reply to QLEN has no field for silent nodes.
         if silent > 0 && matches!(self.about, GlobalAbout::Len) {
             let jobs = self.queues.values().map(|queue| queue.len).sum();
@@ -331,7 +357,9 @@ impl PendingRequest {
         }
         // `u64::MAX` means that no answer was cut off, so the scan is over.
         let cursor = if self.scanned == u64::MAX { 0 } else { self.scanned };
+        let queue = self.queues.values().next().filter(|_| matches!(self.about, GlobalAbout::Queue));
         Reply::Global(Box::new(GlobalFigures {
+            why: queue.and_then(|queue| why::of_queue(store, queue)),
             about: match self.about {
                 GlobalAbout::Scan { .. } => GlobalAbout::Scan { cursor },
                 about => about,
@@ -339,7 +367,7 @@ impl PendingRequest {
             queues: self.queues.into_values().collect(),
             nodes: self.answered,
             silent: u64::from(silent),
-            age: now.since(self.asked_at),
+            age: store.now.since(self.asked_at),
         }))
     }
 }

@@ -12,15 +12,27 @@ use crate::engine::local::Local;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::engine::store::{JobFlags, Phase, Store};
 use crate::types::extras::{
-    BodyReference, DELIVERIES, FOLLOWED, HISTORY, KEY, LAST_ERROR, MORE_ATTEMPTS, ORIGINAL_DELAY, OWNERSHIP,
-    POSTPONED, PROGRESS, QUEUE_CHECKSUM, TIMEOUTS, TOKEN, Tag,
+    BATCH_COUNTS, BATCH_FAILURE, BodyReference, COMMITTED, DELIVERIES, FOLLOWED, HISTORY, KEY, LAST_ERROR,
+    MORE_ATTEMPTS, ORIGINAL_DELAY, OWNERSHIP, POSTPONED, PROGRESS, QUEUE_CHECKSUM, TIMEOUTS, TOKEN, Tag,
 };
 use crate::types::ownership::{Ownership, Version};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, Span32};
 
 /// The extras that the owner changes while a job is live.
-const MUTABLE_EXTRAS: [Tag; 9] =
-    [FOLLOWED, TIMEOUTS, DELIVERIES, MORE_ATTEMPTS, POSTPONED, LAST_ERROR, HISTORY, TOKEN, PROGRESS];
+const MUTABLE_EXTRAS: [Tag; 12] = [
+    BATCH_COUNTS,
+    BATCH_FAILURE,
+    COMMITTED,
+    FOLLOWED,
+    TIMEOUTS,
+    DELIVERIES,
+    MORE_ATTEMPTS,
+    POSTPONED,
+    LAST_ERROR,
+    HISTORY,
+    TOKEN,
+    PROGRESS,
+];
 
 /// Returns the nodes that can be sent the whole job now. A node on a new link is treated as Disque 1.0-rc1 until it has
 /// announced its features, and would get the job without its extras. A later attempt reaches it.

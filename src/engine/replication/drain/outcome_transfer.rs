@@ -15,7 +15,7 @@ use crate::engine::api::{Effects, Hold};
 use crate::engine::cluster::placement::RendezvousKey;
 use crate::engine::local::Local;
 use crate::engine::replication::Replicator;
-use crate::engine::runtime::{Bulk, Event};
+use crate::engine::runtime::Bulk;
 use crate::engine::store::{BodyReads, MemoryLevel, Store};
 use crate::types::extras::{PLACE, SPILLED, TOKEN};
 use crate::types::{Extras, JobId, Millis, NodeIndex, NodeSet, UnixMillis};
@@ -202,9 +202,7 @@ fn adopt_outcome(local: &mut Local, id: JobId, until: UnixMillis, extras: &Extra
     if is_new {
         local.store.put_outcome(id, until.max(known_until), merged);
         local.store.purge_adopted_outcome(id);
-        if local.store.outcomes.is_watched(id) {
-            local.store.emit(Event::JobEnded(id));
-        }
+        local.store.report_to_watchers(id);
     }
     is_new
 }

@@ -13,7 +13,7 @@ use crate::engine::runtime::JobIndex;
 use crate::engine::store::details::job_ids;
 use crate::engine::store::outcomes::{default_keep, end_at};
 use crate::engine::store::{JobFlags, Phase};
-use crate::types::extras::{REPLACED_BY, RESULT, SUCCESSOR, Tag};
+use crate::types::extras::{CANCELLED_WITH_BATCH, REPLACED_BY, RESULT, SUCCESSOR, Tag};
 use crate::types::{ArgList, EndReason, JobId, Millis, NodeSet};
 
 impl Replicator {
@@ -65,6 +65,19 @@ impl Replicator {
     pub(crate) fn cancel_replaced(&mut self, local: &mut Local, id: JobId, new: JobId, out: &mut Effects) {
         add_to_outcome(local, id, EndReason::Cancelled, REPLACED_BY, &new.text());
         self.cancel(local, &[id], out);
+    }
+
+    /// Cancels jobs of a batch for a user with these permissions, under which a successor that one of them still gets is cancelled too.
+    pub(crate) fn cancel_with_batch(
+        &mut self,
+        local: &mut Local,
+        ids: &[JobId],
+        user: &[u8],
+        out: &mut Effects,
+    ) {
+        ids.iter()
+            .for_each(|id| add_to_outcome(local, *id, EndReason::Cancelled, CANCELLED_WITH_BATCH, user));
+        self.cancel(local, ids, out);
     }
 
     /// Ends a job, whether or not this node has a record of it. Returns whether it was known here and had not ended.
@@ -200,6 +213,8 @@ fn add_to_outcome(local: &mut Local, id: JobId, why: EndReason, tag: Tag, value:
         Some(index) if store.jobs[index].phase != Phase::Ended => {
             return store.jobs.set_extra(index, tag, value);
         }
+        // A successor may meet the cancellation of its predecessor's batch in either order.
+        _ if [SUCCESSOR, CANCELLED_WITH_BATCH].contains(&tag) && store.outcomes.get(&id).is_some() => true,
         _ if known_end(store, &id) == Some(EndReason::Dead) => why == EndReason::Acknowledged,
         Some(_) => false,
         None => !local.nodes.is_alone() && !store.was_removed(&id),

@@ -4,31 +4,35 @@
 //! of this node, which means nothing to another node.
 
 use crate::bus::Message;
-use crate::engine::api::{Effects, Outgoing};
+use crate::engine::api::Effects;
 use crate::engine::local::Local;
-use crate::engine::runtime::Event;
-use crate::engine::store::outcomes::{SHORT_KEEP, default_keep};
+use crate::engine::store::outcomes::default_keep;
 use crate::engine::store::{Job, Phase, Store};
-use crate::types::extras::{ENDED, REPLACED_BY, RETAINED, SPILLED, SUCCESSOR};
-use crate::types::{EndReason, Extras, JobId, Millis, NodeIndex, NodeSet};
+use crate::types::extras::{ENDED, HAS_MEMBERS, HELD, MEMBERS, REPLACED_BY, RETAINED, SPILLED, SUCCESSOR};
+use crate::types::{EndReason, Extras, JobId, Millis, NodeSet};
 
 /// Sends `nodes` a job's outcome, if this node has one. RC1 keeps no outcomes, and is skipped.
-pub(super) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
+pub(crate) fn announce_outcome(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
     let Some(outcome) = local.store.outcomes.get(&id) else { return };
-    let (left, mut extras) = (outcome.until.since(local.store.now), outcome.extras.clone());
-    if extras.get(RETAINED).is_some() {
-        // A holder of the job has the body, and can retain it by itself.
-        extras.remove(RETAINED);
-        extras.remove(SPILLED);
-    }
+    let (left, extras) = (outcome.until.since(local.store.now), for_other_nodes(&outcome.extras));
     let nodes = nodes.intersection(local.nodes.current_members());
     local.nodes.send_all(nodes, &Message::Trace { job: id, left, extras }, out);
 }
 
-/// Handles TRACE, which carries a job's outcome. An empty one means that the sender knows the job and it has not ended.
+/// Returns an outcome without what concerns only this node. A holder of the job adds the body and the members by itself.
+pub(crate) fn for_other_nodes(outcome: &Extras<'_>) -> Extras<'static> {
+    let sent = outcome.iter().filter(|(tag, _)| ![RETAINED, SPILLED, HELD, MEMBERS].contains(tag));
+    let mut extras = Extras::of(&Vec::from_iter(sent));
+    if outcome.get(MEMBERS).is_some() {
+        extras.set(HAS_MEMBERS, &[0]);
+    }
+    extras
+}
+
+/// Handles TRACE, which carries a job's outcome. A node of 0.13.0 sends an empty one for a job that has not ended.
 pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras: &Extras<'_>) {
     if extras.is_empty() {
-        return store.emit(Event::JobIsOpen(id));
+        return;
     }
     let mut extras = extras.without(SPILLED).to_static();
     let keep = match store.jobs.find(&id) {
@@ -43,12 +47,14 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
             }
             match store.jobs.keep_of(index, store.now) {
                 // The sender could not tell whether a replaced job leaves an outcome.
-                None if extras.get(REPLACED_BY).is_some() && !store.outcomes.is_watched(id) => return,
+                None if extras.get(REPLACED_BY).is_some() && !store.outcomes.dependencies.is_watched(&id) => {
+                    return;
+                }
                 keep => keep.unwrap_or(left),
             }
         }
-        // This node does not hold the job, but a client waits for the end, or the END will leave a tombstone here.
-        None if store.outcomes.is_watched(id) || extras.get(SUCCESSOR).is_some() => {
+        // This node does not hold the job, but watches it, or the END will leave a tombstone here.
+        None if store.outcomes.dependencies.is_watched(&id) || extras.get(SUCCESSOR).is_some() => {
             return store.keep_admitted_outcome(id, store.now + left.min(default_keep(&extras)), extras);
         }
         // A late acknowledgement adds its result to the existing outcome.
@@ -56,24 +62,6 @@ pub(crate) fn outcome_message(store: &mut Store, id: JobId, left: Millis, extras
         None => return,
     };
     store.keep_outcome(id, store.now + keep, extras);
-}
-
-/// Handles ASKEND: another node has clients that wait for the end of a job.
-pub(crate) fn ask_end(local: &mut Local, sender: NodeIndex, id: JobId, out: &mut Effects) {
-    if local.store.outcomes.get(&id).is_some() {
-        return announce_outcome(local, NodeSet::only(sender), id, out);
-    }
-    let Some(index) = local.store.jobs.find(&id) else { return };
-    // For a live job the extras are empty, which says that it has not ended.
-    let extras = local.store.jobs.implied_outcome(index).unwrap_or(Extras::NONE);
-    let message = Message::Trace { job: id, left: SHORT_KEEP, extras };
-    local.nodes.send(sender, Outgoing::Other(Box::new(message)), out);
-}
-
-/// Asks `nodes` how a job ended, or whether they know it at all.
-pub(crate) fn ask_for_end(local: &mut Local, nodes: NodeSet, id: JobId, out: &mut Effects) {
-    let nodes = nodes.intersection(local.nodes.current_members());
-    local.nodes.send_all(nodes, &Message::AskEnd { job: id }, out);
 }
 
 /// Returns why a job ended, from its record, its outcome or its tombstone.

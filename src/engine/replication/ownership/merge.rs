@@ -21,7 +21,7 @@ use crate::engine::replication::adding::images::{ownership_of, queue_checksum};
 use crate::engine::replication::ends::cancel;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::{Change, Job, Phase, Store};
-use crate::types::extras::{PROGRESS, QUEUE_CHECKSUM, TOKEN};
+use crate::types::extras::{AFTER, COMMITTED, PROGRESS, QUEUE_CHECKSUM, TOKEN};
 use crate::types::ownership::{Ownership, Stage, Version};
 use crate::types::{NodeIndex, NodeSet, UnixMillis};
 
@@ -117,6 +117,10 @@ impl Replicator {
         if record.stage == Stage::Prepared && job.stage() != Stage::Prepared && !job.is_owned() {
             return self.merge_uncommitted(local, sender, index, received);
         }
+        if record.stage == Stage::Prepared {
+            merge_commit_of_waiting_job(local, sender, index, received);
+        }
+        let job = &local.store.jobs[index];
         // After a power loss, a node may have restored an outdated record, so its version cannot be trusted (`restored.rs`).
         let may_be_restored = [job.step(), record.version.step].contains(&Version::RESTORED_STEP);
         if may_be_restored && let Some(merged) = self.merge_restored(local, sender, index, received) {
@@ -258,6 +262,18 @@ fn role(job: &Job, received: &Ownership, now: UnixMillis) -> Role {
     }
 }
 
+/// Passes on the commit of a prepared job with members, in either direction. The stage does not show it, since the job still waits.
+fn merge_commit_of_waiting_job(local: &mut Local, sender: NodeIndex, index: JobIndex, received: &JobReport) {
+    let extras = local.store.jobs.extras_at(index);
+    match [extras.get(AFTER), extras.get(COMMITTED), received.extras.get(COMMITTED)] {
+        [Some(_), None, Some(_)] if local.store.jobs[index].phase == Phase::Prepared => {
+            local.store.commit_and_await(index)
+        }
+        [Some(_), Some(_), None] => report_back(local, sender, index),
+        _ => {}
+    }
+}
+
 /// Commits a prepared job that this node owns, because the report shows a commit: by a rival owner, or by this node before
 /// it lost records. This node keeps the job, in a term above both records, so that neither can undo the commit.
 fn adopt_commit(local: &mut Local, index: JobIndex, received: &JobReport) {
@@ -285,11 +301,12 @@ fn is_in_other_queue(local: &Local, index: JobIndex, received: &JobReport) -> bo
     })
 }
 
-/// Adopts the record of a report, with the failures, progress and fencing token in its extras.
+/// Adopts the record of a report, with the failures, progress, fencing token and conclusions about members in its extras.
 pub(super) fn follow(local: &mut Local, index: JobIndex, received: &JobReport) {
     local.follow(index, &received.record);
     if !received.extras.is_empty() || local.store.jobs[index].has_extras() {
         local.store.adopt_failures(index, &received.extras);
+        local.store.adopt_conclusions(index, &received.extras);
         local.store.set_progress(index, received.extras.get(PROGRESS).unwrap_or_default());
         if let Some(token) = received.extras.get(TOKEN)
             && received.extras.number(TOKEN) > local.store.jobs.extras_at(index).number(TOKEN)

@@ -71,7 +71,6 @@ impl Store {
                 if !self.is_leftover(index)
                     || self.jobs[index].phase == Phase::Replicating
                     || self.outcomes.dependencies.is_watched(&id)
-                    || self.jobs[index].is_at_most_once() && self.outcomes.is_watched(id)
                 {
                     return true;
                 }

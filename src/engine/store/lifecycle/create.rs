@@ -231,7 +231,7 @@ impl Store {
         }
         if self.jobs[index].has_extras() {
             self.list_job(index);
-            self.note_awaited(index);
+            self.note_members(index);
         }
         // A leaving node must pass the job on, which its background work does.
         if self.membership.is_leaving {

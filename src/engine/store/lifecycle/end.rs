@@ -156,6 +156,7 @@ impl Store {
     pub(crate) fn drop_record(&mut self, index: JobIndex) {
         self.stop_charging(index);
         self.release_parked(index);
+        self.forget_members(index, None);
         self.journal.log_removal(&self.jobs, index, self.now);
         self.take_out_of_queue(index);
         self.wheel.cancel(&mut self.jobs, index);
@@ -163,7 +164,7 @@ impl Store {
         self.jobs.in_phase[job.phase as usize] -= 1;
         self.memory.sub_job(&job);
         if self.outcomes.dependencies.watches_any() && job.phase != Phase::Ended {
-            self.report_to_watchers(job.id, None);
+            self.report_to_watchers(job.id);
         }
         self.outcomes.topic_successors.remove(&job.id);
         if job.is_in_flight() {

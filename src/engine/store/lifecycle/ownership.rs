@@ -356,7 +356,8 @@ impl Store {
         {
             limiter.requester.leases.note_transfer(job.id, now);
         }
-        if stage != Stage::Prepared && self.jobs[index].phase.is_uncommitted() {
+        // A prepared job with members has two waits.
+        while stage != Stage::Prepared && self.jobs[index].phase.is_uncommitted() {
             self.commit(index);
         }
         let phase = Phase::at_rest(self.jobs.extras_at(index));

@@ -55,6 +55,7 @@ impl Store {
         let Some(queue) = outcome.queue().filter(|_| self.tenants.exist()) else { return false };
         let info = ExpiryInfo::of(outcome);
         let (kind, bytes) = match (info.long_result_len, info.is_pinned_at(self.now)) {
+            _ if info.held_until.is_some() => return false,
             (Some(len), true) => (Kind::LongResult, len),
             (Some(_), false) => (Kind::LongResult, outcome.bytes()),
             (None, false) => (Kind::Outcome, outcome.bytes()),
@@ -127,9 +128,18 @@ impl Store {
 
     /// Reclaims memory for a new outcome, and drops its result if [`Store::refuses_results`] applies. Such an outcome
     /// cannot be refused, because it comes from a peer that has already accepted the acknowledgement.
-    pub(super) fn reclaim_for_outcome(&mut self, outcome: &mut Extras<'static>) {
+    ///
+    /// The results that batches need cannot be evicted, so they are dropped once they have filled the headroom too.
+    pub(super) fn reclaim_for_outcome(&mut self, id: &JobId, outcome: &mut Extras<'static>) {
         self.reclaim_memory(outcome.bytes().len());
-        if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len())) {
+        let max = self.memory.limit;
+        let exceeds_headroom = || {
+            max > 0
+                && self.used_memory() > max + self.memory.headroom()
+                && self.outcomes.dependencies.is_needed(id)
+        };
+        if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len()) || exceeds_headroom())
+        {
             self.mark_evicted(outcome, EvictedFor::Node);
         }
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use super::Outcome;
 use super::rows::Row;
 use crate::engine::store::derived::{is_bare_resend_key, is_key_promised};
-use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, KEY, RESULT, RETAINED, WINDOW};
+use crate::types::extras::{ENDED, ENDED_AT, ENDED_IN, HELD, KEY, RESULT, RETAINED, WINDOW};
 use crate::types::{Millis, UnixMillis};
 
 /// Only a result longer than this is evicted separately. Replacing a shorter one by a marker would free almost nothing.
@@ -22,7 +22,7 @@ pub(super) enum Class {
     LongResult,
     /// The outcome may be evicted entirely.
     Plain,
-    /// The outcome reserves a key, retains a job, or is an internal record. It is never evicted.
+    /// The outcome reserves a key, retains a job, is held for a batch, or is an internal record. It is never evicted.
     Pinned,
     /// The outcome or its result may be evicted, and is on the lists of a tenant (`leftovers.rs`).
     OfTenant,
@@ -130,6 +130,8 @@ pub(super) struct ExpiryInfo {
     pub(super) long_result_len: Option<usize>,
     /// Until when the outcome is *pinned*: it must not be evicted entirely, although a long result may be.
     pinned_until: Option<UnixMillis>,
+    /// For a held outcome (`holds.rs`): when the hold is checked. Not even its result may be evicted.
+    pub(super) held_until: Option<UnixMillis>,
     /// When the outcome's key is removed to save memory, if that is before the outcome expires.
     ///
     /// A package gives each task a random key, so that it can send ADDJOB again after a lost reply. That key is needed
@@ -146,7 +148,7 @@ impl ExpiryInfo {
         let span = |value: &[u8]| value.try_into().ok().map(u64::from_le_bytes).map(Millis);
         let (mut ended_at, mut window, mut queue) = (UnixMillis(0), None, &b""[..]);
         let (mut is_of_job, mut is_retained, mut long_result_len) = (false, false, None);
-        let (mut has_result, mut has_bare_key) = (false, false);
+        let (mut has_result, mut has_bare_key, mut held_until) = (false, false, None);
         for (tag, value) in extras.iter() {
             match tag {
                 ENDED => is_of_job = true,
@@ -154,6 +156,7 @@ impl ExpiryInfo {
                 ENDED_IN => queue = value,
                 WINDOW => window = span(value),
                 RETAINED => is_retained = true,
+                HELD => held_until = span(value).map(|at| UnixMillis(at.0)),
                 KEY => has_bare_key = is_bare_resend_key(value),
                 RESULT => {
                     has_result = true;
@@ -168,7 +171,7 @@ impl ExpiryInfo {
         let key_spent_at = (has_bare_key && has_result && pinned_until.is_none())
             .then(|| ended_at + window.unwrap_or_default())
             .filter(|at| at < until);
-        ExpiryInfo { until: *until, ended_at, long_result_len, pinned_until, key_spent_at }
+        ExpiryInfo { until: *until, ended_at, long_result_len, pinned_until, held_until, key_spent_at }
     }
 
     pub(super) fn is_pinned_at(&self, now: UnixMillis) -> bool {
@@ -178,13 +181,16 @@ impl ExpiryInfo {
     /// Returns the list and due time that apply while the outcome is pinned. An outcome with a long result is
     /// not listed as pinned, because that result may still be evicted.
     fn while_pinned(&self) -> Option<(ListKey, UnixMillis)> {
-        let end = self.pinned_until?.min(self.until);
+        let end = self.pinned_until.filter(|_| self.held_until.is_none())?.min(self.until);
         let list = self.long_result_len.map_or((Class::Pinned, 0), |_| self.list(Class::LongResult, end));
         Some((list, end))
     }
 
     /// Returns the list and due time that apply when the outcome is not pinned.
     fn unpinned(&self) -> (ListKey, UnixMillis) {
+        if let Some(at) = self.held_until {
+            return ((Class::Pinned, 0), at);
+        }
         let class = self.long_result_len.map_or(Class::Plain, |_| Class::LongResult);
         let due = self.key_spent_at.unwrap_or(self.until);
         (self.list(class, due), due)

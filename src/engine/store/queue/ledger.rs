@@ -266,6 +266,11 @@ impl Ledger {
         self.accounts.values().any(|account| account.is_refused)
     }
 
+    /// Whether a limit has refused the queue's next permit.
+    pub(super) fn is_held(&self) -> bool {
+        self.hold.is_some()
+    }
+
     /// Whether the queue waits, and no other queue would wake it.
     pub(crate) fn is_first(&self) -> bool {
         self.is_waiting() && self.hold.is_none_or(|hold| !hold.is_behind)

@@ -13,10 +13,11 @@ use disque::command::{
 use disque::engine::{
     AddJob, AddJobs, AddUnique, Attempt, ClusterRequest, CronRequest, Failure, FencedAct, GetJob, Global,
     JScan, JScanReply, JobStates, KeyRequest, LimitRequest, MoveJobs, NackReply, OnceAdded, Order, QConf,
-    QScan, Query, QueueRequest, ReplayJobs, Replication, Request, ScanBudget, ShowPurpose, TopicRequest,
-    Wait, With, WorkerRequest,
+    QScan, Query, QueueRequest, ReplayJobs, Replication, Request, ScanBudget, ShowGlobal, ShowPurpose,
+    TopicRequest, Wait, With, WorkerRequest,
 };
 use disque::resp::{Protocol, split_quoted, write};
+use disque::types::batch::BatchAct;
 use disque::types::extras::ExtraKind;
 use disque::types::limits::MAX_TTL;
 use disque::types::{ArgList, Args, Ctime, Filter, JobId, LimitAct, Millis, Span, Span32};
@@ -286,25 +287,7 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
             words.option("FOR", lease.map(|lease| format!("{}ms", lease.0)));
             with_text(words, "PROGRESS", progress.as_deref())
         }
-        Request::Queue(QueueRequest::ShowGlobal(show)) if show.purpose == ShowPurpose::CancelBatch => {
-            with_text(Words::new("CANCEL"), "BATCH", Some(&id_text(show.id)))
-        }
-        Request::Queue(QueueRequest::ShowGlobal(show)) => {
-            let mut words = Words::new("SHOW");
-            match &show.key {
-                Some(job) => [b"KEY", &*job.queue, &*job.key].into_iter().for_each(|word| words.bytes(word)),
-                None => words.bytes(&id_text(show.id)),
-            }
-            let flags = [
-                ("BRIEF", show.purpose == ShowPurpose::Brief),
-                ("GLOBAL", true),
-                ("FOLLOW", show.follows),
-                ("WORKER", show.worker),
-                ("HISTORY", show.history),
-            ];
-            flags.into_iter().for_each(|(name, is_set)| words.option(name, is_set.then_some("")));
-            words
-        }
+        Request::Queue(QueueRequest::ShowGlobal(show)) => show_global(show),
         Request::Query(Query::Show { id, worker, history }) => {
             let mut words = on_queue("SHOW", &id_text(*id));
             words.option("WORKER", worker.then_some(""));
@@ -397,6 +380,37 @@ fn written_out(request: &Request<'_>) -> Vec<Vec<u8>> {
         Request::FlushAll => panic!("the shell alone makes this request"),
     };
     words.0
+}
+
+fn show_global(show: &ShowGlobal) -> Words {
+    match show.purpose {
+        ShowPurpose::Batch(BatchAct::Cancel) => {
+            return with_text(Words::new("CANCEL"), "BATCH", Some(&id_text(show.id)));
+        }
+        ShowPurpose::Batch(BatchAct::List { cursor, count, state }) => {
+            let mut words = Words::new("MEMBERS");
+            words.bytes(&id_text(show.id));
+            words.add(cursor);
+            words.option("COUNT", Some(count));
+            words.option("STATE", state.map(|state| format!("{state:?}")));
+            return words;
+        }
+        _ => {}
+    }
+    let mut words = Words::new("SHOW");
+    match &show.key {
+        Some(job) => [b"KEY", &*job.queue, &*job.key].into_iter().for_each(|word| words.bytes(word)),
+        None => words.bytes(&id_text(show.id)),
+    }
+    let flags = [
+        ("BRIEF", show.purpose == ShowPurpose::Brief),
+        ("GLOBAL", true),
+        ("FOLLOW", show.follows),
+        ("WORKER", show.worker),
+        ("HISTORY", show.history),
+    ];
+    flags.into_iter().for_each(|(name, is_set)| words.option(name, is_set.then_some("")));
+    words
 }
 
 fn with_text(mut words: Words, option: &str, text: Option<&[u8]>) -> Words {

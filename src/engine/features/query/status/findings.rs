@@ -69,6 +69,8 @@ impl<'a> Finding<'a> {
             with_worker: false,
             silent: 0,
             members: None,
+            why: None,
+            silent_about_queue: 0,
         };
         Some(match self {
             Finding::Job(View { details, status, worker, .. })

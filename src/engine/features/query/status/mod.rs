@@ -9,12 +9,10 @@
 //!
 //! A job may change its owner or end between two answers, so that none is conclusive. The inquiry then begins another round.
 //!
-//! With BRIEF, and for CANCEL BATCH, an inquiry that finds a job with members goes on to their tally (`tallies.rs`).
+//! A found job goes on to `why.rs`, and then to its batch. MEMBERS and CANCEL BATCH find their jobs in the same way.
 //! ENQUEUE makes an inquiry too, about a job that this node does not know (`commits.rs`).
 
 mod findings;
-mod tallies;
-mod tally;
 mod views;
 
 use std::collections::BTreeMap;
@@ -24,15 +22,16 @@ use crate::engine::api::reply::StatusReport;
 use crate::engine::api::request::{ShowGlobal, ShowPurpose};
 use crate::engine::api::{ClientId, Effects, Refusal, Reply};
 use crate::engine::local::Local;
-use crate::engine::replication::Replicator;
+use crate::engine::runtime::event::Lookup;
 use crate::engine::runtime::{Event, WaitsFor};
+use crate::engine::store::dependencies::Subscribers;
 use crate::engine::store::outcomes::uncommitted::end_before_commit;
-use crate::types::extras::{AFTER, FOLLOWS, HISTORY, MEMBERS};
+use crate::types::batch::BatchAct;
+use crate::types::extras::{HISTORY, WHY};
 use crate::types::job_view::{Detail, JobView};
-use crate::types::{EndReason, JobId, Millis, NodeIndex, NodeSet, UnixMillis, after};
+use crate::types::why::Why;
+use crate::types::{EndReason, JobId, Millis, NodeId, NodeIndex, NodeSet, UnixMillis};
 use findings::{Finding, may_have_been_missed, may_know};
-pub(crate) use tallies::answer_shows;
-use tallies::{Poll, Tallies};
 use views::{View, local_views};
 
 /// How long a client waits for other nodes, in all rounds together.
@@ -61,8 +60,8 @@ enum Step {
     Ask(NodeSet),
     /// Begins another round, with the chain of this job.
     Repeat(JobId),
-    /// Ends with this report. The nodes might have known better.
-    Found(Box<StatusReport>, NodeSet),
+    /// Ends with this report, which comes from this node.
+    Found(Box<StatusReport>, NodeId),
     Reply(Reply),
     /// Tells ENQUEUE why the job ended before its commit, if it did.
     CommitChecked(Option<EndReason>),
@@ -129,8 +128,8 @@ impl Inquiry {
                 _ if !may_know(local, missing, self.first).is_empty() => {
                     Reply::Refused(Refusal::JobUnanswered)
                 }
-                ShowPurpose::CancelBatch | ShowPurpose::Commit => Reply::Int(0),
-                ShowPurpose::Whole | ShowPurpose::Brief => Reply::NoSuchJob,
+                ShowPurpose::Batch(BatchAct::Cancel) | ShowPurpose::Commit => Reply::Int(0),
+                ShowPurpose::Whole | ShowPurpose::Brief | ShowPurpose::Batch(_) => Reply::NoSuchJob,
             });
         };
         (report.silent, report.with_worker) = (missing.len(), self.request.worker);
@@ -138,7 +137,7 @@ impl Inquiry {
             let history = job.extras.get(HISTORY).unwrap_or_default().to_vec();
             if self.request.history { job.extras.set(HISTORY, &history) } else { job.extras.remove(HISTORY) }
         }
-        Step::Found(Box::new(report), missing)
+        Step::Found(Box::new(report), finding.basis().map_or(local.nodes.me(), |view| view.node))
     }
 }
 
@@ -149,13 +148,11 @@ pub(crate) struct StatusQueries {
     /// inquiries. All have the same timeout, so the first entry has the earliest deadline.
     open: BTreeMap<u64, Inquiry>,
     begun: u64,
-    pub(crate) tallies: Tallies,
 }
 
 impl StatusQueries {
     pub(crate) fn next_deadline(&self) -> Option<UnixMillis> {
-        let oldest = self.open.first_key_value().map(|(_, inquiry)| inquiry.deadline);
-        oldest.into_iter().chain(self.tallies.next_deadline()).min()
+        self.open.first_key_value().map(|(_, inquiry)| inquiry.deadline)
     }
 
     /// Asks the other nodes whether a job has ended before its commit. [`Event::CommitChecked`] has the answer.
@@ -178,7 +175,7 @@ impl StatusQueries {
         self.begin(local, client, request, job, Detail::Fate, out);
     }
 
-    /// Handles `SHOW … GLOBAL` and `CANCEL BATCH`.
+    /// Handles `SHOW … GLOBAL`, `MEMBERS` and `CANCEL BATCH`.
     pub(crate) fn show_global(
         &mut self,
         local: &mut Local,
@@ -187,11 +184,7 @@ impl StatusQueries {
         out: &mut Effects,
     ) {
         let Some(first) = request.id else { return out.reply(client, Reply::NoSuchJob) };
-        let detail = match request.purpose {
-            ShowPurpose::Whole => Detail::Whole,
-            _ if self.tallies.has(&first) => Detail::Brief,
-            _ => Detail::WithMembers,
-        };
+        let detail = if request.purpose == ShowPurpose::Whole { Detail::Whole } else { Detail::Brief };
         local.rt.blocked.insert(client, WaitsFor::Nodes);
         self.begin(local, client, request, first, detail, out);
     }
@@ -242,50 +235,21 @@ impl StatusQueries {
                     // Count the round in the low byte, so that late answers to the previous one are ignored.
                     request_id = request_id & !0xff | (request_id + 1) & 0xff;
                 }
-                Step::Found(report, missing) => return self.finish(local, inquiry, *report, missing, out),
+                Step::Found(report, node) => {
+                    let Inquiry { client, request, .. } = inquiry;
+                    return local.store.emit(Event::JobFound(Box::new(Lookup {
+                        client,
+                        request,
+                        report: *report,
+                        node,
+                    })));
+                }
                 Step::Reply(reply) => return local.rt.blocked.answer(inquiry.client, reply, out),
                 Step::CommitChecked(end) => {
                     let (job, client) = (inquiry.first, inquiry.client);
                     return local.store.emit(Event::CommitChecked { job, client, end });
                 }
             }
-        }
-    }
-
-    /// Replies with a report, or passes it on to the tally of the job's members.
-    fn finish(
-        &mut self,
-        local: &mut Local,
-        Inquiry { client, request, detail, .. }: Inquiry,
-        mut report: StatusReport,
-        missing: NodeSet,
-        out: &mut Effects,
-    ) {
-        if request.purpose == ShowPurpose::Whole {
-            let reply = Reply::Status(Box::new(report));
-            local.store.jobs.request_bodies_for_reply(&reply, out);
-            return local.rt.blocked.answer(client, reply, out);
-        }
-        let job = request.id.expect("an inquiry begins with an ID");
-        let extras = &report.letter.as_ref().unwrap_or(&report.job).extras;
-        // A job with REPLACE waits for the key's running job as if by AFTER, but no client has made that its member.
-        let has_members = after::list(extras).is_some() && extras.get(FOLLOWS).is_none();
-        if has_members && !self.tallies.has(&job) {
-            // The tally was dropped during the inquiry.
-            if detail == Detail::Brief && local.rt.blocked.remove(client).is_some() {
-                return self.show_global(local, client, request, out);
-            }
-            self.tallies.create(&mut local.store, job, after::members(extras, 0).collect());
-        }
-        // A brief answer has neither the body nor the members, even if the inquiry has fetched them for a tally.
-        for job in std::iter::once(&mut report.job).chain(&mut report.letter) {
-            job.body = None;
-            [AFTER, MEMBERS].into_iter().for_each(|tag| job.extras.remove(tag));
-        }
-        if has_members || request.purpose == ShowPurpose::CancelBatch {
-            self.tallies.poll(&mut local.store, job, Poll::new(client, request, report), missing);
-        } else {
-            local.rt.blocked.answer(client, Reply::Status(Box::new(report)), out);
         }
     }
 
@@ -300,33 +264,24 @@ impl StatusQueries {
     ) {
         let views = views.into_iter().map(|view| View::from_wire(&local.store, local.nodes.id(sender), view));
         let views: Vec<View> = views.collect();
-        let Some(mut inquiry) = self.open.remove(&request_id) else {
-            return self.tallies.on_answer(&mut local.store, sender, request_id, views);
-        };
+        let Some(mut inquiry) = self.open.remove(&request_id) else { return };
         inquiry.answered.insert(sender);
         inquiry.views.extend(views);
         self.advance(local, request_id, inquiry, out);
     }
 
-    /// Replies to the inquiries whose time is over, with what they have found, and continues the tallies.
-    pub(crate) fn continue_inquiries(
-        &mut self,
-        local: &mut Local,
-        replicator: &mut Replicator,
-        out: &mut Effects,
-    ) {
+    /// Replies to the inquiries whose time is over, with what they have found.
+    pub(crate) fn continue_inquiries(&mut self, local: &mut Local, out: &mut Effects) {
         while let Some(oldest) =
             self.open.first_entry().filter(|oldest| oldest.get().deadline <= local.store.now)
         {
             let (request_id, inquiry) = oldest.remove_entry();
             self.advance(local, request_id, inquiry, out);
         }
-        self.tallies.continue_tallies(local, replicator, out);
     }
 
     /// Forgets a former member, whose index another node may get.
     pub(crate) fn forget_node(&mut self, node: NodeIndex) {
-        self.tallies.forget_node(node);
         for inquiry in self.open.values_mut() {
             inquiry.asked.remove(node);
             inquiry.answered.remove(node);
@@ -334,17 +289,40 @@ impl StatusQueries {
     }
 }
 
-/// Handles ASKSHOW: answers with this node's views of the chain of `job`.
+/// Handles ASKSHOW: answers with this node's views of the chain of `job`. `why` says what an unfinished job waits for.
 pub(crate) fn answer_show(
     local: &mut Local,
     sender: NodeIndex,
     request_id: u64,
-    job: JobId,
-    follows: bool,
-    detail: Detail,
+    (job, follows, detail): (JobId, bool, Detail),
+    why: impl Fn(&Local, &JobId) -> Option<Why>,
     out: &mut Effects,
 ) {
-    let views = local_views(local, job, follows, detail).into_iter();
-    let views = views.map(|view| view.into_wire(&local.store, detail, out)).collect();
+    let mut views = local_views(local, job, follows, detail);
+    if let Some(view) = views.last_mut()
+        && let Some(why) = why(local, &view.details.id)
+    {
+        view.details.extras.set(WHY, &why.to_bytes());
+    }
+    let views = views.into_iter().map(|view| view.into_wire(&local.store, detail, out)).collect();
+    local.nodes.send_if_supported(NodeSet::only(sender), &Message::Shown { request_id, views }, out);
+}
+
+/// Handles ASKSHOWS, by which a node of 0.13.0 counts the members of a batch, and subscribes it to the unfinished ones.
+pub(crate) fn answer_shows(
+    local: &mut Local,
+    sender: NodeIndex,
+    request_id: u64,
+    jobs: &[JobId],
+    out: &mut Effects,
+) {
+    const MAX_JOBS: usize = 512;
+    let views = Vec::from_iter(
+        jobs.iter().take(MAX_JOBS).flat_map(|job| local_views(local, *job, true, Detail::Fate)),
+    );
+    for view in views.iter().filter(|view| !view.has_ended()) {
+        local.store.outcomes.dependencies.subscribe(view.details.id, Subscribers::only(sender));
+    }
+    let views = views.into_iter().map(|view| view.into_wire(&local.store, Detail::Fate, out)).collect();
     local.nodes.send_if_supported(NodeSet::only(sender), &Message::Shown { request_id, views }, out);
 }

@@ -10,8 +10,8 @@ use crate::engine::local::Local;
 use crate::engine::store::outcomes::Outcome;
 use crate::engine::store::{Job, Phase, Store};
 use crate::types::extras::{
-    AFTER, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, MEMBERS, PREPARED, REDRIVEN, RETAINED, SPILLED, SUCCESSOR,
-    Tag,
+    AFTER, DEAD_LETTER, ENDED, ENDED_AT, ENDED_IN, HAS_MEMBERS, MEMBERS, PREPARED, REDRIVEN, RETAINED,
+    SPILLED, SUCCESSOR, Tag,
 };
 use crate::types::job_view::{Detail, JobStatus, JobView, WorkerFacts};
 use crate::types::ownership::Stage;
@@ -19,8 +19,6 @@ use crate::types::{Body, EndReason, Extras, JobId, NodeId, after, callback};
 
 /// The longest body that a node sends with its view. Many clients that poll for large jobs would otherwise fill the links.
 const MAX_SENT_BODY: usize = 16 << 10;
-/// The most members of a callback that are counted. Their IDs must fit into the extras of a view.
-const MAX_COUNTED_MEMBERS: usize = 100_000;
 
 /// What one node knows about a job or its outcome.
 #[derive(Clone, Debug)]
@@ -154,17 +152,21 @@ fn details_of(local: &Local, id: JobId, detail: Detail) -> Option<JobDetails> {
         return Some(*details);
     }
     if let Some(Outcome { until, extras }) = local.store.outcomes.get(&id) {
-        return Some(local.outcome_details(id, &Outcome { until: *until, extras: wanted(extras) }));
+        let mut shown = wanted(extras);
+        if extras.get(MEMBERS).is_some() {
+            shown.set(HAS_MEMBERS, &[0]);
+        }
+        return Some(local.outcome_details(id, &Outcome { until: *until, extras: shown }));
     }
     let job = local.store.jobs.by_id(&id)?;
     let (all, body) = (local.store.jobs.extras(job), job.body().bytes().unwrap_or_default());
     let mut extras = wanted(all);
-    // A task's callback that was added without AFTER has its members only in its body.
+    // A package before 0.14.0 may have named the members only in the callback's body.
     let listed = || callback::members_of(body).map(|(_, id)| id);
     match (detail, after::list(all)) {
         (Detail::Brief, list) if list.is_some() || listed().next().is_some() => extras.set(MEMBERS, b""),
         (Detail::WithMembers, Some(list)) => extras.set(MEMBERS, list),
-        (Detail::WithMembers, None) if listed().nth(MAX_COUNTED_MEMBERS).is_none() => {
+        (Detail::WithMembers, None) if listed().nth(after::MAX_MEMBERS).is_none() => {
             after::set_members(&mut extras, &Vec::from_iter(listed()))
         }
         _ => {}

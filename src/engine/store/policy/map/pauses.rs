@@ -129,6 +129,13 @@ impl PolicyMap {
         matches.into_iter().filter(move |found| kept.iter().any(|entry| entry.rank == found.entry.rank))
     }
 
+    /// Returns the widest name whose pause stops `name` on this node, in the direction for which `stops` is true.
+    pub(crate) fn source_of_pause(&self, name: &[u8], stops: impl Fn(PauseState) -> bool) -> Option<Vec<u8>> {
+        self.pauses_in_force(name)
+            .find(|found| stops(found.entry.pause(Scope::Node)))
+            .map(|found| found.name())
+    }
+
     /// Returns the pause state that a name will have once all timed pauses have ended.
     pub(crate) fn untimed_pause(&self, name: &[u8]) -> PauseState {
         let stored = self.pauses_in_force(name).filter_map(|found| found.entry.stored_pause(Scope::Node));
