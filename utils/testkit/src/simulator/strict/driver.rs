@@ -423,7 +423,10 @@ impl Driver {
         // No worker gets a delivered at-most-once job again, so the jobs that wait for it would do so until its expiry.
         let names_member =
             |call: &Call| call.words.iter().skip_while(|word| *word != "AFTER").any(|word| *word == job.id);
-        if job.retry == 0 && calls.iter().any(names_member) {
+        let is_successor = |call: &Call| call.has("THEN") && call.words.contains(&job.body);
+        let has_callbacks = calls.iter().any(|call| call.words.iter().any(|word| word == "AFTER"));
+        let may_follow_member = has_callbacks && calls.iter().any(is_successor);
+        if job.retry == 0 && (may_follow_member || calls.iter().any(names_member)) {
             return Some(format!("ACKJOB {}", job.id));
         }
         let is_open = self.cluster.census.prepared.contains(&index) && !calls.iter().any(is_committed);

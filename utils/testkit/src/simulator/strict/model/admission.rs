@@ -109,6 +109,7 @@ impl<'a> Model<'a> {
                 };
                 family.has("REPLACE") && self.families.iter().any(has_key)
             }
+            "ERR" if error.contains("does not wait for all") => family.has("AFTER") && family.has("DEDUP"),
             "ERR" if error.contains("DELAY") => family.has("TTL") || policy("ttl").may_be_on(),
             "ERR" if error.contains("RETRY") || error.contains("GROUP") => {
                 family.option("RETRY") == Some("0") || policy("retry").may_be(&["0"]) || family.has("ASYNC")

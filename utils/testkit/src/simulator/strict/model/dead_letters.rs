@@ -13,6 +13,12 @@ impl<'a> Model<'a> {
     /// Returns the earliest time up to `by` at which the job may have become a dead letter. Only deliveries to workers
     /// count as attempts.
     pub(super) fn dead_letter_cause(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
+        let with_batch = self.may_fail_with_batch(job, by.min(job.gone())).then(|| job.born());
+        with_batch.filter(|at| *at <= by).or_else(|| self.dead_letter_cause_of_its_own(job, by))
+    }
+
+    /// The same without the failure of its batch.
+    pub(super) fn dead_letter_cause_of_its_own(&self, job: &Tracked<'a>, by: u64) -> Option<u64> {
         let policy = |field| self.policies.values(&job.queue, field, job.born(), by);
         // There are five causes: `rejected`, `exhausted`, `overflowed`, `expired` and `too_late`. Each is `Some` if
         // it may apply.

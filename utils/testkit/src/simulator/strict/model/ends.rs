@@ -164,7 +164,7 @@ impl<'a> Model<'a> {
             {
                 "moved"
             }
-            () if self.is_displaced_after_move(job, at) => "moved",
+            () if self.is_displaced_after_move(job, at) || self.has_failed_after_move(job, at) => "moved",
             () if self.has_entered_topic_again(job, at) => "moved",
             () if self.is_purged(&job.queue, job.family, self.first_created(job), at) => "purged",
             () if at != u64::MAX && at + SKEW >= job.expires && !self.needs_dead_letter(job) => "expired",

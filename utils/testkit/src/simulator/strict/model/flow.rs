@@ -264,8 +264,8 @@ impl<'a> Model<'a> {
         let is_kept =
             |call: &&Call| call.succeeded() && self.timeline.is_quiet(job.admitted(), self.settled(call));
         let commit = job.effective(&["ENQUEUE"]).find(is_kept).map(|call| call.finished);
-        let ready = if family.has("PREPARED") { commit } else { self.members_gone(job) };
-        if let Some(ready) = ready {
+        let committed = if family.has("PREPARED") { commit } else { Some(0) };
+        if let Some(ready) = committed.zip(self.members_gone(job)).map(|(first, second)| first.max(second)) {
             self.expect_queued(
                 "due-job-not-queued",
                 job,

@@ -168,7 +168,7 @@ impl<'a> Model<'a> {
     /// Adds the replays of unseen jobs that the entries from index `first` on may have created. The first round
     /// (`first` is 0) also adds their dead letters.
     fn add_unseen(&self, index: usize, entries: &mut Vec<Entry>, first: usize) {
-        for Entry { queue, from, to, .. } in entries.clone().into_iter().skip(first) {
+        for Entry { origin, queue, from, to, .. } in entries.clone().into_iter().skip(first) {
             let may_be_unseen = self.policies.routes(&queue, &[], from, to).may_be_topic
                 || self.may_overflow(
                     &queue,
@@ -187,7 +187,8 @@ impl<'a> Model<'a> {
                     source: None,
                 });
             }
-            if first == 0 && self.may_overflow(&queue, from, to, &["dead"]) {
+            let may_fail = self.may_fail_unseen(index, origin, to);
+            if first == 0 && (may_fail || self.may_overflow(&queue, from, to, &["dead"])) {
                 for queue in self.dead_queues(&queue, from, to) {
                     entries.push(Entry {
                         origin: Origin::DeadLetter,
