@@ -1,0 +1,1 @@
+"""A nested batch on real nodes."""
