@@ -10,7 +10,7 @@ import disque
 PACKAGE = pathlib.Path(disque.__file__).parent
 #: The folders and top-level modules of each layer, lowest first.
 LAYERS = [
-    "_earlier_releases _markers cancellation errors jobs records",
+    "_earlier_releases _markers _value_types cancellation errors jobs records",
     "_connection _async_wire _nodes _wire",
     "_client _async_client _core _loops _results client",
     "_tasks _work handles tasks",

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from itertools import chain, compress
 from typing import Any
 
-from . import _earlier_releases
+from . import _earlier_releases, _value_types
 
 #: The version of that format which this package writes, and the latest that it reads.
 TASK_FORMAT = 1
@@ -39,19 +39,20 @@ def dumps(data: Any) -> str:
 
 
 def loads(text: bytes) -> Any:
-    """Parse JSON. The key of each unset field becomes an `UnsetKey`."""
-    if not has_unset(text):
+    """Parse JSON. The key of each unset field becomes an `UnsetKey`, and each string of bytes a `BytesText`."""
+    if not has_markers(text):
         return json.loads(text)
-    return json.loads(_earlier_releases.with_unset_lists(text, UNSET), object_hook=_with_unset_keys)
+    data = json.loads(_earlier_releases.with_unset_lists(text, UNSET), object_hook=_with_unset_keys)
+    return _value_types.without_types(data)
 
 
 def loads_plain(text: bytes) -> Any:
     """Parse JSON for an application, which gets no trace of a marker."""
-    return json.loads(json.dumps(loads(text)) if isinstance(text, bytes) and has_unset(text) else text)
+    return json.loads(json.dumps(loads(text)) if isinstance(text, bytes) and has_markers(text) else text)
 
 
-def has_unset(text: bytes) -> bool:
-    return UNSET.encode() in text or _earlier_releases.has_unset_space(text)
+def has_markers(text: bytes) -> bool:
+    return b'"$disque.' in text or _earlier_releases.has_unset_space(text)
 
 
 def has_unset_key(data: object) -> bool:

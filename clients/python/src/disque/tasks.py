@@ -220,7 +220,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         arguments = self._dump(args, kwargs)
         try:
-            return arguments_json(arguments)
+            return arguments_json(self._conversion.with_types(arguments))
         except (TypeError, ValueError) as error:
             rule = "must be JSON, or be annotated with a type that pydantic supports"
             raise TypeError(f"the arguments of the task {self._own_queue} {rule}: {error}") from None
@@ -360,7 +360,8 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             raise GiveUp("a job has one successor: enqueue the others, or return a callback over them with after()")
         try:
             value = returned.result if isinstance(returned, Then) else returned
-            result = exact_json(self._conversion.dump_result(value))
+            data = self._conversion.dump_result(value)
+            result = exact_json(self._conversion.with_types(data) if job._task_format else data)
             if not _capture.active:
                 check_length(result)
         except Exception as error:

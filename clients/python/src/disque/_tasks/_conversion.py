@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, Literal
 
 from .. import _markers
+from .._value_types import BytesText, with_types
 from .._work import NeedsNewerWorker, log
 from ._changes import MeaningChanged
 from ._json_types import ARRAYS, OBJECTS, SCALARS, JsonType, alias_target, is_typed_dict
@@ -53,9 +54,9 @@ class Conversion:
         self._has_warned = False
 
     def parse(self, text: bytes) -> Any:
-        """Parse a body. Only the arguments that are converted keep the markers of their unset fields."""
+        """Parse a body. Only the arguments that are converted keep their markers."""
         named = _markers.loads(text)
-        if _markers.has_unset(text) and isinstance(named, dict):
+        if _markers.has_markers(text) and isinstance(named, dict):
             return {str(name): each if name in self._converters else _plain(each) for name, each in named.items()}
         return named
 
@@ -63,6 +64,14 @@ class Conversion:
     def has_fields(self) -> bool:
         """Whether the annotation of some argument selects the fields of an object."""
         return any(each.has_fields for name, each in self._converters.items() if name != "return")
+
+    def with_types(self, data: Any) -> Any:
+        """Return converted arguments, or a converted result, with the list of the strings that are bytes."""
+        return with_types(data) if self._has_bytes else data
+
+    @functools.cached_property
+    def _has_bytes(self) -> bool:
+        return any(each.has_bytes for each in self._converters.values())
 
     def arguments(
         self, direction: Direction, named: Mapping[str, Any], *, may_be_verbatim: bool = False
@@ -180,8 +189,8 @@ class Conversion:
 
 
 def _plain(data: Any) -> Any:
-    """Return JSON without the markers of unset fields."""
-    return json.loads(json.dumps(data)) if isinstance(data, (dict, list)) else data
+    """Return JSON without its markers."""
+    return json.loads(json.dumps(data)) if isinstance(data, (dict, list, BytesText)) else data
 
 
 def _resolve(annotation: object, namespace: dict[str, Any]) -> Any:

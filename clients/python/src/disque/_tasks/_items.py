@@ -54,7 +54,7 @@ class ItemConversion(Conversion):
 
     def load_quickly(self, body: bytes) -> Any:
         """Return the item if `load` has accepted one of its shape, or else `None`. Its checks would triple the time."""
-        if self._shapes and not _markers.has_unset(body):
+        if self._shapes and not _markers.has_markers(body):
             try:
                 item, fields = self._converters[self._parameter].load_text(body), json.loads(body)
             except ValueError:

@@ -15,6 +15,7 @@ from typing import Any
 import pydantic  # type: ignore[import-not-found, unused-ignore]
 
 from .._markers import UNSET, UnsetKey, Verbatim, has_unset_key
+from ._bytes import BytesAdapter, has_bytes, mark_texts, record_texts
 from ._changes import Change, MeaningChanged, class_of, find_changes, is_record
 from ._filter import Filter, nested_dicts
 from ._non_finite import NonFiniteFinder
@@ -42,7 +43,9 @@ class Converter:
     """
 
     def __init__(self, annotation: object) -> None:
-        self._adapter: Any = pydantic.TypeAdapter(annotation)
+        adapter = pydantic.TypeAdapter(annotation)
+        self.has_bytes = has_bytes(adapter)
+        self._adapter: Any = BytesAdapter(adapter) if self.has_bytes else adapter
 
     def dump(self, value: Any, *, is_result: bool) -> tuple[Any, list[Change]]:
         """Return plain or `Verbatim` JSON, and the parts whose representation changes. It reads the JSON back."""
@@ -51,7 +54,8 @@ class Converter:
         valid = _briefly(self._adapter.validate_python, value)
         if is_lazy := isinstance(valid, Iterator):
             valid = _briefly(list, valid)
-        text = self._to_json(iter(valid) if is_lazy else valid)
+        source = iter(valid) if is_lazy else valid
+        text, texts = record_texts(lambda: self._to_json(source)) if self.has_bytes else (self._to_json(source), ())
         # Validation may have converted an instance already, if its model has `revalidate_instances`.
         sent = value if is_record(value) and isinstance(value, class_of(valid)) else valid
         non_finite = self._non_finite.find(valid, is_lazy=is_lazy) if "null" in text else []
@@ -79,7 +83,7 @@ class Converter:
                 if changes:
                     _unmark_changed(model, copies.get(id(fields)), fields, original)
                 _replace_unset_keys(fields, is_result=is_result)
-            return data, changes
+            return mark_texts(data, texts) if texts else data, changes
         raise errors[0]
 
     def filter_json(self, value: Any) -> Any:
@@ -94,14 +98,14 @@ class Converter:
             return None
         if isinstance(data, Verbatim):
             return _briefly(self.load_text, data.text.encode())
-        value = _briefly(self._adapter.validate_json, json.dumps(data))
+        value = _briefly(self._adapter.load, data) if self.has_bytes else _briefly(self.load_text, json.dumps(data))
         for part, fields in models_in(value, data) if has_unset_key(data) else ():
             if unset := _unset_keys(fields):
                 part.model_fields_set.difference_update(name for name, keys in keys_of(part).items() if keys & unset)
         return value
 
-    def load_text(self, text: bytes) -> Any:
-        """Like `load`, for JSON without the markers of unset fields."""
+    def load_text(self, text: str | bytes) -> Any:
+        """Like `load`, for JSON without markers."""
         return self._adapter.validate_json(text)
 
     def unknown_field(self, value: Any, data: Any) -> str | None:

@@ -1,12 +1,15 @@
 """A task whose function is in another program."""
 
-import json
+import contextlib
 from typing import Any, Unpack
 
 from .. import _async_client as aio
+from .. import _markers
 from .._client import _partitioned
 from .._results import exact_json
+from .._value_types import decode_bytes, encode_bytes
 from ..client import Disque
+from ..handles import TaskHandle
 from ..jobs import Job
 from ..tasks import Task
 from . import _batches, _partitions
@@ -22,7 +25,7 @@ class RemoteTask(Task[..., Any]):
     >>> resize.enqueue(image="cat.png", width=200)
 
     Keyword arguments become the fields of the job's data. One argument by position is the data itself. Arguments and
-    results are plain JSON. A capture records its jobs, and leaves them waiting.
+    results are plain JSON, and may have bytes. A capture records its jobs, and leaves them waiting.
     """
 
     _is_remote = True
@@ -47,20 +50,22 @@ class RemoteTask(Task[..., Any]):
             self._is_partitioned = True
             _partitioned.tasks.add(queue)
 
-    def _dump(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
-        fields: dict[str, Any] = super()._dump((), kwargs).get("fields", {})
-        return fields
+    def _handle(self, id: str) -> TaskHandle[Any]:
+        handle = super()._handle(id)
+        handle._load = decode_bytes
+        return handle
 
     def _body(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
-        if not args:
-            return super()._body(args, kwargs)
-        if kwargs or len(args) > 1:
+        if len(args) + bool(kwargs) > 1:
             raise TypeError(f"the task {self._own_queue} takes its data by name, or as one argument by position")
+        data = args[0] if args else kwargs
         try:
-            return exact_json(super()._dump(args, {})["data"])
+            with contextlib.suppress(TypeError):  # Few calls have bytes, and finding them takes time.
+                return exact_json(data)
+            return exact_json(encode_bytes(data))
         except (TypeError, ValueError) as error:
             raise TypeError(f"the data of the task {self._own_queue} must be JSON: {error}") from None
 
     def _named_arguments(self, job: Job, direction: Direction = "load") -> dict[str, Any]:
-        data = json.loads(_batches.unwrap(job.body)[1])
+        data = decode_bytes(_markers.loads(_batches.unwrap(job.body)[1]))
         return data if isinstance(data, dict) else {"data": data}
