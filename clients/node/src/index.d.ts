@@ -366,9 +366,11 @@ export type Json<T> = 0 extends 1 & T
   ? any
   : T extends { toJSON(): infer Converted }
     ? Converted
-    : T extends object
-      ? { [Key in keyof T]: Json<T[Key]> }
-      : T;
+    : T extends Uint8Array
+      ? { type: 'Buffer'; data: number[] }
+      : T extends object
+        ? { [Key in keyof T]: Json<T[Key]> }
+        : T;
 export type ResultOf<T> = T extends Then<infer Result> ? Json<Result> : T extends void ? null : Json<T>;
 
 export interface HandlerOptions {

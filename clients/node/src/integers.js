@@ -14,6 +14,12 @@ const { rawJSON } = /** @type {JSON & { rawJSON: (text: string) => object }} */ 
  */
 const wouldRound = (token) => /^-?[1-9]\d{15,}$/.test(token) && String(Number(token)) !== token;
 
+/** @param {bigint} value */
+const arrivesAsNumber = (value) => !wouldRound(String(value));
+
+/** What `JSON.stringify` writes as these digits. @param {bigint} value */
+const rawInteger = (value) => rawJSON(String(value));
+
 /**
  * Like `JSON.parse`, but an integer that would be rounded becomes a `BigInt`.
  *
@@ -34,17 +40,17 @@ function parseExactly(text, revive) {
  * Like `JSON.stringify`, but it also writes a large `BigInt`, so that a task can pass on what it has received.
  *
  * @param {unknown} data
- * @param {Visitor} [check] Gets each value, and may throw.
+ * @param {Visitor} [convert] Gets each value, and returns what to write for it.
  */
-function stringifyExactly(data, check) {
-  return JSON.stringify(data, (key, value) => {
-    check?.(key, value);
+function stringifyExactly(data, convert) {
+  return JSON.stringify(data, (key, given) => {
+    const value = convert ? convert(key, given) : given;
     if (typeof value !== 'bigint') return value;
     if (Number.isSafeInteger(Number(value))) {
       throw new TypeError(`${key || 'the data'} is a BigInt that would arrive as a number; use Number() or String()`);
     }
-    return rawJSON(String(value));
+    return rawInteger(value);
   });
 }
 
-module.exports = { parseExactly, stringifyExactly };
+module.exports = { arrivesAsNumber, rawInteger, parseExactly, stringifyExactly };

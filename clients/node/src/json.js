@@ -62,14 +62,21 @@ function isPureJson(value, depth = SCAN_DEPTH) {
   return true;
 }
 
-/** JSON in which nothing is dropped but undefined properties. Undefined itself becomes null. @param {unknown} value */
-function exactJson(value, isPure = isPureJson(value)) {
+/**
+ * JSON in which nothing is dropped but undefined properties. Undefined itself becomes null.
+ *
+ * @param {unknown} value
+ * @param {boolean} [isPure]
+ * @param {(part: unknown) => unknown} [convert] Returns what to write for a part of a value that is not pure JSON.
+ */
+function exactJson(value, isPure = isPureJson(value), convert) {
   if (value === undefined || value === null) return 'null';
   if (isPure) return JSON.stringify(value);
   return stringifyExactly(value, (_, each) => {
     refuseOpaque(each);
     const isLost = ['function', 'symbol'].includes(typeof each) || (typeof each === 'number' && !Number.isFinite(each));
     if (isLost) throw new TypeError(`${typeof each === 'number' ? each : `a ${typeof each}`} cannot be sent as JSON`);
+    return convert ? convert(each) : each;
   });
 }
 

@@ -3,6 +3,7 @@
 'use strict';
 
 const { parseExactly } = require('./integers.js');
+const { withoutTypes } = require('./value-types.js');
 
 /** The version of that page, which a task's job carries as TASKFORMAT. */
 const TASK_FORMAT = 1;
@@ -16,8 +17,8 @@ const unsetFields = new WeakMap();
 
 /** Parses JSON, and leaves out the markers. @param {string} text */
 function parseData(text) {
-  if (!text.includes(UNSET)) return parseExactly(text);
-  return parseExactly(text, (_, /** @type {any} */ value) => {
+  if (!text.includes('"$disque.')) return parseExactly(text);
+  const data = parseExactly(text, (_, /** @type {any} */ value) => {
     const names = value?.[UNSET];
     if (Array.isArray(names) && names.length > 0 && names.every((name) => Object.hasOwn(value, name))) {
       Reflect.deleteProperty(value, UNSET);
@@ -25,6 +26,7 @@ function parseData(text) {
     }
     return value;
   });
+  return withoutTypes(data);
 }
 
 module.exports = { NO_RESULT, TASK_FORMAT, parseData, unsetFields };

@@ -133,6 +133,9 @@ export interface PartitionedTask<Data, Result> extends QueueTask<Data, Result> {
 
 export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
   readonly queue: string;
+  /** With a `schema`, resolves to its output, in which it restores a `Date`, bytes or a `BigInt`. Rejects with a `TypeError` if the result does not fit. */
+  result<Output>(options: { timeout?: number; signal?: AbortSignal; schema: Schema<unknown, Output> }): Promise<Output>;
+  result(options?: { timeout?: number; signal?: AbortSignal }): Promise<Result>;
   /** Where the job is now. It does not wait for the job. */
   status(options?: CallOptions): Promise<TaskStatus>;
   /**

@@ -110,7 +110,7 @@ test('a value whose content JSON drops, or whose type it changes, is refused', a
   for (const value of [
     new Error('no'),
     /a/,
-    Uint8Array.of(1),
+    Float32Array.of(1),
     new URLSearchParams('a=1'),
     new Money(),
     new Date(NaN),
@@ -120,7 +120,7 @@ test('a value whose content JSON drops, or whose type it changes, is refused', a
   for (const schema of [undefined, z.object({ at: z.union([z.date(), z.string()]) })]) {
     await assert.rejects(deliver(t, schema, { at: AT }), /: at \(Date\) would arrive as plain JSON\. Convert it/);
   }
-  for (const value of [Buffer.of(1), new URL('a:b')])
+  for (const value of [Buffer.of(1), Uint8Array.of(1), new URL('a:b')])
     await assert.rejects(deliver(t, undefined, { list: [value] }), /list\.0 \(\w+\) would arrive as/);
   const instance = Object.assign(new (class Dto {})(), { id: 1 });
   for (const [schema, data, received] of [
@@ -144,7 +144,7 @@ test('a value whose content JSON drops is refused only if the schema rejects it'
     [record, new Headers(), {}],
     [record, Object.assign(new Error('no'), { code: 7 }), { code: 7 }],
     [z.json(), { error: Object.assign(new Error('no'), { code: 7 }) }, { error: { code: 7 } }],
-    [record, Uint8Array.of(7), { 0: 7 }],
+    [record, Float32Array.of(7), { 0: 7 }],
     [record, Object.assign(new (class Row {})(), { id: 1 }), { id: 1 }],
   ];
   for (const [schema, data, received] of accepted)
@@ -326,5 +326,5 @@ test('an integer that a number would round arrives as a BigInt, and is passed on
   const first = await checked.enqueue(expected);
   assert.deepEqual(await first.result(), expected.ids);
   assert.deepEqual(await (await echo.enqueue(expected, { after: [first] })).result(), expected);
-  await assert.rejects(echo.enqueue({ id: 7n }), /id is a BigInt that would arrive as a number/);
+  await assert.rejects(disque.add('echo', { id: 7n }), /id is a BigInt that would arrive as a number/);
 });

@@ -252,3 +252,8 @@ await worker.disque.setPolicy('llm', { costRate: '600000/m', burst: 2000, limit:
 await worker.disque.add('q', 'x', { cost: () => 5 });
 // @ts-expect-error The data has no such field.
 worker.task('misread', (doc: Doc) => doc.id, { cost: (doc) => doc.tokens });
+
+// A result is JSON, unless it is read with a schema.
+const drawn = await worker.task('draw', () => Uint8Array.of(1)).enqueue(undefined);
+export const numbers: number[] = (await drawn.result()).data;
+export const image: Uint8Array = await drawn.result({ schema: z.instanceof(Uint8Array) });

@@ -12,8 +12,9 @@ const { TASK_FORMAT } = require('../markers.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
 const { requireSuccess } = require('./batch.js');
-const { parseExactly } = require('../integers.js');
+const { withoutTypes } = require('../value-types.js');
 const { decodeBody } = require('./body.js');
+const { readResult } = require('./result.js');
 const { ChunkCall, fitting } = require('./chunks.js');
 const { taskOf } = require('./partitions.js');
 const { unwrap } = require('./runner.js');
@@ -135,7 +136,7 @@ class Capture {
       const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
       const { data, batch } = decodeBody(body);
       const memberIds = batch?.members.map(([, member]) => member) ?? options.after ?? [];
-      const job = { id, queue, data, options: Object.fromEntries(Object.entries(optionsOf(at))) };
+      const job = { id, queue, data: withoutTypes(data), options: Object.fromEntries(Object.entries(optionsOf(at))) };
       /** @type {Entry} */
       const entry = {
         job,
@@ -363,7 +364,8 @@ class CapturedHandle {
     this.#find = find;
   }
 
-  async result() {
+  /** @param {{ schema?: import('../index.d.ts').Schema }} [options] */
+  async result(options) {
     const { state, error } = await this.status();
     if (state === 'unknown') throw new ResultExpired(`job ${this.id} was not captured`);
     if (state === 'failed' || state === 'cancelled')
@@ -374,7 +376,7 @@ class CapturedHandle {
       );
     const result = this.#find()?.result;
     if (result === undefined) throw new NoResult(`job ${this.id} is done, but has no result`);
-    return parseExactly(String(result));
+    return readResult(String(result), options?.schema);
   }
 
   /** @returns {Promise<TaskStatus>} */

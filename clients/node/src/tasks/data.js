@@ -41,6 +41,10 @@ function findChanges(value, path = [], changes = []) {
     changes.push({ path: [...path], kind, loss: `is an invalid ${kind}`, invalid: value });
     return changes;
   }
+  if (types.isUint8Array(value)) {
+    changes.push({ path: [...path], kind: value.constructor.name, flattened: value });
+    return changes;
+  }
   const hasOwnJson = typeof value.toJSON === 'function';
   if (hasOwnJson || !isPlain(value)) {
     const kind = value.constructor?.name || 'object';
@@ -93,7 +97,7 @@ function isInvalidTime(value) {
   }
 }
 
-/** Whether an instance is built in, such as an `Error` or a `Uint8Array`, or shows its content only through getters. @param {object} value */
+/** Whether an instance is built in, such as an `Error` or a `Float32Array`, or shows its content only through getters. @param {object} value */
 function hasHiddenContent(value) {
   if (Error.isError(value) || ArrayBuffer.isView(value)) return true;
   if (types.isBoxedPrimitive(value) || Object.keys(value).length > 0) return false;

@@ -8,10 +8,12 @@ const { JobFailed, NoResult, ResultExpired, TimedOut } = require('../errors.js')
 const { deadLetterId, isJobId } = require('../ids.js');
 const { CLUSTER } = require('../internal.js');
 const lookup = require('../job-lookup.js');
-const { NO_RESULT, parseData } = require('../markers.js');
+const { NO_RESULT } = require('../markers.js');
 const { refuseUnknown, withCall } = require('../options.js');
 const { fields, hasEnded, isOutage } = require('../replies.js');
 const { sleep } = require('../timing.js');
+const { readResult } = require('./result.js');
+const { checkSchema } = require('./schema.js');
 
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
@@ -60,24 +62,25 @@ class TaskHandle {
     this.queue = queue;
   }
 
-  /** @param {{ timeout?: number, signal?: AbortSignal }} [options] */
+  /** @param {{ timeout?: number, signal?: AbortSignal, schema?: import('../index.d.ts').Schema }} [options] */
   async result(options) {
-    refuseUnknown(options, ['timeout', 'signal']);
+    refuseUnknown(options, ['timeout', 'signal', 'schema']);
+    const schema = checkSchema(options?.schema ?? undefined);
     const timeout = Number(options?.timeout ?? DEFAULT_WAIT);
     const deadline = Deadline.ofTask(this.#enqueueTimeout, options?.signal, timeout);
-    return this.#result(this.id, performance.now() + timeout, deadline);
+    return readResult(await this.#result(this.id, performance.now() + timeout, deadline), schema);
   }
 
   /**
    * @param {string} id
    * @param {number} until
    * @param {Deadline} deadline
-   * @returns {Promise<unknown>}
+   * @returns {Promise<string>} Its JSON.
    */
   async #result(id, until, deadline) {
     const [{ state, reason, result }] = await this.#wait(id, until, deadline);
     // The queues of a topic have their own copies, each with its own result.
-    if (reason === 'distributed') return null;
+    if (reason === 'distributed') return 'null';
     if (reason === 'acknowledged') {
       if (result === undefined) {
         const found = await lookup.show(this.#disque[CLUSTER], id, deadline).catch(() => undefined);
@@ -87,7 +90,7 @@ class TaskHandle {
           : ', or was evicted at maxmemory';
         throw new NoResult(`job ${this.id} is done, but its result was not stored${why}`);
       }
-      return parseData(String(result));
+      return String(result);
     }
     if (state === 'done' && reason !== 'dead') throw new JobFailed(this.id, reason);
     // A cluster needs most of a second to find that no node knows a job, and until then it calls the job open.

@@ -9,15 +9,15 @@ const { isAtLeastOnce } = require('../ids.js');
 const { stringifyExactly } = require('../integers.js');
 const { CLUSTER, PREPARE, STATE } = require('../internal.js');
 const { showDelivered } = require('../job-lookup.js');
-const { MAX_RESULT_BYTES, exactJson } = require('../json.js');
+const { MAX_RESULT_BYTES } = require('../json.js');
 const { NO_RESULT, TASK_FORMAT } = require('../markers.js');
 const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
 const { checkBatch } = require('./batch.js');
 const { decodeBody } = require('./body.js');
-const { findChanges, refuseLoss } = require('./data.js');
 const { TaskHandle } = require('./handle.js');
 const { readEndings } = require('./outcomes.js');
+const { resultJson } = require('./result.js');
 const { applySchema, describeLoss } = require('./schema.js');
 const { mayFitNewerWorker, wasEnqueuedAsTask } = require('./unmarked.js');
 
@@ -197,9 +197,7 @@ class TaskRunner {
     let result;
     try {
       const value = returned instanceof Then ? returned.result : returned;
-      result = exactJson(value);
-      // JSON writes an invalid time as null.
-      if (result.includes('null')) for (const change of findChanges(value)) if (change.invalid) refuseLoss(change);
+      result = resultJson(value, job[STATE].taskFormat > 0);
       const bytes = job[STATE].node ? Buffer.byteLength(result) : 0;
       if (bytes > MAX_RESULT_BYTES) throw new RangeError(`it has ${bytes} bytes, and the limit is ${MAX_RESULT_BYTES}`);
     } catch (error) {

@@ -4,10 +4,11 @@
 
 const { isDeepStrictEqual, types } = require('node:util');
 
-const { parseExactly, stringifyExactly } = require('../integers.js');
 const { isPlain } = require('../json.js');
 const { parseData } = require('../markers.js');
+const { typedJson } = require('../value-types.js');
 const { describePath, isInvalidTime, valueAt } = require('./data.js');
+const { Offers } = require('./offers.js');
 const { runSteps } = require('./steps.js');
 const { findShadowedField, findUnknownFields, readDeeply } = require('./unknown-fields.js');
 
@@ -47,6 +48,7 @@ const applySchema = (schema, json, side) => runSteps(read(schema, json, side));
 
 /**
  * JSON has no dates, so where the schema rejects an ISO 8601 time as text, it is offered the same time as a `Date`.
+ * Likewise it is offered bytes, and an integer as a `BigInt`.
  *
  * @param {Schema} schema
  * @param {string} json
@@ -60,10 +62,12 @@ function* read(schema, json, side) {
   const dates = [];
   /** @type {Path[]} */
   const guessedDates = [];
+  const offers = new Offers(json, side === 'producer');
   // A transform may change its argument in place, so each validation gets data of its own.
   const parse = () => {
     const withDates = replaceAt(parseData(json), dates, (text) => new Date(text));
-    return replaceAt(withDates, nulls, () => null);
+    const withOffers = offers.all.reduce((data, { path, make }) => replaceAt(data, [path], make), withDates);
+    return replaceAt(withOffers, nulls, () => null);
   };
   let firstProblem;
   for (;;) {
@@ -71,6 +75,9 @@ function* read(schema, json, side) {
     const result = yield schema['~standard'].validate(parse());
     if (!result.issues) {
       const { value } = result;
+      if (offers.addForCoerced(parse, value)) continue;
+      if (offers.all.length > 0 && (yield* takesBytesForObject(schema, parse, offers, value)))
+        return { problem: firstProblem ?? 'the schema rejects it' };
       if (nulls.length > 0 && (yield* coercesNull(schema, parse, nulls, value))) return { problem: firstProblem };
       const unknown = yield* findUnknownFields(schema, parse(), value);
       return {
@@ -83,21 +90,46 @@ function* read(schema, json, side) {
       };
     }
     const data = parse();
-    const conversionsBefore = dates.length + nulls.length;
+    const conversionsBefore = dates.length + nulls.length + offers.all.length;
     const problems = [];
     for (const { message, path } of result.issues) {
       const keys = Array.from(path ?? [], (segment) => (typeof segment === 'object' ? segment.key : segment));
-      const times = findTimes(valueAt(data, keys), keys);
+      const rejected = valueAt(data, keys);
+      const times = offers.evidentBytes(rejected, keys) ? [] : findTimes(rejected, keys);
       dates.push(...times);
+      if (times.length === 0) offers.addFor(rejected, keys);
       const isMissing = valueAt(data, keys) === undefined && isPlain(valueAt(data, keys.slice(0, -1)));
       if (isMissing && side === 'worker') nulls.push(keys);
       guessedDates.push(...times.filter((time) => time.length > keys.length));
-      if (times.length === 0) problems.push(keys.length > 0 ? `${describePath(keys)}: ${message}` : message);
+      const problem = keys.length > 0 ? `${describePath(keys)}: ${message}` : message;
+      if (times.length === 0) problems.push(offers.firstProblemAt(keys, problem));
     }
-    if (problems.length > 0) firstProblem ??= problems.slice(0, NAMED_FIELDS).join('; ');
+    // The problems that an offer has solved are no longer named.
+    if (problems.length > 0 && (!firstProblem || offers.all.length > 0))
+      firstProblem = problems.slice(0, NAMED_FIELDS).join('; ');
     // A library may report only its first issue, so this repeats until nothing is left to convert.
-    if (dates.length + nulls.length === conversionsBefore) return { problem: firstProblem ?? 'the schema rejects it' };
+    if (dates.length + nulls.length + offers.all.length === conversionsBefore)
+      return { problem: firstProblem ?? 'the schema rejects it' };
   }
+}
+
+/**
+ * Whether the schema accepts some of the offered bytes only as it would any object, because all its fields are optional.
+ *
+ * @param {Schema} schema
+ * @param {() => unknown} parse
+ * @param {Offers} offers
+ * @param {unknown} output
+ * @returns {import('./steps.js').Steps<boolean>}
+ */
+function* takesBytesForObject(schema, parse, offers, output) {
+  const changed = offers.all.filter(({ path, isBytes }) => isBytes && !types.isUint8Array(valueAt(output, path)));
+  const samples = new Map(changed.map(({ path }) => [path.findLast((key) => typeof key !== 'number'), path]));
+  for (const path of samples.values()) {
+    const data = replaceAt(parse(), [path], () => ({}));
+    if (yield* outputOf(schema, data)) return true;
+  }
+  return false;
 }
 
 /**
@@ -191,7 +223,7 @@ function* findRejectedOpaque(schema, parse, changes) {
 function* findUnrestored(schema, parse, output, changes) {
   const parsed = parse();
   const isJson = (/** @type {Path} */ path) =>
-    !types.isDate(valueAt(parsed, path)) && isDeepStrictEqual(valueAt(output, path), valueAt(parsed, path));
+    !isRestored(valueAt(parsed, path)) && isDeepStrictEqual(valueAt(output, path), valueAt(parsed, path));
   const suspects = changes.filter(({ path }) => isJson(path));
   if (suspects.length === 0) return undefined;
   // The elements of a list are tried together, since a union may demand one type of all.
@@ -206,6 +238,9 @@ function* findUnrestored(schema, parse, output, changes) {
   }
   return undefined;
 }
+
+/** @param {unknown} value */
+const isRestored = (value) => types.isDate(value) || types.isUint8Array(value);
 
 /** Whether it is what `Number`, `String` or `Date` makes of null. @param {unknown} value */
 const isCoercedNull = (value) => value === 0 || value === 'null' || (types.isDate(value) && value.getTime() === 0);
@@ -263,7 +298,7 @@ const describeLoss = (unknown) =>
  */
 function withoutFields(json, paths) {
   if (paths.length === 0) return json;
-  return stringifyExactly(replaceAt(parseExactly(json), paths.toReversed(), () => undefined));
+  return typedJson(replaceAt(parseData(json), paths.toReversed(), () => undefined));
 }
 
 module.exports = { checkSchema, applySchema, describeLoss, withoutFields };

@@ -6,12 +6,13 @@ const { keysFor, resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
 const { CAPTURE, DECLARATION, GROUP_ORDER, PREPARE, SERIALIZE } = require('../internal.js');
-const { exactJson, isPureJson } = require('../json.js');
+const { isPureJson } = require('../json.js');
 const { given, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { queueName, refuseRerun, textOrBytes } = require('../words.js');
 const { GroupQueues } = require('./batch.js');
+const { typedJson } = require('../value-types.js');
 const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
 const { findChanges, refuseLoss } = require('./data.js');
@@ -209,7 +210,7 @@ class Task {
    */
   #request(items, options, others = []) {
     const arePure = items.map((data) => isPureJson(data));
-    const jsons = items.map((data, at) => exactJson(data, arePure[at]));
+    const jsons = items.map((data, at) => typedJson(data, arePure[at]));
     const changes = items.map((data, at) => (arePure[at] ? [] : findChanges(data)));
     // A schema may drop such a value, or need only what JSON keeps of it.
     if (!this.#schema) for (const ofItem of changes) ofItem.forEach(refuseLoss);
