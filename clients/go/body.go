@@ -87,8 +87,9 @@ func openBody(body []byte) (data []byte, isBarrier bool, err error) {
 	return body, false, nil
 }
 
-// decodeData decodes a job's data or result, without the markers of unset fields.
+// decodeData decodes a job's data or result, without its markers.
 func decodeData(data []byte, target any) error {
+	data = withReadableBytes(data, reflect.TypeOf(target).Elem())
 	if bytes.Contains(data, []byte(unsetKey)) {
 		var tree any
 		if err := decodeJSON(data, &tree); err != nil {
@@ -158,11 +159,16 @@ func dropUnset(tree any, withFields bool) {
 }
 
 // encodeResult returns what is stored for a returned value. With an error, that is the marker of a missing result.
-func encodeResult(result any) ([]byte, error) {
+// Only the producer of a job with a format removes a list of types.
+func encodeResult(result any, format int64) ([]byte, error) {
 	if _, isNothing := result.(struct{}); isNothing {
 		return []byte("null"), nil
 	}
-	encoded, err := encodeJSON(result)
+	search := inspection{isResult: true}
+	encoded, err := search.encode(result)
+	if err == nil && format > 0 {
+		encoded = resultWithTypes(encoded, search.base64)
+	}
 	if err == nil {
 		err = checkResultSize(len(encoded))
 	}

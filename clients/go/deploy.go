@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"regexp"
 	"strings"
 	"time"
@@ -44,6 +45,7 @@ func readData[Data any](ctx context.Context, task string, job *Job) (data Data, 
 	if err != nil {
 		return data, false, GiveUp(err)
 	}
+	encoded = withReadableBytes(encoded, reflect.TypeFor[Data]())
 	// Most jobs fit exactly, and are decoded once.
 	if isBarrier || !bytes.Contains(encoded, []byte(unsetKey)) && decodeStrictly(encoded, &data) == nil {
 		return data, isBarrier, nil

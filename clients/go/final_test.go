@@ -77,7 +77,9 @@ func TestAJobKnowsItsMaximumOfAttempts(t *testing.T) {
 	}
 	s.server.ask("QCONF", "SET", "plain-ruled", "max-deliveries", 6)
 	for _, name := range []string{"plain", "plain-ruled"} {
-		worker.HandleRaw(name, func(ctx context.Context, job *Job) ([]byte, error) { return encodeResult(must(job.MaxAttempts(ctx))) })
+		worker.HandleRaw(name, func(ctx context.Context, job *Job) ([]byte, error) {
+			return encodeResult(must(job.MaxAttempts(ctx)), 0)
+		})
 	}
 	s.run(worker)
 	for want, job := range map[int]*Handle[int]{

@@ -72,7 +72,7 @@ func (t *Task[Data, Result]) Handle(worker *Worker, function func(context.Contex
 		if err != nil {
 			return nil, err
 		}
-		stored, err := encodeResult(result)
+		stored, err := encodeResult(result, job.format)
 		worker.logDiscardedResult(job, err)
 		return stored, nil
 	}
