@@ -6,6 +6,7 @@ use std::mem::discriminant;
 use serde::Serialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use super::byte_forms::{self, Origin};
 use super::census::Census;
 use super::{legacy, tags};
 
@@ -59,11 +60,18 @@ pub(super) fn decode_data<T: DeserializeOwned>(json: &[u8]) -> serde_json::Resul
     if size_of::<T>() == 0 && (is_empty() || json.trim_ascii() == b"null") {
         return decode(b"null").or_else(|_| decode(NO_ARGUMENTS.as_bytes()));
     }
-    decode(json)
+    decode_from(json, Origin::Body)
 }
 
 pub(super) fn decode<T: DeserializeOwned>(json: &[u8]) -> serde_json::Result<Decoded<T>> {
+    decode_from(json, Origin::Result)
+}
+
+fn decode_from<T: DeserializeOwned>(json: &[u8], origin: Origin) -> serde_json::Result<Decoded<T>> {
     let (json, mut unset) = remove_markers(json);
+    let rewritten =
+        byte_forms::rewrite(&json, origin, &|text| serde_json::from_slice::<T>(text.as_bytes()).map(drop));
+    let json = rewritten.map_or(json, |text| Cow::Owned(text.into_bytes()));
     let mut reader = serde_json::Deserializer::from_slice(&json);
     let (mut unknown_field, mut are_tags) = (None, None);
     let value = serde_ignored::deserialize(&mut reader, |path| {

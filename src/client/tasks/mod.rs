@@ -71,6 +71,7 @@ mod run;
 mod settling;
 
 // What both sides use.
+mod byte_forms;
 mod callbacks;
 mod census;
 mod error;
