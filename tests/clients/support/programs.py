@@ -19,6 +19,12 @@ VALUES = {
     "rust": [RUST_PROGRAMS / "values"],
     "go": [GO_PROGRAMS / "values"],
 }
+GENERATED = {
+    "python": [PYTHON, CLIENTS / "values/python_generated.py"],
+    "node": ["node", CLIENTS / "values/node_generated.mjs"],
+    "rust": [RUST_PROGRAMS / "generated"],
+    "go": [GO_PROGRAMS / "generated"],
+}
 TRACED = {"python": [PYTHON, CLIENTS / "recorded/traced.py"], "node": ["node", CLIENTS / "recorded/traced.mjs"]}
 DJANGO_TASKS = [PYTHON, CLIENTS / "recorded/django_app.py"]
 CELERY = [PYTHON, CLIENTS / "recorded/celery_app.py"]
