@@ -19,7 +19,7 @@ const (
 	cancelTime = 500 * time.Millisecond
 )
 
-// An addition is one call of Enqueue, EnqueueMany or EnqueueTx.
+// An addition is one call of Enqueue, EnqueueMany, EnqueueTx or EnqueueNext.
 type addition struct {
 	settings
 	client *Client
@@ -30,7 +30,7 @@ type addition struct {
 	isBatch bool
 	// isCancellable says that the context of the caller can end.
 	isCancellable bool
-	// store, if set, puts the job into an outbox instead.
+	// store, if set, takes the job instead, for an outbox or as a successor.
 	store func(context.Context, *addition) error
 }
 
@@ -88,7 +88,7 @@ func (a *addition) sendOne(ctx context.Context) ([]any, error) {
 func (a *addition) sendWithKey(ctx context.Context, isKeyGenerated bool) ([]any, error) {
 	var reply any
 	var losses int
-	body, began := encodeBody(a.data[0]), time.Now()
+	body, began := a.bodyOf(a.data[0]), time.Now()
 	// Without a window, the job may have ended and freed its key before a resend arrives.
 	isSentOnce := a.window == 0 && !a.replaces
 	err := a.client.retry(ctx, func() (err error) {
@@ -138,7 +138,7 @@ func (a *addition) sendMany(ctx context.Context) ([]any, error) {
 		if hasKeys {
 			words = append(words, a.keys[at])
 		}
-		words = append(words, encodeBody(data))
+		words = append(words, a.bodyOf(data))
 	}
 	var reply any
 	var losses int

@@ -28,8 +28,6 @@ const (
 
 var reservedShape = regexp.MustCompile(`^\{"\$(after|body|barrier)"`)
 
-var errCallback = errors.New("the job is a callback, which only the packages for Python, Node.js and Rust can run")
-
 func encodeJSON(value any) (string, error) {
 	var encoded strings.Builder
 	encoder := json.NewEncoder(&encoded)
@@ -56,9 +54,9 @@ func checkFormat(job *Job) error {
 
 // dataOf decodes the body of a task's job. A barrier has no data.
 func dataOf[Data any](task string, body []byte) (data Data, isBarrier bool, err error) {
-	encoded, isBarrier, err := openBody(body)
-	if isBarrier || err != nil {
-		return data, isBarrier, err
+	encoded, isBarrier := openBody(body)
+	if isBarrier {
+		return data, true, nil
 	}
 	if err := decodeData(encoded, &data); err != nil {
 		return data, false, fmt.Errorf("the body does not fit the task %s: %w", task, err)
@@ -67,24 +65,11 @@ func dataOf[Data any](task string, body []byte) (data Data, isBarrier bool, err 
 }
 
 // openBody returns the JSON of a job's data, or reports that the job is a barrier, which runs no function.
-func openBody(body []byte) (data []byte, isBarrier bool, err error) {
-	if isOldBarrier(body) {
-		return nil, true, nil
+func openBody(body []byte) (data []byte, isBarrier bool) {
+	if callback, isWrapped := openCallback(body); isWrapped {
+		return callback.data, false
 	}
-	if !bytes.Contains(body, []byte(`"$after"`)) {
-		return body, false, nil
-	}
-	var object map[string]json.RawMessage
-	var members [][2]string
-	switch {
-	case json.Unmarshal(bytes.TrimSuffix(body, []byte(onlyIfSucceeded)), &object) != nil:
-	case len(object) != 2 || object["$body"] == nil || json.Unmarshal(object["$after"], &members) != nil:
-	case len(members) > 0:
-		return nil, false, errCallback
-	default:
-		return object["$body"], false, nil
-	}
-	return body, false, nil
+	return body, isOldBarrier(body)
 }
 
 // decodeData decodes a job's data or result, without its markers.

@@ -14,7 +14,8 @@ var errNoServer = errors.New("disque: the client of a Capture has no server; run
 // A Capture records the jobs that a test enqueues, instead of sending them. [Task.Captured] returns them.
 //
 // It checks data, runs the middlewares of [WrapEnqueue], and then refuses the options that a server would. It runs no
-// job, and records a job even if its [Key] is taken. A job's status is [Waiting], [Delayed] or [Cancelled].
+// job by itself, and records a job even if its [Key] is taken. A job is [Waiting] or [Delayed] until it is cancelled, or
+// [Task.Perform] ends it. Handles then show its result, and callbacks count it as a server would. A status has no [Why].
 // Calls that need a server fail.
 type Capture struct {
 	client *Client
@@ -30,7 +31,11 @@ type capturedJob struct {
 	task, queue string
 	settings    settings
 	cost        int
-	isCancelled bool
+	// ended is empty until the job is cancelled or performed. reason is the error of a failed one.
+	ended     State
+	reason    string
+	result    []byte
+	successor *capturedJob
 }
 
 // A CapturedJob is a job that a [Capture] has recorded, with the options of its task and of its call.
@@ -43,7 +48,9 @@ type CapturedJob[Data any] struct {
 	Key, Group, Partition string
 	Priority, Cost        int
 	Attributes            map[string]string
-	IsCancelled           bool
+	// Members has the IDs that the job has got with [After].
+	Members     []string
+	IsCancelled bool
 }
 
 // NewCapture returns an empty capture. It takes the options of [Open], and needs no closing.
@@ -76,7 +83,7 @@ func (t *Task[Data, Result]) Captured(capture *Capture) (jobs []CapturedJob[Data
 		jobs = append(jobs, CapturedJob[Data]{
 			ID: job.id, Queue: job.queue, Data: data, Delay: chosen.delay, At: chosen.at,
 			Key: chosen.key, Group: chosen.group, Partition: chosen.partition, Priority: chosen.priority,
-			Cost: job.cost, Attributes: attributeMap(chosen.attributes), IsCancelled: job.isCancelled,
+			Cost: job.cost, Attributes: attributeMap(chosen.attributes), Members: chosen.memberIDs(), IsCancelled: job.ended == Cancelled,
 		})
 	}
 	return jobs, nil
@@ -91,15 +98,24 @@ func (c *Capture) record(ctx context.Context, add *addition) (ids []string, err 
 	}
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	for at, data := range add.data {
-		job := &capturedJob{id: madeUpID(), data: data, task: add.task, queue: add.queue, settings: add.settings, cost: add.costAt(at)}
-		if add.keys != nil {
-			job.settings.key = add.keys[at]
-		}
-		c.jobs, c.byID[job.id], ids = append(c.jobs, job), job, append(ids, job.id)
+	for at := range add.data {
+		job := newCapturedJob(add, at)
+		c.add(job)
+		ids = append(ids, job.id)
 	}
 	return ids, nil
 }
+
+func newCapturedJob(add *addition, at int) *capturedJob {
+	job := &capturedJob{id: madeUpID(), data: add.data[at], task: add.task, queue: add.queue, settings: add.settings, cost: add.costAt(at)}
+	if add.keys != nil {
+		job.settings.key = add.keys[at]
+	}
+	return job
+}
+
+// add needs the lock.
+func (c *Capture) add(job *capturedJob) { c.jobs, c.byID[job.id] = append(c.jobs, job), job }
 
 // check fails as a call to a server would.
 func (c *Capture) check(ctx context.Context) error {
@@ -121,20 +137,41 @@ func (c *Capture) cancel(ctx context.Context, id string) (isCancelled bool, err 
 	if err := c.check(ctx); err != nil || job == nil {
 		return false, err
 	}
-	job.isCancelled = true
-	return true, nil
+	return c.cancelJob(job), nil
 }
 
-func (c *Capture) state(id string) State {
+// cancelJob reports whether the job is now cancelled. It needs the lock.
+func (c *Capture) cancelJob(job *capturedJob) bool {
+	if state := c.statusOf(job).State; state == Waiting || state == Delayed {
+		job.ended = Cancelled
+	}
+	return job.ended == Cancelled
+}
+
+func (c *Capture) status(id string) Status {
 	c.mutex.Lock()
 	defer c.mutex.Unlock()
-	switch job := c.byID[id]; {
-	case job == nil:
-		return Unknown
-	case job.isCancelled:
-		return Cancelled
-	case job.settings.delay > 0 || time.Until(job.settings.at) > 0:
-		return Delayed
+	job := c.byID[id]
+	status := c.statusOf(job)
+	if job != nil && len(job.settings.members) > 0 {
+		status.Batch = &Batch{Counts: countMembers(c.membersOf(job)), Descendants: countMembers(c.descendantsOf(job))}
 	}
-	return Waiting
+	return status
+}
+
+// statusOf returns the state and the error of a job, which may be nil. It needs the lock.
+func (c *Capture) statusOf(job *capturedJob) Status {
+	if job == nil {
+		return Status{State: Unknown}
+	}
+	if job.ended != "" {
+		return Status{State: job.ended, Error: job.reason}
+	}
+	switch waits, failure := c.judgeBatch(job); {
+	case failure != nil:
+		return Status{State: Failed, Error: failure.Error()}
+	case waits || job.settings.delay > 0 || time.Until(job.settings.at) > 0:
+		return Status{State: Delayed}
+	}
+	return Status{State: Waiting}
 }

@@ -417,8 +417,8 @@ func TestBodiesHaveTheSharedFormat(t *testing.T) {
 		`{"to":7}`:                                   "failed: the body does not fit the task mail: json: cannot unmarshal number into Go struct field mail.to",
 		`{} trailing`:                                "text follows the JSON value",
 		``:                                           "it is empty",
-		`{"$after":` + member + `,"$body":{}}`:       "failed: the job is a callback",
-		`{"$after":` + member + `,"$body":{}} only-if-succeeded`: "failed: the job is a callback",
+		`{"$after":` + member + `,"$body":{"to":"b"}}`:           "<nil>b",
+		`{"$after":` + member + `,"$body":{}} only-if-succeeded`: "failed: the outcome of the member",
 	} {
 		result, err := task.Find(s.client, text(s.server.ask("ADDJOB", "mail", body, 0, "KEEP", 60))).Result(s.ctx)
 		checkContains(t, fmt.Sprint(result, err), want)

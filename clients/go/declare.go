@@ -25,16 +25,20 @@ type declaration struct {
 func (w *Worker) declarations() (options, schedules []*declaration) {
 	for _, task := range w.queues {
 		if task.isTask {
-			options, schedules = append(options, optionsOf(task)), append(schedules, w.schedulesOf(task))
+			options, schedules = append(options, w.optionsOf(task)), append(schedules, w.schedulesOf(task))
 		}
 	}
 	return options, schedules
 }
 
-func optionsOf(task *queue) *declaration {
+func (w *Worker) optionsOf(task *queue) *declaration {
 	words := task.declared().appendRules([]any{task.name})
 	if task.settings.isPartitioned {
 		words = append(words, "FAIR")
+	}
+	// The server then leaves it to a worker to dead-letter a callback whose member has failed.
+	if w.finalHooks[task.name] != nil {
+		words = append(words, "FAILUREHOOK")
 	}
 	return &declaration{queue: task.name, command: "DECLARE", arguments: words}
 }

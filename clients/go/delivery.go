@@ -74,10 +74,22 @@ func (d *delivery) run() {
 			failed = failureOf(panicOf(recover()), context.Cause(ctx))
 		}
 		stopWatching()
+		// The renewals go on while the server lacks room for a successor.
+		successor := d.successorToSend(failed)
+		if successor != nil {
+			failed = d.chain(result, successor)
+		}
 		stopRenewing()
-		d.report(result, failed)
+		if successor == nil || failed != nil {
+			d.report(result, failed)
+		}
 	}()
-	if err := d.queue.run(ctx, d.job, d.middleware, &result); err != nil {
+	// The check is outside the middlewares, so that none can acknowledge a callback that has not run.
+	err := d.checkBatch(ctx)
+	if err == nil {
+		err = d.queue.run(ctx, d.job, d.middleware, &result)
+	}
+	if err != nil {
 		failed = failureOf(err, context.Cause(ctx))
 	} else if context.Cause(ctx) == ErrShutdown {
 		// The function may have left its work unfinished.
@@ -104,7 +116,11 @@ func (q *queue) run(ctx context.Context, job *Job, middleware []Middleware, resu
 	if len(middleware) > 0 {
 		return middleware[0](ctx, job, func(ctx context.Context) error { return q.run(ctx, job, middleware[1:], result) })
 	}
+	hasSucceeded := false
+	job.next.open()
+	defer func() { job.next.close(hasSucceeded || context.Cause(ctx) == ErrCancelled) }()
 	*result, err = q.perform(ctx, job)
+	hasSucceeded = err == nil
 	return err
 }
 

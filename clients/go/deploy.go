@@ -41,10 +41,7 @@ func readData[Data any](ctx context.Context, task string, job *Job) (data Data, 
 	if err := checkFormat(job); err != nil {
 		return data, false, job.delivery.leaveToNewerWorker(ctx, job.delivery.show(ctx), err)
 	}
-	encoded, isBarrier, err := openBody(job.Body)
-	if err != nil {
-		return data, false, GiveUp(err)
-	}
+	encoded, isBarrier := openBody(job.Body)
 	encoded = withReadableBytes(encoded, reflect.TypeFor[Data]())
 	// Most jobs fit exactly, and are decoded once.
 	if isBarrier || !bytes.Contains(encoded, []byte(unsetKey)) && decodeStrictly(encoded, &data) == nil {

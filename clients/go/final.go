@@ -18,8 +18,9 @@ type finalHook func(ctx context.Context, job *Job, failure error) error
 // OnFinalFailure makes the worker call the hook after it has dead-lettered a job of the task, as to mark an order as
 // failed. The hook gets the job's data and the error of its last attempt, and [JobFrom] works on its context.
 //
-// It runs outside the middlewares, has 30 seconds, and is never repeated. Its error or panic is only logged. It does
-// not run if the data does not fit, or if the server dead-letters the job by itself, as after a lost machine.
+// It runs outside the middlewares, has 30 seconds, and is never repeated. Its error or panic is only logged. It also
+// runs for a callback whose member has failed. It does not run if the data does not fit, or if the server
+// dead-letters the job by itself, as after a lost machine.
 func (t *Task[Data, Result]) OnFinalFailure(worker *Worker, hook func(ctx context.Context, data Data, failure error) error) {
 	name := t.queueAt(worker.client)
 	worker.change(func() error {

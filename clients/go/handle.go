@@ -33,6 +33,22 @@ type Status struct {
 	Progress string
 	// Error is the text of the last failure.
 	Error string
+	// Batch is nil unless the job is a callback.
+	Batch *Batch
+	// Why is nil unless the job waits.
+	Why *Why
+}
+
+// A Why is the server's answer to what holds a job back. docs/operations/troubleshooting.md lists the reasons.
+type Why struct {
+	// Reason is a word such as "pause", "limit" or "no-worker".
+	Reason string
+	// On names the job, the queue or the limit that the job waits for, or is "".
+	On string
+	// Until is the end of the wait, or zero if that is not known.
+	Until time.Time
+	// Text says the same in a sentence for people.
+	Text string
 }
 
 // A finding is what the cluster knows about a job, or about the latest job that redrives have made of it.
@@ -46,12 +62,18 @@ type finding struct {
 	result, reason string
 	// queue is empty if the server does not show it.
 	queue string
+	// successor is empty if the job has none.
+	successor string
+	// deadSince is the ctime of the job's dead letter, or 0 if it has none.
+	deadSince int64
 }
 
 // A Handle refers to one job of a task. After a redrive of the job's dead letter, it refers to the new job.
 type Handle[Result any] struct {
-	client  *Client
-	id      string
+	client *Client
+	id     string
+	// queue is that of the job, or of its task if the job's partition is not known.
+	queue   string
 	timeout time.Duration
 	// task is the queue that the job must belong to, if the application has supplied its ID.
 	task string
@@ -63,7 +85,7 @@ func (h *Handle[Result]) ID() string { return h.id }
 // Status returns the job's present state. That of a text that is no job ID is [Unknown].
 func (h *Handle[Result]) Status(ctx context.Context) (Status, error) {
 	if capture := h.client.capture; capture != nil {
-		return Status{State: capture.state(h.id)}, capture.check(ctx)
+		return capture.status(h.id), capture.check(ctx)
 	}
 	latest, err := h.latest(ctx, h.id)
 	if hasCode(err, "PARTIAL") {
@@ -113,6 +135,13 @@ func (h *Handle[Result]) Cancel(ctx context.Context) (isCancelled bool, err erro
 // Result waits until the job has ended or ctx ends, also through an outage, and returns what its function has returned.
 // If there is no result, the error is a [*FailedError], or wraps [ErrNoResult] or [ErrResultExpired].
 func (h *Handle[Result]) Result(ctx context.Context) (result Result, err error) {
+	if capture := h.client.capture; capture != nil {
+		stored, err := capture.resultOf(ctx, h.id)
+		if err != nil {
+			return result, err
+		}
+		return decodeResult[Result](stored)
+	}
 	if !jobID.MatchString(h.id) {
 		return result, fmt.Errorf("%w: %q is no job ID", ErrResultExpired, h.id)
 	}

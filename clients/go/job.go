@@ -24,9 +24,14 @@ type Job struct {
 
 	// format is 0 for a job without the marker of tasks.
 	format int64
+	// batchFailure is the reason why a callback must not run, or "".
+	batchFailure string
 	// uncounted is the number of earlier deliveries that have not failed.
 	uncounted int64
 	progress  atomic.Pointer[string]
+	next      successorSlot
+	// client is nil outside a worker and Task.Perform.
+	client *Client
 	// delivery is nil outside a worker.
 	delivery *delivery
 	// maxAttempts is nil until it is known.
@@ -75,6 +80,7 @@ func jobOf(row []any) *Job {
 		Queue: text(row[0]), ID: text(row[1]), Body: []byte(text(row[2])),
 		Attempt: int(named.number("attempt")), Token: named.number("token"),
 		format: named.number("task-format"), uncounted: named.number("additional-deliveries"),
+		batchFailure: named.text("batch-failure"),
 	}
 	for pairs := list(named["attributes"]); len(pairs) >= 2; pairs = pairs[2:] {
 		if job.Attributes == nil {

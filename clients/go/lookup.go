@@ -12,13 +12,18 @@ import (
 // showTimeout is how long the server waits for other nodes.
 const showTimeout = time.Second
 
-// lookUp finds a job, or the latest job that redrives have made of it.
-func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
-	var reply any
-	err := c.retry(ctx, func() (err error) {
-		reply, err = c.send(ctx, route{blocks: showTimeout}, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY", "BRIEF")
+// askCluster sends a question that the node may pass on to others. It does not wait for a silent one to return.
+func (c *Client) askCluster(ctx context.Context, command string, arguments ...any) (reply any, err error) {
+	err = c.retry(ctx, func() (err error) {
+		reply, err = c.send(ctx, route{blocks: showTimeout}, command, arguments...)
 		return err
 	}, func(err error) bool { return isTemporary(err) && !hasCode(err, "PARTIAL") })
+	return reply, err
+}
+
+// lookUp finds a job, or the latest job that redrives have made of it.
+func (c *Client) lookUp(ctx context.Context, id string) (finding, error) {
+	reply, err := c.askCluster(ctx, "SHOW", id, "GLOBAL", "FOLLOW", "HISTORY", "BRIEF")
 	switch {
 	case hasCode(err, "PARTIAL"):
 		return finding{}, fmt.Errorf("%w: %w", ErrReplyLost, err)
@@ -45,14 +50,26 @@ func findingOf(job fields, first string) finding {
 	for _, shown := range []fields{job, fieldsOf(job["letter"])} {
 		found.queue = cmp.Or(fieldsOf(shown["dead-letter"]).text("from"), found.queue)
 	}
-	found.status.State = State(job.text("status"))
+	found.successor, found.deadSince = job.text("successor"), fieldsOf(job["letter"]).number("ctime")
+	found.status = Status{State: State(job.text("status")), Batch: batchOf(job), Why: whyOf(job)}
 	switch attempt := int(job.number("attempt")); {
 	case job.has("letter"):
 		found.status.Attempt, found.status.Error = attempt, errorOfLetter(fieldsOf(job["letter"]))
 	case found.isUnfinished:
-		found.status = Status{found.status.State, attempt, job.text("progress"), job.text("error")}
+		found.status.Attempt, found.status.Progress, found.status.Error = attempt, job.text("progress"), job.text("error")
 	}
 	return found
+}
+
+func whyOf(job fields) *Why {
+	if !job.has("wait-reason") {
+		return nil
+	}
+	why := &Why{Reason: job.text("wait-reason"), On: job.text("wait-on"), Text: job.text("wait-text")}
+	if job.has("wait-until") {
+		why.Until = time.UnixMilli(job.number("wait-until"))
+	}
+	return why
 }
 
 func errorOfLetter(letter fields) string {

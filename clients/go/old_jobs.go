@@ -15,7 +15,7 @@ var twoSpaces = regexp.MustCompile(`^\{"\$after":(?s:.*)  \}$|  $`)
 
 // hasOldMarker reports whether a task has added the job with this body and this reply of SHOW.
 func hasOldMarker(body []byte, job fields) bool {
-	return strings.HasPrefix(job.text("key"), resendPrefix) || twoSpaces.Match(body)
+	return strings.HasPrefix(job.text("key"), resendPrefix) || twoSpaces.Match(bytes.TrimSuffix(body, []byte(onlyIfSucceeded)))
 }
 
 // hasOldDeliveryLimit reports whether the job has a limit, as every task's job had. A plain job may have one too.

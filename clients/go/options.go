@@ -61,18 +61,22 @@ type settings struct {
 	deployWindow     time.Duration
 	// longJob is no option. Tests of the order raise it.
 	longJob time.Duration
+	// shortageLimit is no option either. A test of successors lowers it.
+	shortageLimit time.Duration
 
 	maxAttempts           *int
 	lease, ttl, keep      *time.Duration
 	backoff               *[2]time.Duration
 	enqueueTimeout, delay time.Duration
-	window                time.Duration
+	window, maxWait       time.Duration
 	at                    time.Time
 	key, group            string
 	priority, replicas    int
 	partition             string
 	replaces, isSynced    bool
 	isPartitioned         bool
+	runsAfterFailures     bool
+	members               []memberRef
 	// keys has a key for each job of a batch.
 	keys []string
 	cost *int
@@ -241,6 +245,13 @@ func Window(window time.Duration) Option {
 // is possible, the enqueue fails with a [*ServerError].
 func Replace() Option {
 	return Option{"Replace", forJobs, nil, func(s *settings) { s.replaces = true }}
+}
+
+// MaxWait limits the debouncing of [Replace] and [Delay]: the job is due no later than this time after the first job of
+// an unbroken series of replacements was added.
+func MaxWait(limit time.Duration) Option {
+	err := errors.Join(checkDuration(limit), require(limit != 0, "it must be above 0"))
+	return Option{"MaxWait", forJobs, err, func(s *settings) { s.maxWait = limit }}
 }
 
 // Group makes the jobs with this name run one at a time, in order.

@@ -127,7 +127,7 @@ func (t *Task[Data, Result]) EnqueueTx(ctx context.Context, outbox *Outbox, tx T
 	if outbox == nil {
 		return errors.New("disque: the outbox is nil")
 	}
-	add, err := t.prepare(outbox.worker.client, []Data{data}, options)
+	add, err := t.prepareOne(outbox.worker.client, data, options)
 	if err != nil {
 		return err
 	}

@@ -1,21 +1,19 @@
 package disque
 
-// This file turns a row of the outbox into a job. Other languages also write rows with callbacks and with rerun.
+// This file turns a row of the outbox into a job. Other languages also write rows with rerun.
 
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
+	"strings"
 	"time"
 )
 
-const (
-	// heldByServer is the attribute of a callback that was added with AFTER.
-	heldByServer = "disque-after"
-	// maxMembers is the limit of AFTER.
-	maxMembers = 10_000
-)
+// oldDefaults are the defaults of tasks, which a job without the marker must state.
+var oldDefaults = []any{
+	"DEFAULT", "RETRY", "1m", "DEFAULT", "KEEP", "1h", "DEFAULT", "MAXDELIVERIES", defaultAttempts, "DEFAULT", "BACKOFF", "1s..1h",
+}
 
 // A rowAddition is one attempt to add the job of a row. It never cancels a job that lacks replicas, because the next
 // attempt would find the cancelled job by its key, and the row would be lost.
@@ -34,39 +32,21 @@ func (r *rowAddition) send(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, defaultEnqueueTimeout+cancelTime)
 	defer cancel()
 	return r.client.produce(ctx, defaultEnqueueTimeout, func(ctx context.Context) error {
-		if r.Members != nil {
-			return r.addCallback(ctx)
+		members := distinctIDs(slices.Concat(r.Members, r.options.After))
+		// Before 0.14.0, the end of the body said that the members must succeed.
+		ifSucceeded := r.options.IfSucceeded || r.Members != nil && strings.HasSuffix(*r.Body, onlyIfSucceeded)
+		err := r.add(ctx, appendAfter([]any{"TASKFORMAT", taskFormat}, members, ifSucceeded))
+		// Those releases left the wait to the worker where the server refused it. Without the marker, a worker still waits.
+		if isRefused := hasCode(err, "NOPERM") || len(members) > maxMembers && hasCode(err, "ERR"); isRefused && len(r.Members) > 0 && !r.options.IfSucceeded {
+			return r.add(ctx, oldDefaults)
 		}
-		return r.add(ctx, r.options.After, r.options.Attributes)
+		return err
 	})
 }
 
-// addCallback asks the server to hold the job until its members have ended. Where it cannot, the job's worker waits.
-func (r *rowAddition) addCallback(ctx context.Context) error {
-	members, attributes := slices.Concat(r.options.After, r.Members), map[string]string{}
-	slices.Sort(members)
-	members = slices.Compact(members)
-	maps.Copy(attributes, r.options.Attributes)
-	if 0 < len(members) && len(members) <= maxMembers && r.options.Group == nil {
-		attributes[heldByServer] = "server"
-		err := r.add(ctx, members, attributes)
-		if !hasCode(err, "NOPERM") && !(hasCode(err, "ERR") && hasText(err, "AFTER", "attributes")) {
-			return err
-		}
-	}
-	delete(attributes, heldByServer)
-	return r.add(ctx, nil, attributes)
-}
-
-func (r *rowAddition) add(ctx context.Context, after []string, attributes map[string]string) error {
-	words := append(r.keyWords(), r.words(r.age)...)
-	if len(after) > 0 {
-		words = append(words, "AFTER", len(after))
-	}
-	for _, id := range after {
-		words = append(words, id)
-	}
-	words = append(words, attributeWords(attributes)...)
+// add sends the job with these options before those of the row.
+func (r *rowAddition) add(ctx context.Context, options []any) error {
+	words := slices.Concat(r.keyWords(), options, r.words(r.age))
 	// A resend is always safe, because a row whose sending has failed is sent again anyway.
 	sendings := 0
 	return r.client.retry(ctx, func() error {

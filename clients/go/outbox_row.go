@@ -30,7 +30,7 @@ type storedJob struct {
 	Token   string         `json:"token"`
 	Body    *string        `json:"body"`
 	Stated  jsontext.Value `json:"options"`
-	// Members has the IDs that a callback of another language waits for.
+	// Members has the IDs that a callback waits for.
 	Members []string `json:"members,omitzero"`
 
 	options storedOptions
@@ -45,6 +45,7 @@ type storedOptions struct {
 	TTL           *uint64           `json:"ttl,omitzero"`
 	Window        *uint64           `json:"window,omitzero"`
 	Keep          *uint64           `json:"keep,omitzero"`
+	MaxWait       *uint64           `json:"max_wait,omitzero"`
 	At            *int64            `json:"at,omitzero"`
 	Replicate     *int64            `json:"replicate,omitzero"`
 	MaxLen        *int64            `json:"max_len,omitzero"`
@@ -54,6 +55,7 @@ type storedOptions struct {
 	Sync          bool              `json:"sync,omitzero"`
 	Replace       bool              `json:"replace,omitzero"`
 	Rerun         bool              `json:"rerun,omitzero"`
+	IfSucceeded   bool              `json:"if_succeeded,omitzero"`
 	Key           *string           `json:"key,omitzero"`
 	Group         *string           `json:"group,omitzero"`
 	Backoff       *string           `json:"backoff,omitzero"`
@@ -65,8 +67,6 @@ type storedOptions struct {
 func encodeRow(a *addition) (string, error) {
 	isInvalid := func(text string) bool { return !utf8.ValidString(text) }
 	switch {
-	case a.keys != nil:
-		return "", errors.New("disque: Keys is an option of EnqueueMany; use Key")
 	case a.runsAtMostOnce():
 		return "", errors.New("disque: the outbox cannot be combined with a Lease of 0")
 	case strings.Contains(a.queue, "\x00"):
@@ -83,7 +83,9 @@ func encodeRow(a *addition) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("disque: %w", err)
 	}
-	encoded, err := json.Marshal(storedJob{Version: rowVersion, Token: rand.Text()[:16], Body: new(encodeBody(a.data[0])), Stated: stated})
+	encoded, err := json.Marshal(storedJob{
+		Version: rowVersion, Token: rand.Text()[:16], Body: new(a.bodyOf(a.data[0])), Stated: stated, Members: a.memberIDs(),
+	})
 	return string(encoded), err
 }
 
@@ -101,6 +103,7 @@ func statedOptions(s *settings) storedOptions {
 		MaxDeliveries: converted(s.maxAttempts, number), Cost: converted(s.cost, number),
 		Sync: s.isSynced, Replace: s.replaces, Key: unlessZero(s.key), Group: unlessZero(s.group),
 		Backoff: converted(s.backoff, rangeText), Attributes: attributeMap(s.attributes),
+		MaxWait: converted(unlessZero(s.maxWait), span), IfSucceeded: len(s.members) > 0 && !s.runsAfterFailures,
 	}
 }
 
@@ -142,7 +145,7 @@ func decodeRow(text string) (*storedJob, error) {
 	return job, nil
 }
 
-// words returns the options of ADDJOB for a row of this age, except those for its key, its members and its attributes.
+// words returns the options of ADDJOB for a row of this age, except the marker, and those for its key and its members.
 func (j *storedJob) words(age time.Duration) (words []any) {
 	o := j.options
 	if o.Delay != nil {
@@ -159,18 +162,18 @@ func (j *storedJob) words(age time.Duration) (words []any) {
 	span := func(ms uint64) string { return strconv.FormatUint(ms, 10) + "ms" }
 	instant := func(ms int64) string { return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000Z") }
 	words = slices.Concat(
-		[]any{"TASKFORMAT", taskFormat},
 		option("DELAY", converted(o.Delay, span)), option("RETRY", converted(o.Retry, span)), option("TTL", converted(o.TTL, span)),
 		option("KEEP", converted(o.Keep, span)), option("AT", converted(o.At, instant)), option("REPLICATE", o.Replicate),
 		option("MAXLEN", o.MaxLen), option("PRIORITY", o.Priority), option("MAXDELIVERIES", o.MaxDeliveries),
 		option("COST", o.Cost), option("GROUP", o.Group), option("BACKOFF", o.Backoff),
+		option("MAXWAIT", converted(o.MaxWait, span)),
 		j.ifNull("retry", "RETRY", "5m"), j.ifNull("keep", "KEEP", "0"),
 		j.ifNull("max_deliveries", "MAXDELIVERIES", "0"), j.ifNull("backoff", "BACKOFF", "default"),
 	)
 	if o.Sync {
 		words = append(words, "SYNC")
 	}
-	return words
+	return append(words, attributeWords(o.Attributes)...)
 }
 
 // keyWords returns the options for the job's key.

@@ -64,6 +64,41 @@ func TestARowGetsTheDefaultsOfTasksUnlessItStatesNull(t *testing.T) {
 	}
 }
 
+func TestTheRowsOfCallbacksKeepTheirMeaning(t *testing.T) {
+	s := newStage(t)
+	s.server.ask("ACL", "SETUSER", "blind", "on", ">secret", "~summary", "+@all")
+	blind := stageAt(t, s.server, "blind:secret@"+s.server.address)
+	member, tx := enqueue(s, size, "a"), &recordingTx{}
+	_, outbox := offlineOutbox(t)
+	check(t, "error", summary.EnqueueTx(s.ctx, outbox, tx, "new", After(member), Key("strict"), Group("g")), nil)
+	check(t, "error", summary.EnqueueTx(s.ctx, outbox, tx, "new", After(member), Key("lenient"), AlsoAfterFailures()), nil)
+	checkContains(t, tx.arguments[0][1], `"options":{"if_succeeded":true,"key":"strict","group":"g"},"members":["`+member.ID())
+	oldRow := func(key, ending string) string {
+		body := `{"$after":[["size","` + member.ID() + `"]],"$body":"old"  }` + ending
+		return fmt.Sprintf(`{"version":1,"token":"t","body":%q,"options":{"key":%q},"members":[%q]}`, body, key, member.ID())
+	}
+	send := func(sender *stage, row string) (*Handle[string], error) {
+		job := must(decodeRow(row))
+		err := (&rowAddition{job, sender.client, "summary", 0}).send(s.ctx)
+		return summary.Find(s.client, fieldsOf(s.server.ask("SHOW", "KEY", "summary", *job.options.Key)).text("id")), err
+	}
+	_, err := send(blind, text(tx.arguments[0][1]))
+	checkContains(t, err, "NOPERM")
+	failing := []*Handle[string]{
+		must(send(s, text(tx.arguments[0][1]))), must(send(s, oldRow("a", onlyIfSucceeded))), must(send(blind, oldRow("b", onlyIfSucceeded))),
+	}
+	running := []*Handle[string]{must(send(s, text(tx.arguments[1][1]))), must(send(s, oldRow("c", ""))), must(send(blind, oldRow("d", "")))}
+	serve(s, summary, summarize)
+	s.awaitAnotherSnooze()
+	s.finish("size", "NACK", "DEAD")
+	for _, callback := range failing {
+		awaitState(s, callback, Failed)
+	}
+	for _, callback := range running {
+		checkContains(t, must(callback.Result(s.ctx)), " failed")
+	}
+}
+
 func TestARowWithRerunReplacesAJobThatKeepsFailing(t *testing.T) {
 	s, runs := newStage(t), make(chan string, 2)
 	const options = `{"key":"k","rerun":true,"backoff":"1h..1h"}`

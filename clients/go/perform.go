@@ -17,6 +17,9 @@ const defaultAttempts = 14
 //
 // job chooses what [JobFrom] returns: the ID, the Attempt, the Token, the Partition and the Attributes. It may be nil.
 // The default is the first attempt of a new ID. [Job.MaxAttempts] goes by the task's options.
+//
+// If the worker's client is that of a [Capture], the capture records the job's successor. With the ID of a recorded job,
+// it also records how that job ends, and a callback gets its members. Perform those first.
 func (t *Task[Data, Result]) Perform(ctx context.Context, worker *Worker, data Data, job *Job) (result Result, err error) {
 	worker.mutex.Lock()
 	name := t.queueAt(worker.client)
@@ -33,6 +36,11 @@ func (t *Task[Data, Result]) Perform(ctx context.Context, worker *Worker, data D
 	if job, err = completeJob(cmp.Or(job, &Job{}), task, encoded); err != nil {
 		return result, err
 	}
+	job.client = worker.client
+	capture := cmp.Or(worker.client.capture, &Capture{byID: map[string]*capturedJob{}})
+	if err := capture.deliver(job, encoded); err != nil {
+		return result, err
+	}
 
 	attempt := withJob(ctx, job)
 	if limit := task.timeLimit(&worker.settings); limit > 0 {
@@ -41,13 +49,22 @@ func (t *Task[Data, Result]) Perform(ctx context.Context, worker *Worker, data D
 		defer cancel()
 	}
 	var stored []byte
-	if err := task.run(attempt, job, middleware, &stored); err != nil {
-		if hook != nil && wouldDeadLetter(job, task, failureOf(err, nil)) {
+	if err = job.failureOfBatch(); err == nil {
+		err = task.run(attempt, job, middleware, &stored)
+	}
+	if err == nil {
+		err = capture.acknowledge(job, stored)
+	}
+	if err == nil {
+		return decodeResult[Result](stored)
+	}
+	if failed := failureOf(err, nil); wouldDeadLetter(job, task, failed) {
+		capture.deadLetter(job.ID, failed.reason)
+		if hook != nil {
 			hook.run(ctx, worker.settings.logger, job, err)
 		}
-		return result, err
 	}
-	return decodeResult[Result](stored)
+	return result, err
 }
 
 // completeJob returns a copy of a test's job that has all the fields that a worker would give it.

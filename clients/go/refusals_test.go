@@ -27,6 +27,10 @@ func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
 		return options
 	}
 	name := func(size int) string { return strings.Repeat("n", size) }
+	members := make([]*Handle[string], maxMembers+1)
+	for index := range members {
+		members[index] = echo.Find(s.client, madeUpID())
+	}
 	accepted := 0
 	for index, each := range []struct {
 		traceBytes int
@@ -41,6 +45,7 @@ func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
 		{0, []Option{Replicate(65_536)}, false},
 		{0, []Option{MaxAttempts(math.MaxUint32)}, true}, {0, []Option{MaxAttempts(math.MaxUint32 + 1)}, false},
 		{0, []Option{Lease(0)}, true}, {0, []Option{Lease(0), Replicate(2)}, false}, {0, []Option{Lease(0), Group("g")}, false},
+		{0, []Option{After(members[0]), Group("g")}, true}, {0, []Option{After(members...), EnqueueTimeout(patience)}, false},
 	} {
 		ctx := context.WithValue(s.ctx, traceKey{}, each.traceBytes)
 		_, ofServer := echo.Enqueue(ctx, s.client, "a", each.options...)
@@ -52,8 +57,10 @@ func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
 		}
 	}
 	ctx := context.WithValue(s.ctx, traceKey{}, 0)
-	_, ofServer := echo.EnqueueMany(ctx, s.client, []string{"a", "b"}, Keys("k", name(1025)))
-	_, ofCapture := echo.EnqueueMany(ctx, capture.Client(), []string{"a", "b"}, Keys("k", name(1025)))
-	check(t, "a batch", fmt.Sprint(ofCapture), ofServer.Error())
+	for _, option := range []Option{Keys("k", name(1025)), After(members[:maxMembers/2+1]...)} {
+		_, ofServer := echo.EnqueueMany(ctx, s.client, []string{"a", "b"}, option, EnqueueTimeout(patience))
+		_, ofCapture := echo.EnqueueMany(ctx, capture.Client(), []string{"a", "b"}, option)
+		check(t, "a batch", fmt.Sprint(ofCapture), ofServer.Error())
+	}
 	check(t, "recorded jobs", len(must(echo.Captured(capture))), accepted)
 }

@@ -9,15 +9,11 @@ import (
 
 // report acknowledges the job, or returns it with its failure.
 func (d *delivery) report(result []byte, failed *failure) {
-	ctx := d.reporting
-	// A stuck job may end after Run has returned.
-	if ctx.Err() != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(d.client.dialer.open, windDown)
-		defer cancel()
-	}
+	ctx, cancel := d.reportContext()
+	defer cancel()
 	if failed == nil {
-		d.acknowledge(ctx, result)
+		_, _, err := d.persist(ctx, "ACKJOB", d.acknowledgement(result))
+		d.logUnacknowledged(err)
 		return
 	}
 	d.refuseTakeOver()
@@ -32,18 +28,29 @@ func (d *delivery) report(result []byte, failed *failure) {
 	}
 }
 
+// reportContext also serves a stuck job that ends after Run has returned.
+func (d *delivery) reportContext() (context.Context, context.CancelFunc) {
+	if d.reporting.Err() != nil {
+		return context.WithTimeout(d.client.dialer.open, windDown)
+	}
+	return d.reporting, func() {}
+}
+
 // giveBack returns a job that has not started, and uses up no attempt.
 func (d *delivery) giveBack() {
 	d.refuseTakeOver()
 	d.nack(d.reporting, "", "NOCOUNT")
 }
 
-func (d *delivery) acknowledge(ctx context.Context, result []byte) {
-	var words []any
-	if result != nil {
-		words = []any{"RESULT", result}
+// acknowledgement returns the options of ACKJOB.
+func (d *delivery) acknowledgement(result []byte) []any {
+	if result == nil {
+		return []any{"TOKEN", d.currentToken()}
 	}
-	_, _, err := d.persist(ctx, "ACKJOB", append([]any{"TOKEN", d.currentToken()}, words...))
+	return []any{"TOKEN", d.currentToken(), "RESULT", result}
+}
+
+func (d *delivery) logUnacknowledged(err error) {
 	if err != nil && !hasCode(err, "CANCELLED") {
 		d.logger.Error("cannot acknowledge the job, so it may run again", "id", d.job.ID, "queue", d.job.Queue, "error", err)
 	}

@@ -121,7 +121,7 @@ func (t *Task[Data, Result]) newSchedule(queue string, data Data, options []Opti
 	}
 	// With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
 	if job := &declared.job; !declared.timing.overlaps {
-		job.key, job.window, job.replaces = declared.name, 0, false
+		job.key, job.window, job.replaces, job.maxWait = declared.name, 0, false, 0
 		if declared.timing.missed == MissedAll {
 			if job.lease != nil && *job.lease == 0 {
 				return nil, fmt.Errorf("disque: MissedAll needs a lease to keep the jobs of %s apart: add Overlap", queue)

@@ -92,7 +92,7 @@ func (s *session) start(source *source, job *Job) {
 		return
 	}
 	started := &delivery{session: s, queue: source.queue, job: job, token: job.Token, began: time.Now()}
-	job.delivery = started
+	job.delivery, job.client = started, s.client
 	job.Partition = partitionOf(source.name, job.Queue)
 	s.deliveries[job.ID] = started
 	s.free--

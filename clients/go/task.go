@@ -38,12 +38,9 @@ func NewTask[Data, Result any](name string, options ...Option) *Task[Data, Resul
 // no second one. With a [Key], that needs a [Window] or [Replace]. After an error, the job can exist
 // only if the error wraps [ErrReplyLost], or the job has a [Key].
 func (t *Task[Data, Result]) Enqueue(ctx context.Context, client *Client, data Data, options ...Option) (*Handle[Result], error) {
-	add, err := t.prepare(client, []Data{data}, options)
+	add, err := t.prepareOne(client, data, options)
 	if err != nil {
 		return nil, err
-	}
-	if add.keys != nil {
-		return nil, errors.New("disque: Keys is an option of EnqueueMany; use Key")
 	}
 	handles, err := t.enqueue(ctx, add)
 	if err != nil {
@@ -75,11 +72,19 @@ func (t *Task[Data, Result]) EnqueueMany(ctx context.Context, client *Client, da
 // Find returns the handle of the job with this ID, as in another process than the one that has added it.
 // Status and Result fail if the server shows that the job belongs to another task.
 func (t *Task[Data, Result]) Find(client *Client, id string) *Handle[Result] {
-	return &Handle[Result]{client, id, t.settings.enqueueTimeout, t.queueAt(client)}
+	return &Handle[Result]{client: client, id: id, queue: t.queueAt(client), timeout: t.settings.enqueueTimeout, task: t.queueAt(client)}
 }
 
 func (t *Task[Data, Result]) queueAt(client *Client) string {
 	return client.settings.queuePrefix + t.name
+}
+
+func (t *Task[Data, Result]) prepareOne(client *Client, data Data, options []Option) (*addition, error) {
+	add, err := t.prepare(client, []Data{data}, options)
+	if err == nil && add.keys != nil {
+		return nil, errors.New("disque: Keys is an option of EnqueueMany; use Key")
+	}
+	return add, err
 }
 
 func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Option) (*addition, error) {
@@ -98,6 +103,9 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 	if chosen.key == "" && (chosen.window > 0 && chosen.keys == nil || chosen.replaces) {
 		return nil, errors.New("disque: Window and Replace need a Key")
 	}
+	if chosen.maxWait > 0 && !chosen.replaces {
+		return nil, errors.New("disque: MaxWait needs Replace")
+	}
 	for _, each := range data {
 		encoded, err := encodeData(t.name, each)
 		if err != nil {
@@ -111,7 +119,7 @@ func (t *Task[Data, Result]) prepare(client *Client, data []Data, options []Opti
 func (t *Task[Data, Result]) enqueue(ctx context.Context, add *addition) (handles []*Handle[Result], err error) {
 	ids, err := add.sendWrapped(ctx)
 	for _, id := range ids {
-		handles = append(handles, &Handle[Result]{add.client, id, add.enqueueTimeout, ""})
+		handles = append(handles, &Handle[Result]{client: add.client, id: id, queue: add.queue, timeout: add.enqueueTimeout})
 	}
 	return handles, err
 }

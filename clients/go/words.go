@@ -67,6 +67,12 @@ func (s *settings) appendWords(words []any) []any {
 	if s.replaces {
 		words = append(words, "REPLACE")
 	}
+	if s.maxWait > 0 {
+		words = append(words, "MAXWAIT", milliseconds(s.maxWait))
+	}
+	if s.members != nil {
+		words = appendAfter(words, s.memberIDs(), !s.runsAfterFailures)
+	}
 	if s.isSynced {
 		words = append(words, "SYNC")
 	}

@@ -52,6 +52,7 @@ func NewWorker(client *Client, options ...Option) *Worker {
 	}
 	w.settings = settings{concurrency: defaultConcurrency, grace: defaultGrace, deployWindow: defaultDeployWindow}
 	w.settings.logger, w.settings.longJob = client.settings.logger, defaultLongJob
+	w.settings.shortageLimit = defaultShortageLimit
 	w.err = w.settings.apply(forWorker, options)
 	return w
 }

@@ -41,7 +41,7 @@ func TestStoppingLetsRunningJobsFinishAndStartsNoOther(t *testing.T) {
 	close(release)
 	check(t, "Run", receive(t, ended), nil)
 	check(t, "result", must(running.Result(s.ctx)), "a")
-	check(t, "the later job", must(late.Status(s.ctx)), Status{State: Waiting})
+	check(t, "the later job", withoutWhy(must(late.Status(s.ctx))), Status{State: Waiting})
 }
 
 func TestJobsReturnUncountedAfterTheGracePeriod(t *testing.T) {
@@ -72,7 +72,7 @@ func TestAJobThatArrivesAfterTheStopIsReturned(t *testing.T) {
 	stop()
 	close(release)
 	check(t, "Run", receive(t, ended), nil)
-	check(t, "status", must(job.Status(s.ctx)), Status{State: Waiting})
+	check(t, "status", withoutWhy(must(job.Status(s.ctx))), Status{State: Waiting})
 }
 
 func TestAnAtMostOnceJobThatArrivesAfterTheStopRuns(t *testing.T) {
@@ -322,10 +322,10 @@ func TestErrorsDecideAboutTheRetry(t *testing.T) {
 		}
 		return fmt.Sprint(JobFrom(ctx).Attempt), nil
 	})
-	check(t, "GiveUp", awaitState(s, enqueue(s, echo, "give up"), Failed), Status{Failed, 1, "", "mail: no address"})
-	check(t, "at most once", awaitState(s, enqueue(s, echo, "fail", Lease(0)), Failed), Status{Failed, 1, "", "down"})
+	check(t, "GiveUp", awaitState(s, enqueue(s, echo, "give up"), Failed), Status{State: Failed, Attempt: 1, Error: "mail: no address"})
+	check(t, "at most once", awaitState(s, enqueue(s, echo, "fail", Lease(0)), Failed), Status{State: Failed, Attempt: 1, Error: "down"})
 	again := enqueue(s, echo, "try again")
-	check(t, "TryAgain", awaitState(s, again, Retrying), Status{Retrying, 1, "", "mail: try again"})
+	check(t, "TryAgain", withoutWhy(awaitState(s, again, Retrying)), Status{State: Retrying, Attempt: 1, Error: "mail: try again"})
 	check(t, "its delay", s.server.show(again.ID()).number("next-requeue-within") > 3_000_000, true)
 	check(t, "Snooze", must(enqueue(s, echo, "snooze", MaxAttempts(1)).Result(s.ctx)), "1")
 }

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// An EnqueueMiddleware wraps [Task.Enqueue], [Task.EnqueueMany] and [Task.EnqueueTx], and sends the jobs by calling
-// next. It refuses them by returning an error instead.
+// An EnqueueMiddleware wraps [Task.Enqueue], [Task.EnqueueMany], [Task.EnqueueTx] and [Task.EnqueueNext], and sends
+// the jobs by calling next. It refuses them by returning an error instead.
 // It should return the error of next, and cannot turn that into a success.
 type EnqueueMiddleware func(ctx context.Context, call *EnqueueCall, next func(context.Context) error) error
 
@@ -19,7 +19,7 @@ type EnqueueCall struct {
 	Count int
 	// Attributes goes to each job, with the changes that a middleware makes before it calls next. It is never nil.
 	Attributes map[string]string
-	// IDs has those of the jobs once next has succeeded. It stays empty for [Task.EnqueueTx].
+	// IDs has those of the jobs once next has succeeded. It stays empty for [Task.EnqueueTx] and [Task.EnqueueNext].
 	IDs []string
 }
 

@@ -81,6 +81,14 @@ def table(heading):
     return [[cell.strip(" `") for cell in line.strip("|").split("|")] for line in lines]
 
 
+def start_shop(cleanup, folder):
+    """Return the process of the built program, and its log."""
+    with (log := folder / "shop.log").open("w") as file:
+        program = cleanup.enter_context(subprocess.Popen([folder / "shop"], stderr=file))
+    cleanup.callback(program.kill)
+    return program, log
+
+
 @pytest.fixture(scope="module")
 def environment(tmp_path_factory):
     """Go gets its modules from those that `build` has downloaded, and git.example.com is a folder."""
@@ -106,14 +114,22 @@ def test_the_program_of_the_guide_runs(source, environment, cleanup, tmp_path):
     assert len(block("go").splitlines()) < 40
     (tmp_path / "main.go").write_text(block("go").replace("localhost:7711", f"127.0.0.1:{node.port}"))
     shell(f"{install(source)}go build\ngo doc disque NewTask", tmp_path, environment)
-    log = tmp_path / "shop.log"
-    with log.open("w") as file:
-        program = cleanup.enter_context(subprocess.Popen([tmp_path / "shop"], stderr=file))
-    cleanup.callback(program.kill)
+    program, log = start_shop(cleanup, tmp_path)
     wait_until(lambda: "welcome bob" in log.read_text(), "the task runs")
     program.terminate()
     assert program.wait(PATIENCE) == 0
     assert not node.unfinished("welcome")
+
+
+def test_the_batch_of_the_guide_runs(environment, cleanup, tmp_path):
+    [node] = start_cluster(cleanup, 1)
+    program = block("go").replace("localhost:7711", f"127.0.0.1:{node.port}")
+    program = program.replace("worker.Run(ctx);", "importAndWork(ctx, client, worker);")
+    (tmp_path / "main.go").write_text(program + block("go batch"))
+    shell(f"{install('folder')}go build", tmp_path, environment)
+    _, log = start_shop(cleanup, tmp_path)
+    wait_until(lambda: "welcome alice" in log.read_text(), "the successor runs")
+    assert re.findall(r"loaded (\d+)", log.read_text()) == ["7", "8"]
 
 
 def test_the_test_of_the_guide_passes(environment, tmp_path):

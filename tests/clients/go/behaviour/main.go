@@ -61,6 +61,11 @@ func (r *request) answer() (any, error) {
 		return task.Find(client, r.ID).Result(ctx)
 	case r.Method == "cancel":
 		return task.Find(client, r.ID).Cancel(ctx)
+	case r.Method == "cancel_batch":
+		return task.Find(client, r.ID).CancelBatch(ctx)
+	case r.Method == "progress":
+		status, err := task.Find(client, r.ID).Status(ctx)
+		return progressOf(status.Batch), err
 	case r.Method == "enqueue_many":
 		handles, err := task.EnqueueMany(ctx, client, make([]data, len(r.Keys)), disque.Keys(r.Keys...), disque.EnqueueTimeout(patience))
 		var ids []string
@@ -70,14 +75,25 @@ func (r *request) answer() (any, error) {
 		return ids, err
 	case r.Method == "work":
 		return r.work(ctx, client)
-	case r.Method != "enqueue" || r.ID != "":
+	case r.Method != "enqueue":
 		return "unsupported", nil
 	}
-	handle, err := task.Enqueue(ctx, client, data{}, append(r.options(), disque.EnqueueTimeout(patience))...)
+	options := append(r.options(), disque.EnqueueTimeout(patience))
+	if r.ID != "" {
+		options = append(options, disque.After(task.Find(client, r.ID)))
+	}
+	handle, err := task.Enqueue(ctx, client, data{}, options...)
 	if err != nil {
 		return nil, err
 	}
 	return map[string]string{"id": handle.ID()}, nil
+}
+
+func progressOf(batch *disque.Batch) []any {
+	if batch == nil {
+		return nil
+	}
+	return []any{batch.Total(), batch.Unfinished, batch.Succeeded, batch.Failed, batch.Cancelled, batch.IsPartial}
 }
 
 func (r *request) work(ctx context.Context, client *disque.Client) (attempt int, err error) {
