@@ -93,7 +93,8 @@ func (a *addition) sendWithKey(ctx context.Context, isKeyGenerated bool) ([]any,
 	isSentOnce := a.window == 0 && !a.replaces
 	err := a.client.retry(ctx, func() (err error) {
 		// A large body is written in parts, each of which gets more time.
-		route := route{endsOnlyAtDeadline: !a.isCancellable && len(body) < largeReply}
+		route := route{awaitsReplicas: a.replicas > resentReplicas}
+		route.endsOnlyAtDeadline = !a.isCancellable && len(body) < largeReply && !route.awaitsReplicas
 		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
 		if losses > 0 {
 			route = a.client.untilDeadline(ctx)

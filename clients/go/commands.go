@@ -32,6 +32,9 @@ type route struct {
 	awaitsReply bool
 	// endsOnlyAtDeadline says that nothing can cancel the context earlier.
 	endsOnlyAtDeadline bool
+	// awaitsReplicas keeps a job that states its replicas at a node that is late but alive. A resend would be confirmed
+	// with fewer.
+	awaitsReplicas bool
 }
 
 // isInterruptible reports whether the end of ctx must end the caller's wait for a reply.
@@ -64,11 +67,16 @@ func (c *Client) send(ctx context.Context, route route, command string, argument
 		}
 		var reply any
 		var finish func() error
+		stopWaiting := func() {}
+		if route.awaitsReplicas {
+			stopWaiting = c.waitWhileAlive(ctx, taken)
+		}
 		if timeout := route.blocks + silenceLimit; route.isInterruptible(ctx) {
 			reply, finish, err = taken.exchangeUntil(ctx, timeout, command, arguments...)
 		} else {
 			reply, err = taken.exchange(timeout, command, arguments...)
 		}
+		stopWaiting()
 		if finish != nil {
 			c.abandon(taken, command, finish)
 			return nil, &endedError{ErrReplyLost, ctx.Err()}

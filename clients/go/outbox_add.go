@@ -51,7 +51,7 @@ func (r *rowAddition) add(ctx context.Context, options []any) error {
 	sendings := 0
 	return r.client.retry(ctx, func() error {
 		// The first sending leaves a silent node in time for another. A resend gives slow replication all that is left.
-		var route route
+		route := route{awaitsReplicas: r.options.Replicate != nil && *r.options.Replicate > resentReplicas}
 		if sendings++; sendings > 1 {
 			route = r.client.untilDeadline(ctx)
 		}
