@@ -6,7 +6,6 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
-	"fmt"
 	"maps"
 	"strings"
 	"sync"
@@ -73,7 +72,7 @@ func (o *Outbox) Flush(ctx context.Context) error {
 		return err
 	}
 	if err := newSender(o).flush(ctx); err != nil {
-		return fmt.Errorf("disque: disque_outbox: %w", err)
+		return tableError(err)
 	}
 	return ctx.Err()
 }

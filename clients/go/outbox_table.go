@@ -17,6 +17,9 @@ import (
 // statementTimeout limits each statement of a sender, with its wait for a connection.
 const statementTimeout = 30 * time.Second
 
+// These are error codes of PostgreSQL.
+const readOnlyTransaction, undefinedTable = "25006", "42P01"
+
 type outboxTable struct {
 	db *sql.DB
 	// name is the table's name in SQL.
@@ -58,10 +61,18 @@ func (t outboxTable) definition() string {
 // insert avoids now(), which is the start of the transaction.
 func (t outboxTable) insert(ctx context.Context, tx Tx, queue, job string) error {
 	_, err := tx.ExecContext(ctx, "INSERT INTO "+t.name+" (queue, job, created) VALUES ($1, $2, statement_timestamp())", queue, job)
-	if err != nil {
-		return fmt.Errorf("disque: disque_outbox: %w", err)
+	return tableError(err)
+}
+
+// tableError prepares an error of the database, or nil, for the application.
+func tableError(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case hasSQLState(err, undefinedTable):
+		return fmt.Errorf("disque: disque_outbox: %w; run the statement of Outbox.CreateTableSQL in a migration", err)
 	}
-	return nil
+	return fmt.Errorf("disque: disque_outbox: %w", err)
 }
 
 // exec runs a statement as a transaction of its own, and returns the number of its rows. The transaction is one
@@ -75,7 +86,7 @@ func (t outboxTable) exec(ctx context.Context, statement string) (int64, error) 
 	}
 	defer connection.Close()
 	result, err := connection.ExecContext(ctx, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; "+statement)
-	if isReadOnly(err) {
+	if hasSQLState(err, readOnlyTransaction) {
 		// After a failover, only a new connection reaches the primary. Closing this one could return it to a pool of pgx.
 		connection.ExecContext(ctx, "SELECT pg_terminate_backend(pg_backend_pid())")
 	}
@@ -85,12 +96,12 @@ func (t outboxTable) exec(ctx context.Context, statement string) (int64, error) 
 	return result.RowsAffected()
 }
 
-func isReadOnly(err error) bool {
+func hasSQLState(err error, state string) bool {
 	refusal, isRefusal := errors.AsType[interface {
 		error
 		SQLState() string
 	}](err)
-	return isRefusal && refusal.SQLState() == "25006"
+	return isRefusal && refusal.SQLState() == state
 }
 
 // jsonConstant writes a value as an SQL expression of the type json. It is hexadecimal, so nothing needs escaping.

@@ -128,7 +128,14 @@ func TestEnqueueTxRefusesAJobThatCouldNeverBeSent(t *testing.T) {
 	check(t, "statements", len(tx.arguments), 0)
 	tx.err = sql.ErrTxDone
 	check(t, "the database's error", errors.Is(echo.EnqueueTx(t.Context(), outbox, tx, "a"), sql.ErrTxDone), true)
+	tx.err = sqlError(undefinedTable)
+	checkContains(t, echo.EnqueueTx(t.Context(), outbox, tx, "a"), "Outbox.CreateTableSQL")
 }
+
+type sqlError string
+
+func (e sqlError) Error() string    { return string(e) }
+func (e sqlError) SQLState() string { return string(e) }
 
 func TestAnOutboxWithoutADatabaseSendsNothing(t *testing.T) {
 	worker, outbox := offlineOutbox(t)

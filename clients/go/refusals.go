@@ -28,6 +28,8 @@ func (a *addition) refusal() error {
 		reason = "the key of DEDUP has 1 to 1024 bytes; take a hash of a longer one"
 	case isTooLong(a.group):
 		reason = "GROUP takes a name of 1 to 1024 bytes"
+	case a.at.UTC().Year() < 0 || a.at.UTC().Year() > 9999:
+		reason = "AT must be a time with its offset, such as 2027-03-01T09:00:00+02:00, or milliseconds since 1970"
 	case a.replicas > math.MaxUint16:
 		reason = "REPLICATE must be between 1 and 65535"
 	case a.maxAttempts != nil && int64(*a.maxAttempts) > math.MaxUint32:

@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
@@ -31,6 +32,7 @@ func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
 	for index := range members {
 		members[index] = echo.Find(s.client, madeUpID())
 	}
+	year := func(number int) time.Time { return time.Date(number, 6, 1, 0, 0, 0, 0, time.UTC) }
 	accepted := 0
 	for index, each := range []struct {
 		traceBytes int
@@ -44,6 +46,7 @@ func TestACaptureRefusesWhatAServerRefuses(t *testing.T) {
 		{0, []Option{Key(name(1025))}, false}, {0, []Option{Group(name(1025))}, false},
 		{0, []Option{Replicate(65_536)}, false},
 		{0, []Option{MaxAttempts(math.MaxUint32)}, true}, {0, []Option{MaxAttempts(math.MaxUint32 + 1)}, false},
+		{0, []Option{At(year(9999))}, true}, {0, []Option{At(year(10_000))}, false}, {0, []Option{At(year(0))}, true}, {0, []Option{At(year(-1))}, false},
 		{0, []Option{Lease(0)}, true}, {0, []Option{Lease(0), Replicate(2)}, false}, {0, []Option{Lease(0), Group("g")}, false},
 		{0, []Option{After(members[0]), Group("g")}, true}, {0, []Option{After(members...), EnqueueTimeout(patience)}, false},
 	} {
