@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strings"
 	"time"
 )
 
@@ -33,11 +32,10 @@ func (r *rowAddition) send(ctx context.Context) error {
 	defer cancel()
 	return r.client.produce(ctx, defaultEnqueueTimeout, func(ctx context.Context) error {
 		members := distinctIDs(slices.Concat(r.Members, r.options.After))
-		// Before 0.14.0, the end of the body said that the members must succeed.
-		ifSucceeded := r.options.IfSucceeded || r.Members != nil && strings.HasSuffix(*r.Body, onlyIfSucceeded)
-		err := r.add(ctx, appendAfter([]any{"TASKFORMAT", taskFormat}, members, ifSucceeded))
-		// Those releases left the wait to the worker where the server refused it. Without the marker, a worker still waits.
-		if isRefused := hasCode(err, "NOPERM") || len(members) > maxMembers && hasCode(err, "ERR"); isRefused && len(r.Members) > 0 && !r.options.IfSucceeded {
+		err := r.add(ctx, appendAfter([]any{"TASKFORMAT", taskFormat}, members, r.options.IfSucceeded))
+		// Where the server refused AFTER, releases before 0.14.0 left the wait to the worker. Without the marker, it waits.
+		isRefused := hasCode(err, "NOPERM") || len(members) > maxMembers && hasCode(err, "ERR")
+		if isRefused && len(r.Members) > 0 && !r.options.IfSucceeded {
 			return r.add(ctx, oldDefaults)
 		}
 		return err

@@ -93,7 +93,7 @@ func progressOf(batch *disque.Batch) []any {
 	if batch == nil {
 		return nil
 	}
-	return []any{batch.Total(), batch.Unfinished, batch.Succeeded, batch.Failed, batch.Cancelled, batch.IsPartial}
+	return []any{batch.Total(), batch.Unfinished, batch.Succeeded, batch.Failed, batch.IsPartial}
 }
 
 func (r *request) work(ctx context.Context, client *disque.Client) (attempt int, err error) {
