@@ -102,17 +102,13 @@ def test_a_task_that_returns_at_a_shutdown_goes_back_to_its_queue(ask, node, que
 
 
 @cells("callbacks")
-def test_callbacks(cell, language, ask, node, queue):
+def test_callbacks(cell, ask, node, queue):
     member = live([node], f"{queue}-member", cell)
     answer = ask(node.url, "enqueue", queue, id=member)
-    if language == "go":
-        assert answer == "unsupported"
-        return
-    # A callback that gives up never reaches the task, so another job ends the worker. It also runs after the callback.
-    wait_until(lambda: show(node, answer["id"])["status"] == "waiting", "the callback is released")
-    if cell["state"] == "failed":
-        node.ask("ADDJOB", queue, '{"value":null}', 0, "AFTER", 1, answer["id"])
-    ask(node.url, "work", queue, does="echo")
+    # The server dead-letters a callback whose member has not succeeded.
+    wait_until(lambda: show(node, answer["id"])["status"] in ("waiting", "failed"), "the callback is released")
+    if cell["state"] == "succeeded":
+        ask(node.url, "work", queue, does="echo")
     assert show(node, answer["id"])["status"] == cell["state"]
 
 
