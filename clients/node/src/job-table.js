@@ -44,16 +44,6 @@ class JobTable {
     this.ids = Buffer.from(memory, HEADER_BYTES + COLUMNS * 8 * rows);
   }
 
-  /** The rows that are in use. */
-  rows() {
-    return [...this.serials.keys()].filter((row) => this.serials[row] !== 0);
-  }
-
-  /** @param {number} row */
-  id(row) {
-    return this.ids.toString('latin1', row * ID_BYTES, (row + 1) * ID_BYTES);
-  }
-
   /**
    * @param {number} row
    * @param {string} id

@@ -1,32 +1,26 @@
 // The thread of the lease keeper in a bundle, which lacks lease-keeper-thread.js and the modules that it loads.
 //
-// Its program is text, since bundlers rewrite code, and uses only Node.js's own modules. It renews leases and credits time by
-// the rules of that file. It does not serve a supervisor, which has the file. Nor does it search for jobs that were delivered
-// and not read: the worker drops those if their leases have ended.
+// Its program is text, since bundlers rewrite code, and uses only Node.js's own modules. It does not serve a supervisor,
+// which has the file. Nor does it search for jobs that were delivered and not read: the worker drops those if their leases have ended.
 
 'use strict';
 
 const { Worker: Thread } = require('node:worker_threads');
 
-const { MAX_CREDIT, ID_BYTES } = require('./job-table.js');
+const { WATCH } = require('./lease-keeper-watch.js');
 const { portableTlsOptions } = require('./tls.js');
 
 /** How often the thread gets the nodes again, with the present content of the certificate files. */
 const REFRESH = 60_000;
 
 const PROGRAM = String.raw`
-const [{ parentPort, workerData }, { once }, net, tls, { createInterface }, { setTimeout: sleep }] = [
-  'worker_threads', 'events', 'net', 'tls', 'readline', 'timers/promises',
+const [{ parentPort, workerData }, { once }, net, tls, { createInterface }] = [
+  'worker_threads', 'events', 'net', 'tls', 'readline',
 ].map((name) => process.getBuiltinModule(name));
-const { table, rules, name } = workerData;
-const { BEAT, IDLE_BEAT, BLOCKED, RENEWAL, LONGEST_BLOCK, OVERDUE, MAX_CREDIT, ID_BYTES } = rules;
+const { table, name } = workerData;
 let { nodes } = workerData;
 parentPort.on('message', (message) => (nodes = message?.nodes ?? nodes));
 
-const now = () => Number(process.hrtime.bigint()) / 1e6;
-const usedRows = () => [...table.serials.keys()].filter((row) => table.serials[row] !== 0);
-const idOf = (row) => Buffer.from(table.ids.subarray(row * ID_BYTES, (row + 1) * ID_BYTES)).toString();
-const timeLeft = (row) => (table.deadlines[row] || Infinity) + Math.min(table.credits[row], MAX_CREDIT) - now();
 const bulk = (word) => '$' + Buffer.byteLength(word) + '\r\n' + word + '\r\n';
 const encode = (words) => '*' + words.length + '\r\n' + words.map(String).map(bulk).join('');
 
@@ -45,18 +39,18 @@ async function renewAt(node, block) {
   try {
     await once(socket, node.encryption ? 'secureConnect' : 'connect');
     // A WORKING that followed the job's NACK would take the job out of its queue, so the table is read only now.
-    const rows = block.lasts() ? usedRows().filter((row) => table.tokens[row] !== 0 && block.keeps(row)) : [];
-    const [ids, sentAt, leases] = [rows.map(idOf), now(), []];
+    const jobs = block.lasts() ? block.jobs().filter(({ isKept }) => isKept) : [];
+    const [sentAt, leases] = [Number(process.hrtime.bigint()) / 1e6, []];
     const greeting = [...node.login, ['CLIENT', 'SETNAME', name]];
-    const commands = [...greeting, ...rows.map((row, at) => ['WORKING', ids[at], 'TOKEN', table.tokens[row]])];
+    const commands = [...greeting, ...jobs.map(({ id, token }) => ['WORKING', id, 'TOKEN', token])];
     socket.write(commands.map(encode).join(''));
     let at = -greeting.length;
     for await (const reply of createInterface({ input: socket, crlfDelay: Infinity })) {
       if (at >= 0 && reply.startsWith(':')) {
         leases.push(1000 * Number(reply.slice(1)));
-        if (idOf(rows[at]) === ids[at]) table.leaseEnds[rows[at]] = sentAt + leases.at(-1);
+        block.setLeaseEnd(jobs[at], sentAt + leases.at(-1));
       }
-      if (++at === rows.length) break;
+      if (++at === jobs.length) break;
     }
     return leases;
   } finally {
@@ -67,38 +61,16 @@ async function renewAt(node, block) {
 async function keepLeases(block) {
   while (block.lasts()) {
     let leases = [];
-    for (let tries = nodes.length; tries > 0 && usedRows().some(block.keeps); tries--) {
+    for (let tries = nodes.length; tries > 0 && block.jobs().some(({ isKept }) => isKept); tries--) {
       leases = await renewAt(nodes[0], block).catch(() => []);
       if (leases.length > 0 || !block.lasts()) break;
       nodes.push(nodes.shift());
     }
-    await sleep(Math.min(RENEWAL, ...leases.map((lease) => lease / 3 || RENEWAL)));
+    await block.pause(leases);
   }
 }
 
-async function watch(beat, since) {
-  let isAllowed = true;
-  const lasts = () => Atomics.load(table.beats, 0) === beat;
-  Atomics.add(table.blocks, 0, 1);
-  keepLeases({ lasts, keeps: (row) => isAllowed || (timeLeft(row) > 0 && now() - since < LONGEST_BLOCK) });
-  for (let credited = -2 * BEAT; lasts(); await sleep(BEAT)) {
-    const [rows, duration] = [usedRows(), now() - since];
-    const blocker = rows.find((row) => table.serials[row] === Atomics.load(table.running, 0));
-    if (blocker !== undefined) for (const row of rows) if (row !== blocker) table.credits[row] += duration - credited;
-    credited = duration;
-    const timesLeft = (blocker === undefined ? rows : [blocker]).map(timeLeft);
-    const isWithinLimit = timesLeft.some((left) => left !== Infinity && left > -OVERDUE);
-    isAllowed = isWithinLimit || duration < (timesLeft.includes(Infinity) ? LONGEST_BLOCK : OVERDUE);
-  }
-}
-
-(async () => {
-  for (let beat, since = 0, checks = 0; ; await sleep(BEAT)) {
-    const [latest, period] = [Atomics.load(table.beats, 0), Atomics.load(table.isIdle, 0) === 1 ? IDLE_BEAT : BEAT];
-    if (latest !== beat) [beat, since, checks] = [latest, now(), 0];
-    else if (++checks > 1 && now() - since >= BLOCKED * period) await watch(beat, since);
-  }
-})();
+${WATCH}(table, (block) => void keepLeases(block));
 `;
 
 /**
@@ -120,12 +92,12 @@ function nodesOf(cluster) {
 
 /**
  * @param {import('./cluster.js').Cluster | undefined} cluster Without one, the thread only credits time.
- * @param {{ table: import('./job-table.js').JobTable, rules: Record<string, number>, name: string }} shared
+ * @param {{ table: import('./job-table.js').JobTable, name: string }} shared
  * @param {import('node:worker_threads').WorkerOptions} options
  */
-function startBundledThread(cluster, { table, rules, name }, options) {
+function startBundledThread(cluster, { table, name }, options) {
   const nodes = () => (cluster ? nodesOf(cluster) : []);
-  const workerData = { table: { ...table }, rules: { ...rules, MAX_CREDIT, ID_BYTES }, name, nodes: nodes() };
+  const workerData = { table: { ...table }, name, nodes: nodes() };
   const thread = new Thread(PROGRAM, { ...options, eval: true, workerData });
   const refresh = () => {
     try {

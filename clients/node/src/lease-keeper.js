@@ -10,26 +10,14 @@ const { Worker: Thread } = require('node:worker_threads');
 
 const { JobTable, ROWS, sharedNow } = require('./job-table.js');
 const { startBundledThread } = require('./lease-keeper-bundled.js');
+const { BEAT, IDLE_BEAT } = require('./lease-keeper-watch.js');
 const { CONNECTION_NAME } = require('./leased-jobs.js');
 const { warnOnce } = require('./options.js');
 const { knownNodes } = require('./portable.js');
 const { Subprocesses } = require('./processes/descendants.js');
 
-/** How often the main thread shows that its event loop runs, and the keeper checks. */
-const BEAT = 250;
-/** The same while the worker has no jobs, which is after so many beats without one. */
-const IDLE_BEAT = 2000;
+/** The worker beats slowly after so many beats without a job. */
 const QUIET_BEATS = 4;
-/** The event loop counts as blocked when it has missed so many beats. */
-const BLOCKED = 2;
-/** The longest time between renewals. */
-const RENEWAL = 1000;
-/** A job without a time limit may block for this long. An endless loop must not hold jobs forever. */
-const LONGEST_BLOCK = 300_000;
-/** The supervisor kills a process that has been blocked for this long, and is so far beyond the time limit. */
-const OVERDUE = 3000;
-/** What the thread goes by. */
-const RULES = { BEAT, IDLE_BEAT, BLOCKED, RENEWAL, LONGEST_BLOCK, OVERDUE };
 /** The most rows for the jobs of chunks. */
 const MAX_CHUNK_ROWS = 65_536;
 const MAX_SERIAL = 2 ** 31 - 1;
@@ -237,7 +225,7 @@ class LeaseKeeper {
     // The application's loaders and instrumentation are not for this thread.
     const options = { execArgv: [], env: { ...process.env, NODE_OPTIONS: '' } };
     const file = supervision?.threadFile ?? ownThreadFile();
-    if (!file) return startBundledThread(connection && this.#cluster, { table, rules: RULES, name }, options);
+    if (!file) return startBundledThread(connection && this.#cluster, { table, name }, options);
     const workerData = { connection, supervision, memory: table.memory, name, known: knownNodes(this.#cluster) };
     return new Thread(file, { ...options, workerData });
   }
@@ -249,4 +237,4 @@ function ownThreadFile() {
   return file && existsSync(file) ? file : undefined;
 }
 
-module.exports = { RULES, LeaseKeeper };
+module.exports = { LeaseKeeper };
