@@ -43,8 +43,10 @@ def call(*command: object) -> Any:
                 return None
 
 
-def perform(task: Task, job: bytes, body: bytes, task_format: int) -> list[str | bytes]:
+def perform(task: Task, job: bytes, body: bytes, task_format: int, failure: list[bytes]) -> list[str | bytes]:
     """Runs a job, and returns the command that reports it."""
+    if failure:  # the field batch-failure, of a callback that must not run
+        return ["NACK", job, "DEAD", "REASON", failure[1]]
     if task_format > 1:
         return ["NACK", job, "NOCOUNT", "DELAY", "10s", "REASON", "the job waits for a newer worker"]
     try:
@@ -56,14 +58,13 @@ def perform(task: Task, job: bytes, body: bytes, task_format: int) -> list[str |
 
 
 def fill_slot(tasks: dict[str, Task]) -> None:
-    """Runs one job at a time in a second thread, and renews its lease meanwhile."""
+    """Runs one job at a time in a second thread, and renews its lease. Shuffles the queues, so that none starves."""
     thread = ThreadPoolExecutor(1)
     while not stopping.is_set():
-        # In a fixed order, a busy queue would starve the later ones.
         queues = [word for queue in random.sample(list(tasks), len(tasks)) for word in ("QUEUE", queue)]
         jobs = call("GETJOB", "TIMEOUT", 1000, "WITHTOKEN", "WITHTASKFORMAT", *queues)
-        for queue, job, body, _, token, _, task_format in jobs or []:
-            running = thread.submit(perform, tasks[queue.decode()], job, body, task_format)
+        for queue, job, body, _, token, _, task_format, *failure in jobs or []:
+            running = thread.submit(perform, tasks[queue.decode()], job, body, task_format, failure)
             lease = 1  # Only WORKING returns the real lease, so the first renewal is early.
             while not wait([running], timeout=lease / 3).done:
                 lease = call("WORKING", job, "TOKEN", token) or lease
@@ -87,8 +88,7 @@ def serve(tasks: dict[str, Task], slots: int) -> None:
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: stopping.set())
     declare(tasks)
-    threads = [Thread(target=loop, args=[tasks]) for loop in [keep_declaring, *[fill_slot] * slots]]
-    for thread in threads:
+    for thread in (threads := [Thread(target=loop, args=[tasks]) for loop in [keep_declaring, *[fill_slot] * slots]]):
         thread.start()
     for thread in threads:
         thread.join()

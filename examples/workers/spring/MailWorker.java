@@ -47,6 +47,10 @@ public class MailWorker {
     }
 
     private void run(Object id, String body, Object token) {
+        if (body.startsWith("{\"$after\":")) {
+            disque.call("NACK", id, "TOKEN", token, "DEAD", "REASON", "only a package can run this body");
+            return;
+        }
         try {
             mailer.send(body);
         } catch (Throwable error) {
