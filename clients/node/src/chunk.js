@@ -2,6 +2,7 @@
 
 'use strict';
 
+const { refuseFailedBatch } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { JobAborted, TryAgain } = require('./errors.js');
 const { failureText } = require('./failure-text.js');
@@ -96,6 +97,7 @@ class Chunk {
   async #inspect(member) {
     const { job } = member;
     try {
+      refuseFailedBatch(job);
       const verdict = deliveryNumber(job) === 1 ? {} : await this.#host.screen(job);
       if (!(await this.#host.task.open(job))) return void this.#end(member, { failed: false, result: 'null' });
       // A crash counts no failure, so it halves the size by itself.

@@ -5,7 +5,7 @@
 const { StringDecoder } = require('node:string_decoder');
 
 const { addJob, costWords, keysFor } = require('./adding.js');
-const { AfterSupport } = require('./after.js');
+const { afterOf, afterWords, withRemedy } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
@@ -15,7 +15,7 @@ const { CommitUnconfirmed, JobFailed, TimedOut } = require('./errors.js');
 const { isGrouped, isOutdated, unlessCancelled } = require('./fencing.js');
 const { GroupOrder } = require('./group-order.js');
 const { findHistory } = require('./history.js');
-const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, PREPARE, ROUTE, STATE, IS_LIST } = require('./internal.js');
+const { CALL, CAPTURE, CLUSTER, GROUP_ORDER, PREPARE, ROUTE, STATE, IS_LIST, IS_WORKER } = require('./internal.js');
 const { SERVER_WAIT } = require('./job-lookup.js');
 const { exactJson } = require('./json.js');
 const { chargeLimit, readLimit, takeLimit } = require('./limit-commands.js');
@@ -38,7 +38,7 @@ const LONGEST_WAITJOB = 86_400_000;
 /** The limit of WORKING PROGRESS. */
 const MAX_PROGRESS_BYTES = 1024;
 
-/** Where a row of GETJOB has the value of each field. That is the same for all rows of a reply. */
+/** Where a row of GETJOB has the value of each field. That is the same for all rows of one length in a reply. */
 function positionsIn(row) {
   const positions = {};
   for (let n = 3; n < row.length; n += 2) positions[row[n].toString()] = n + 1;
@@ -52,7 +52,7 @@ class Job {
 
   constructor(disque, row, node, at = positionsIn(row)) {
     this.#disque = disque;
-    this.#state = { node, cost: Number(row[at.cost] ?? 1), taskFormat: Number(row[at['task-format']] ?? 0), isGrouped: false, isHopeless: false, wasAttemptRead: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
+    this.#state = { node, cost: Number(row[at.cost] ?? 1), taskFormat: Number(row[at['task-format']] ?? 0), batchFailure: row[at['batch-failure']]?.toString(), isGrouped: false, isHopeless: false, wasAttemptRead: false, controller: undefined, released: undefined, lease: undefined, taskQueue: undefined };
     this.id = row[1].toString();
     this.queue = row[0].toString();
     this.body = row[2];
@@ -145,7 +145,6 @@ class Job {
 class Disque {
   #cluster;
   #sharedWaits;
-  #after = new AfterSupport();
   #groupOrder = new GroupOrder();
 
   constructor(nodes, options) {
@@ -182,17 +181,14 @@ class Disque {
     const key = options.key === undefined ? generated : 'own';
     const [job, words, deadline] = [[queueName(queue), encodeBody(body)], options.rerun ? rerunOptions(options) : jobOptions(options), this.#deadline(timeout, call)];
     const { window, withState, isSentOnce } = call ?? {};
-    const send = (after, attributes) => {
-      const adding = { job, timeout, options: after.length > 0 || attributes ? [...words, ...after, ...attributeOptions({ attributes })] : words, key, window, withState, isSentOnce, deadline };
-      return addJob(this.#cluster, adding);
-    };
-    return this.#addInOrder({ queue, options, attributes }, deadline, send);
+    const after = afterOf(options);
+    const adding = { job, timeout, options: after.ids.length > 0 || attributes ? [...words, ...afterWords(after), ...attributeOptions({ attributes })] : words, key, window, withState, isSentOnce, deadline };
+    return withRemedy(after, this.#addInOrder(queue, options, deadline, () => addJob(this.#cluster, adding)));
   }
 
   /** A task has waited for its turn already. */
-  #addInOrder(jobs, deadline, send) {
-    const { group, [CALL]: call } = jobs.options;
-    return this.#groupOrder.run({ queue: jobs.queue, group: call?.hasTurn ? undefined : group, deadline }, () => this.#after.add(jobs, send));
+  #addInOrder(queue, { group, [CALL]: call }, deadline, send) {
+    return this.#groupOrder.run({ queue, group: call?.hasTurn ? undefined : group, deadline }, send);
   }
 
   /** An add has no deadline if it may wait for replicas indefinitely, or for more rounds than usual. */
@@ -213,12 +209,13 @@ class Disque {
     const repeatable = keys !== undefined && options.window !== 0;
     const { timeout = DEFAULT_TIMEOUT, attributes, [CALL]: call } = options;
     const deadline = this.#deadline(timeout, call);
-    const send = async (after, attributes) => {
-      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...costs, ...after, ...attributeOptions({ attributes }), ...jobs];
+    const after = afterOf(options);
+    const send = async (attributes) => {
+      const words = ['ADDJOBS', queueName(queue), timeout, ...jobOptions(options), ...costs, ...afterWords(after), ...attributeOptions({ attributes }), ...jobs];
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;
-    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#addInOrder({ queue, count, options, attributes }, deadline, send));
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => withRemedy(after, this.#addInOrder(queue, options, deadline, () => send(attributes))));
   }
 
   task(queue, options) {
@@ -249,7 +246,7 @@ class Disque {
   }
 
   async fetch(queues, options) {
-    const { count = 1, timeout = 5000, lease, signal, [IS_LIST]: isList } = checked(options, ['count', 'timeout', 'lease', 'signal']);
+    const { count = 1, timeout = 5000, lease, signal, [IS_LIST]: isList, [IS_WORKER]: isWorker } = checked(options, ['count', 'timeout', 'lease', 'signal']);
     const names = [queues].flat();
     names.forEach(queueName);
     if (names.length === 0) throw new TypeError('name at least one queue');
@@ -266,7 +263,9 @@ class Disque {
         ? this.#cluster.block((wait) => ['GETJOB', 'TIMEOUT', wait, ...words], Math.min(until, now + LONGEST_WAIT), signal)
         : this.#cluster.exchange(() => ['GETJOB', 'NOHANG', ...words], { lane: 'poll', repeatable: true, signal }));
       const positions = reply?.[0] && positionsIn(reply[0]);
-      if (reply || !(performance.now() < until)) return (reply ?? []).map((row) => new Job(this, row, node, positions));
+      let jobs = (reply ?? []).map((row) => new Job(this, row, node, row.length === reply[0].length ? positions : undefined));
+      if (!isWorker && jobs.some(hasFailedBatch)) jobs = await withoutFailedBatches(jobs);
+      if (jobs.length > 0 || !(reply || performance.now() < until)) return jobs;
     }
   }
 
@@ -308,13 +307,14 @@ class Disque {
     const prepared = await successor[PREPARE]?.();
     const [body, adding] = [prepared?.bodies[0] ?? successor.body, given((prepared ?? successor).options)];
     const { timeout = DEFAULT_TIMEOUT, attributes } = adding;
-    const send = async (after, attributes) => {
-      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...after, ...attributeOptions({ attributes })];
+    const after = afterOf(adding);
+    const send = async (attributes) => {
+      const add = ['ADDJOB', queue, body, timeout, ...jobOptions(adding), ...afterWords(after), ...attributeOptions({ attributes })];
       const words = ['ACKJOB', id, ...fence(token), ...resultOption(result == null ? result : (textOrBytes(result) ?? exactJson(result))), 'THEN', ...add];
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     };
-    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => this.#after.add({ queue, options: adding, attributes }, send));
+    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => withRemedy(after, send(attributes)));
   }
 
   async wait(ids, options) {
@@ -323,14 +323,11 @@ class Disque {
     const until = performance.now() + timeout;
     const ends = new Map();
     for (let open = names; open.length > 0; open = open.filter((id) => ends.get(id).state === 'open')) {
-      const ask = () => this.#cluster.block((wait) => ['WAITJOB', 'TIMEOUT', wait, ...(call?.successors ? ['WITHSUCCESSOR'] : []), ...open], Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
+      const ask = () => this.#cluster.block((wait) => ['WAITJOB', 'TIMEOUT', wait, ...open], Math.min(until, performance.now() + LONGEST_WAITJOB), signal, call?.deadline);
       // A job is asked for again if it got no connection of its own.
-      const row = ends.size === 1 && !call?.successors && (await this.#sharedWaits.wait(open[0], until, signal));
+      const row = ends.size === 1 && (await this.#sharedWaits.wait(open[0], until, signal));
       const rows = row ? [row] : (await ask()).reply;
-      for (const [at, id] of open.entries()) {
-        ends.set(id, { ...end(rows[at]), id });
-        if (rows[at][4]) call.successors.set(id, String(rows[at][4]));
-      }
+      for (const [at, id] of open.entries()) ends.set(id, { ...end(rows[at]), id });
       if (!(performance.now() < until)) break;
     }
     return names.map((id) => ends.get(id));
@@ -502,6 +499,16 @@ class Disque {
   [Symbol.dispose ?? Symbol.for('dispose')]() {
     this.close();
   }
+}
+
+function hasFailedBatch(job) {
+  return job[STATE].batchFailure !== undefined;
+}
+
+/** Dead-letters the callbacks that must not run. If that fails, they come again after their leases. */
+async function withoutFailedBatches(jobs) {
+  await Promise.allSettled(jobs.filter(hasFailedBatch).map((job) => job.nack({ dead: true, reason: job[STATE].batchFailure })));
+  return jobs.filter((job) => !hasFailedBatch(job));
 }
 
 function sum(numbers) {

@@ -15,7 +15,7 @@ const {
 const { failureText, logText } = require('./failure-text.js');
 const { isOutdated, sendSuccessor, unlessCancelled } = require('./fencing.js');
 const { isAtLeastOnce } = require('./ids.js');
-const { CLUSTER, ROUTE, STATE } = require('./internal.js');
+const { CLUSTER, HAS_MEMBERS, ROUTE, STATE } = require('./internal.js');
 const { MAX_RESULT_BYTES, dataJson } = require('./json.js');
 const { Lease } = require('./lease.js');
 const { isUnchanged, logDeadLetter, nackWithState, nackWords } = require('./nack.js');
@@ -37,6 +37,7 @@ const { textOrBytes } = require('./words.js');
  * @property {import('./connection.js').Address} node
  * @property {number} cost Only a fetch that may bring a chunk tells it.
  * @property {number} taskFormat 0 for a job without the marker of tasks.
+ * @property {string} [batchFailure] Why the job, a callback, must be dead-lettered without running.
  * @property {boolean} isGrouped
  * @property {boolean} isHopeless Whether `retryOn` or `giveUpOn` rules out a retry after the task's error.
  * @property {boolean} wasAttemptRead
@@ -292,7 +293,8 @@ class Delivery {
 
   /** @param {Then} returned */
   async #continueWith(returned) {
-    if (this.#loss === 'cancelled' || this.#state.released === 'nack') return;
+    // The server cancels the parts of a cancelled member when it gets the callback over them.
+    if ((this.#loss === 'cancelled' && !returned[HAS_MEMBERS]) || this.#state.released === 'nack') return;
     let result = this.#encode(returned.result);
     if (result !== undefined && Buffer.byteLength(result) > MAX_RESULT_BYTES) {
       result = undefined;
@@ -304,6 +306,7 @@ class Delivery {
     try {
       await this.#chain(successor);
     } catch (error) {
+      if (this.#loss === 'cancelled' && isOutdated(error)) return;
       // A TypeError comes from the schema of the successor's task.
       if (!(error instanceof Refused || error instanceof TypeError) || isOutdated(error)) throw error;
       // Acknowledging alone would break the chain.
@@ -432,7 +435,7 @@ class Delivery {
     const failure =
       error instanceof TryAgain && !dead
         ? { delay: this.#delayOf(error), reason: describeRetry(error) }
-        : { reason: shared && error === thrown ? shared.text : failureText(error), dead };
+        : { reason: this.#state.batchFailure ?? (shared && error === thrown ? shared.text : failureText(error)), dead };
     if (error instanceof Snooze && !dead) {
       Object.assign(failure, { count: false, delay: failure.delay ?? DEFAULT_SNOOZE });
       if (!error.message.startsWith('NeedsNewerWorker')) this.#reportEndlessSnooze();

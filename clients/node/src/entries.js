@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { IS_LIST } = require('./internal.js');
+const { IS_LIST, IS_WORKER } = require('./internal.js');
 
 /**
  * @typedef {['QUEUE' | 'PATTERN', string, import('./tasks/chunks.js').Chunking?]} Entry
@@ -22,13 +22,13 @@ const { IS_LIST } = require('./internal.js');
 function fetchEntries(disque, entries, options, largest) {
   const names = entries.map(([, name]) => name);
   // FROM costs the server less, but takes only names, and reads the name `pattern` as a keyword.
-  if (entries.every(isPlain)) return disque.fetch(names, options);
+  if (entries.every(isPlain)) return disque.fetch(names, { ...options, [IS_WORKER]: true });
   const list = entries.flatMap(([kind, name, chunking]) => {
     if (!chunking) return [kind, name];
     const maxCost = chunking.cost < Infinity ? ['MAXCOST', chunking.cost] : [];
     return [kind, name, 'CHUNK', Math.min(chunking.size, largest), ...maxCost];
   });
-  return disque.fetch(list, { ...options, [IS_LIST]: true });
+  return disque.fetch(list, { ...options, [IS_WORKER]: true, [IS_LIST]: true });
 }
 
 /** @param {Entry} entry */

@@ -16,7 +16,10 @@ const GENERATOR_TAG = /^\[object (Async)?Generator(Function)?\]$/;
 function refuseGenerator(value) {
   // Unlike util.types.isGeneratorFunction, the tag also identifies bound functions.
   if (Object(value) === value && GENERATOR_TAG.test(Object.prototype.toString.call(value))) {
-    throw new TypeError('a handler or hook must not be or return a generator, because its body would never run');
+    const remedy = 'Return a result or one successor, and enqueue any other jobs';
+    throw new TypeError(
+      `a handler or hook must not be or return a generator, because its body would never run. ${remedy}`,
+    );
   }
   return value;
 }

@@ -74,6 +74,8 @@ export interface AddOptions {
   window?: number;
   /** Take the place of the job with this key, if no worker has it. */
   replace?: boolean;
+  /** With `replace`: the job is due no later than so long after the first of the jobs that have replaced each other was added. */
+  maxWait?: number;
   /** With a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap, and a failed one is not retried once a newer one waits. For single jobs only. */
   rerun?: boolean;
   /** The nodes remember for so long how it ended; see `wait`. */
@@ -84,7 +86,7 @@ export interface AddOptions {
   cost?: number;
   /** Workers do the jobs of a group one after the other, in the order in which they were added. */
   group?: string;
-  /** The job waits until all earlier jobs of its `group` have ended, even where the queue runs them in parallel. */
+  /** The job waits until all earlier jobs of its `group` have ended, even where the queue runs them in parallel. A group belongs to one queue: to wait for another task's jobs, use `after`. */
   barrier?: boolean;
   /** The time of the first delivery, instead of `delay`. */
   at?: Date;
@@ -93,7 +95,7 @@ export interface AddOptions {
 }
 
 export interface AfterOption {
-  /** The IDs of jobs in any queues. The job waits until they have ended, however they end. */
+  /** The IDs of up to 100,000 jobs in any queues. The job waits until they have ended, however they end. */
   after?: readonly string[];
 }
 
@@ -242,7 +244,7 @@ export class Disque {
   /** Adds a job and resolves to its ID. Objects become JSON. It never adds a job twice, so after `ReplyLost` the job may exist or not. */
   add(queue: string, body: Body, options?: AddOptions & AfterOption): Promise<string>;
   /** ADDJOBS: adds up to 10,000 jobs, all or none, and resolves to their IDs. With `keys`, one for each body, it adds only those that are missing. `costs` has a `cost` for each. */
-  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'replace'> & AfterOption & { keys?: Iterable<string>; costs?: Iterable<number> }): Promise<string[]>;
+  addMany(queue: string, bodies: Iterable<Body>, options?: Omit<AddOptions, 'key' | 'replace' | 'maxWait'> & AfterOption & { keys?: Iterable<string>; costs?: Iterable<number> }): Promise<string[]>;
   /**
    * Adds a job that is delivered only if `transaction` resolves, and cancels it if that rejects. If the process dies in between, a status
    * check appears in `QUEUE.check` after `prepared` (30 seconds by default), so the transaction must be shorter than that.
@@ -251,7 +253,7 @@ export class Disque {
     queue: string,
     body: Body,
     transaction: (id: string) => T | Promise<T>,
-    options?: Omit<AddOptions, 'key' | 'window' | 'replace' | 'delay' | 'at'>,
+    options?: Omit<AddOptions, 'key' | 'window' | 'replace' | 'maxWait' | 'delay' | 'at'>,
   ): Promise<T>;
   /**
    * Up to `count` jobs of the first queue that has any. `timeout`: how long to wait for one; 0 is not at all. `lease`: how long you need
@@ -391,7 +393,7 @@ export interface RunOptions extends PartitionedOption {
 }
 
 export interface FinalFailureOption<Data> {
-  /** Called after this worker has dead-lettered a job, but not if the server does so, as after a lost machine. Its own errors are only reported. */
+  /** Called after this worker has dead-lettered a job, such as a callback with a failed member, but not if the server does so, as after a lost machine. Its own errors are only reported. */
   onFinalFailure?: (data: Data, error: unknown, job: Job) => unknown;
 }
 

@@ -12,7 +12,7 @@ const TASK_WORDS = Symbol('taskWords');
 const STATE = Symbol('state');
 /** In options: the node to which a command should go. */
 const ROUTE = Symbol('route');
-/** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key and a callback's `memberIds`. */
+/** In the options of a call that a task makes: its `deadline`, and for `add` the `window` of a generated key and what a callback runs `after`. */
 const CALL = Symbol('call');
 /** The options and the schema of a task. */
 const DECLARATION = Symbol('declaration');
@@ -30,6 +30,10 @@ const SERVICES = Symbol('services');
 const REPORT = Symbol('report');
 /** An option of `fetch`: its words are pairs such as `QUEUE name`, which take the place of FROM. */
 const IS_LIST = Symbol('isList');
+/** An option of `fetch`: the caller gives up the callbacks whose batches have failed, so that its hooks see them. */
+const IS_WORKER = Symbol('isWorker');
+/** Whether a successor waits for other jobs. */
+const HAS_MEMBERS = Symbol('hasMembers');
 
 /**
  * @typedef {object} TaskRecorder Takes the place of the server for all tasks, during a test.
@@ -59,5 +63,7 @@ module.exports = {
   SERVICES,
   REPORT,
   IS_LIST,
+  IS_WORKER,
+  HAS_MEMBERS,
   CAPTURE,
 };

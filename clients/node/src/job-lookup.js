@@ -6,7 +6,7 @@
 const { Refused, ReplyLost, Unsupported } = require('./errors.js');
 const { isSameId } = require('./ids.js');
 const { STATE } = require('./internal.js');
-const { fields, hasEnded } = require('./replies.js');
+const { fields } = require('./replies.js');
 
 /**
  * @typedef {import('./cluster.js').Cluster} Cluster
@@ -16,8 +16,6 @@ const { fields, hasEnded } = require('./replies.js');
 
 /** How long the server waits for other nodes. */
 const SERVER_WAIT = 1000;
-/** The longest time in which `possiblyUnfinished` begins to ask. WAITJOB is quicker for the remaining jobs. */
-const LONGEST_CHECK = 1000;
 
 /** No node that has answered knows the job, but a silent one may. */
 class Unanswered extends ReplyLost {
@@ -104,26 +102,6 @@ async function checkTask(cluster, id, task, deadline) {
 }
 
 /**
- * Leaves out jobs that have certainly ended.
- *
- * @param {Cluster} cluster
- * @param {string[]} ids
- */
-async function possiblyUnfinished(cluster, ids) {
-  const until = performance.now() + LONGEST_CHECK;
-  for (const [at, id] of ids.entries()) {
-    try {
-      const job = await send(cluster, id, []);
-      if ((job && !hasEnded(job)) || performance.now() > until) return ids.slice(at);
-    } catch (error) {
-      if (error instanceof Unanswered || error instanceof Refused || error instanceof Unsupported) return ids.slice(at);
-      throw error;
-    }
-  }
-  return [];
-}
-
-/**
  * Resolves to the entries of a job's history, or to null if no reachable node knows the job.
  *
  * @param {Cluster} cluster
@@ -152,10 +130,22 @@ async function ask(cluster, id, options, deadline) {
  * @returns {Promise<Shown | null>}
  */
 async function send(cluster, id, options, deadline) {
+  return fields(await askCluster(cluster, ['SHOW', id, 'GLOBAL', ...options], deadline));
+}
+
+/**
+ * Sends a command for which the node asks the others about a job.
+ *
+ * @param {Cluster} cluster
+ * @param {[name: string, id: string, ...options: (string | number)[]]} words
+ * @param {Deadline} [deadline]
+ */
+async function askCluster(cluster, words, deadline) {
+  const [, id] = words;
   try {
     /** @type {import('./cluster.js').SendOptions} */
     const sending = { lane: 'lookup', repeatable: true, deadline: deadline?.allowing(SERVER_WAIT) };
-    return fields(await cluster.send(['SHOW', id, 'GLOBAL', ...options], sending));
+    return await cluster.send(words, sending);
   } catch (error) {
     if (!(error instanceof Refused)) throw error;
     if (error.code === 'PARTIAL') throw new Unanswered(`a node that may know job ${id} did not answer`);
@@ -179,10 +169,10 @@ module.exports = {
   showDelivered,
   SERVER_WAIT,
   Unanswered,
+  askCluster,
   checkTask,
   history,
   latest,
-  possiblyUnfinished,
   refuseOtherTask,
   show,
   showIfPermitted,

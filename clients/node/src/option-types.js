@@ -36,7 +36,7 @@ const TYPES = {
 const NAMES = [
   [
     'number',
-    `timeout enqueueTimeout delay retry lease ttl window keep prepared every replicate maxDeliveries maxAttempts maxLength
+    `timeout enqueueTimeout delay retry lease ttl window maxWait keep prepared every replicate maxDeliveries maxAttempts maxLength
     priority count token poolSize maxBlocking connectTimeout replyTimeout rounds refresh grace renewInterval deployWindow`,
   ],
   ['boolean', 'asynchronous sync replace rerun barrier onlyIfSucceeded dead json overlap eager discard batch'],

@@ -28,7 +28,7 @@ function given(options) {
  *
  * @template {object} T
  * @param {T} options It is changed, and so must not be an object of the application.
- * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, memberIds?: string[], withState?: boolean, isSentOnce?: boolean, hasTurn?: boolean, successors?: Map<string, string> }} call
+ * @param {{ deadline?: import('./deadline.js').Deadline, window?: number, after?: import('./after.js').After, withState?: boolean, isSentOnce?: boolean, hasTurn?: boolean }} call
  */
 function withCall(options, call) {
   /** @type {Record<symbol, unknown>} */ (options)[CALL] = call;
@@ -38,7 +38,7 @@ function withCall(options, call) {
 /** The options of every job, also of a task or a schedule. */
 const JOB_OPTIONS =
   `timeout delay at retry ttl replicate maxDeliveries backoff maxLength asynchronous sync attributes key window replace
-  rerun keep priority cost group barrier prepared`.split(/\s+/);
+  maxWait rerun keep priority cost group barrier prepared`.split(/\s+/);
 const ADD_OPTIONS = [...JOB_OPTIONS, 'after'];
 const CLIENT_OPTIONS = ['tls', 'poolSize', 'maxBlocking', 'connectTimeout', 'replyTimeout', 'rounds', 'refresh'];
 

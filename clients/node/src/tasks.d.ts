@@ -48,7 +48,7 @@ type Fulfilled<Each> = 0 extends 1 & Each
 export type EnqueueOptions = TaskOptions & {
   /** In a task with `partitioned`, the customer whose queue gets the job: text of up to 128 bytes once percent-encoded, or an integer. */
   partition?: string | number | bigint;
-  /** Makes the job a callback: it runs when these jobs have succeeded, and finds them in `job.batch`. */
+  /** Makes the job a callback: it runs when these jobs have succeeded, and finds them in `job.batch`. There may be up to 100,000. */
   after?: Iterable<{ readonly queue: string; readonly id: string }>;
   /** With `after`. By default, the job is dead-lettered unless all of those are known to have succeeded. With false, it runs however they end. */
   onlyIfSucceeded?: boolean;
@@ -116,7 +116,7 @@ export interface QueueTask<Data, Result> extends Task<Data, Result> {
    */
   enqueueMany(
     items: Iterable<Data>,
-    options?: Omit<EnqueueOptions, 'key' | 'replace'> & CallOptions & { keys?: Iterable<string> },
+    options?: Omit<EnqueueOptions, 'key' | 'replace' | 'maxWait'> & CallOptions & { keys?: Iterable<string> },
   ): Promise<JobHandle<Result>[]>;
   /** For a task or handler to return: this task is enqueued as that job is acknowledged. */
   successor(data: Data, options?: EnqueueOptions): Then;
@@ -143,26 +143,74 @@ export interface JobHandle<Result = unknown> extends TaskHandle<Result> {
    * if it was replaced, or if no node remembers it.
    */
   cancel(options?: CancelOptions): Promise<boolean>;
+  /**
+   * Lists the members of a callback in the order of `after`, one level only, and fetches them in pages. Fails with
+   * `ResultExpired` if no node remembers the callback, and with `ReplyLost` if a node that may know better is silent.
+   */
+  members(options?: MembersOptions): AsyncGenerator<BatchMember, void>;
+}
+
+export type MemberState = 'open' | 'succeeded' | 'failed' | 'cancelled' | 'unknown';
+
+export interface MembersOptions extends CallOptions {
+  /** Lists only the members in this state. */
+  state?: MemberState;
+}
+
+export interface BatchMember {
+  /** The ID that `after` has named. */
+  id: string;
+  state: MemberState;
+  /** The latest job that stands for the member: itself, a redrive or a successor. Its `queue` is empty if that is not known. */
+  handle: JobHandle;
 }
 
 export interface CancelOptions extends CallOptions {
   /** If the job has failed, deletes its dead letter, so that no redrive runs it. That counts as a cancellation. */
   discard?: boolean;
-  /** For a callback, also cancels its open members. */
+  /** For a callback, also cancels its open descendants. */
   batch?: boolean;
 }
 
 /** How many members of a callback are in each state. A member has that of its latest redrive or successor. */
-export interface BatchProgress {
+export interface BatchCounts {
   total: number;
   open: number;
   succeeded: number;
-  /** Those that were dead-lettered or cancelled, or have expired. */
+  /** Those that were dead-lettered, or have expired. */
   failed: number;
+  cancelled: number;
   /** Those that no node remembers, or that this user may not read. */
   unknown: number;
+}
+
+export interface BatchProgress extends BatchCounts {
+  /** The counts for the members at all levels, including those of inner callbacks. */
+  descendants: BatchCounts;
   /** Whether a node has not answered, so that the counts may be out of date. */
   isPartial: boolean;
+}
+
+/** What holds a job back, as the server sees it. */
+export interface WaitReason {
+  reason:
+    | 'commit'
+    | 'members'
+    | 'delay'
+    | 'backoff'
+    | 'pause'
+    | 'group'
+    | 'isolation'
+    | 'limit'
+    | 'no-worker'
+    | 'busy-workers'
+    | 'jobs-ahead';
+  /** The member, the earlier job, the paused queue or the limit that it waits for. */
+  on: string | null;
+  /** When the delay, the backoff or the pause ends. */
+  until: Date | null;
+  /** The same in a sentence, for people. */
+  text: string;
 }
 
 export interface TaskStatus {
@@ -184,13 +232,15 @@ export interface TaskStatus {
   attempt: number;
   /** Why the job was last given back: `Type: message`, and the stack trace in further lines. */
   error: string | null;
-  /** The progress of a callback's members, until the callback has ended and has no dead letter. */
+  /** Why the job waits. It is null if the job runs or has ended, and always within `capture`. */
+  why: WaitReason | null;
+  /** The progress of a callback's members. The final counts stay with its outcome or dead letter. */
   batch?: BatchProgress;
 }
 
 /** A job as the function of a task gets it. */
 export interface TaskJob<T = unknown> extends RunningJob<T> {
-  /** For a callback, the jobs that it was enqueued `after`, in their order. Otherwise it is empty. */
+  /** For a callback, the jobs that it was enqueued `after`, in their order. Otherwise it is empty. The handles follow redrives. */
   readonly batch: JobHandle[];
   readonly failures: number;
   /** In a partitioned task, the key that the job was enqueued with, as text. */

@@ -2,7 +2,8 @@
 
 'use strict';
 
-const { afterOption } = require('./after.js');
+const { memberIds } = require('./after.js');
+const { HAS_MEMBERS } = require('./internal.js');
 const { ADD_OPTIONS, given, refuseUnknown } = require('./options.js');
 const { tracing } = require('./tracing.js');
 const { encodeBody, jobOptions, queueName } = require('./words.js');
@@ -21,7 +22,7 @@ class Then {
     const { result, ...options } = given(all);
     // A mistake is thrown in the handler, where it has a stack trace.
     jobOptions(given(options));
-    afterOption(options.after);
+    this[HAS_MEMBERS] = memberIds(options.after).length > 0;
     this.queue = queueName(queue);
     this.body = encodeBody(body);
     this.result = result;

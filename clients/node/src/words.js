@@ -90,6 +90,7 @@ function jobOptions(options) {
   words.push(...(Reflect.get(options, TASK_WORDS) ?? []));
   if (options.barrier) words.push('BARRIER');
   if (options.replace) words.push('REPLACE');
+  add('MAXWAIT', options.maxWait, duration);
   if (options.asynchronous) words.push('ASYNC');
   if (options.sync) words.push('SYNC');
   return words;

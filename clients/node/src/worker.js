@@ -4,6 +4,7 @@
 
 const { EventEmitter, setMaxListeners } = require('node:events');
 
+const { refuseFailedBatch } = require('./after.js');
 const { callHook } = require('./around.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Callers } = require('./callers.js');
@@ -32,6 +33,7 @@ const { Services } = require('./services.js');
 const { Shares } = require('./shares.js');
 const { DUPLICATE_SIGNAL, onStopSignal } = require('./signals.js');
 const { Slots } = require('./slots.js');
+const { refuseNestedSuccessors } = require('./successors.js');
 const { sizeFor } = require('./tasks/chunks.js');
 const { Declarer } = require('./tasks/declarer.js');
 const { keyOf, refuseOverlap, taskOf } = require('./tasks/partitions.js');
@@ -528,13 +530,15 @@ class Worker extends EventEmitter {
 
   /** Resolves to the handler and the time limit when the job may begin. Throws if it is to be given back. */
   async #prepare(job, queue, delivery) {
+    refuseFailedBatch(job);
     const task = this.#tasks.get(queue);
     const { body } = job;
     const { isSuspect } = deliveryNumber(job) === 1 || !this.#supervisor ? {} : await this.#screen(job, task);
     if (task && !(await task.open(job))) return { handler: async () => 'null' };
     const place = isSuspect || this.#supervisor?.isIsolator ? await this.#place({ job, body, delivery, isSuspect }, delivery) : undefined;
     if (place === 'elsewhere') return { handler: async () => {} };
-    const attempt = this.#attempt(job, queue, this.#handlers.get(queue).handler);
+    const { handler } = this.#handlers.get(queue);
+    const attempt = this.#attempt(job, queue, task ? handler : async (job) => refuseNestedSuccessors(checkReturned(await handler(job))));
     attempt.isAlone = place === 'alone';
     return attempt;
   }

@@ -54,24 +54,19 @@ describe('batches', { concurrency: 4, timeout: 120_000 }, () => {
     await assert.rejects(task.enqueue(null, { after: [Promise.resolve(forgotten)] }), /await/);
   });
 
-  test('a barrier is refused if its group has jobs of another task', async (t) => {
-    const worker = new Worker((await single(t)).address);
-    const [member, finish] = ['member', 'finish'].map((name) => worker.task(name, (data) => data));
-    serve(t, worker);
-    await member.enqueueMany([1, 2], { group: 'g' });
-    const options = { group: 'g', barrier: true };
-    await assert.rejects(finish.enqueue('end', options), /in member: enqueue it with \{ after/);
-    assert.equal(await (await member.enqueue('end', options)).result(), 'end');
-  });
-
-  test('a barrier is refused as the successor of another task of its group', async (t) => {
+  test('a barrier waits for its group in its own queue, whichever process has enqueued the jobs', async (t) => {
     const { address, disque } = await single(t);
-    const worker = new Worker(address);
-    const finish = worker.task('finish', () => {});
-    worker.task('member', () => finish.successor(null, { group: 'g', barrier: true }), { maxAttempts: 1 });
-    const member = await disque.task('member').enqueue(null, { group: 'g' });
-    serve(t, worker);
-    await assert.rejects(member.result(), /would not wait/);
+    const states = [];
+    for (const [at, producer] of [disque, client(t, address)].entries()) {
+      const [group, queue] = [`group ${at}`, `finish ${at}`];
+      await producer.task('member').enqueue(null, { group });
+      const earlier = await producer.task(queue).enqueue(null, { group, delay: 600_000 });
+      await disque.task(queue).enqueue(null, { group, barrier: true });
+      states.push((await disque.fetch(queue, { timeout: 0 })).length);
+      await earlier.cancel();
+      states.push((await disque.fetch(queue)).length);
+    }
+    assert.deepEqual(states, [0, 1, 0, 1]);
   });
 
   test('data that looks like a callback or a barrier stays data', async (t) => {

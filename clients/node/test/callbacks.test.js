@@ -1,24 +1,19 @@
-// Jobs that wait for jobs: the option `after`, callbacks that the server holds, and those that workers must check.
+// Jobs that wait for jobs: the option `after`, and callbacks.
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 
 import { Then, Worker } from '../src/index.js';
 import { capture } from '../src/testing.js';
-import { cluster, eventually, freePort } from './servers.js';
+import { eventually, freePort } from './servers.js';
 import { client, single } from './setup.js';
 import { serve } from './workers.js';
-
-const HOW_TO_RUN = 'A callback that must run anyway needs onlyIfSucceeded: false';
 
 const forgotten = (count) =>
   Array.from({ length: count }, (_, n) => ({ queue: 'member', id: `D-00000000-${String(n).padStart(24, '0')}-0001` }));
 
 const statesOf = (handles) => Promise.all(handles.map(async (handle) => (await handle.status()).state));
 const report = async (_, job) => [job.attempt, ...(await statesOf(job.batch.slice(0, 2)))];
-const isHeld = async (disque, { id }) => 'after' in (await disque.show(id));
-const wasPutOff = (disque, { id }) =>
-  eventually(async () => (await disque.show(id))['additional-deliveries'] > 0, 'the callback is put off');
 
 /** How often the server has received a command, whether it has accepted it or not. */
 async function commands(disque, name) {
@@ -53,7 +48,6 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     await eventually(async () => (await disque.length('q')) === 4, 'they are queued');
     await assert.rejects(disque.add('q', 'x', { after: member }), /array of job IDs/);
     await assert.rejects(disque.add('q', 'x', { after: ['seven'] }), { code: 'BADID' });
-    await assert.rejects(disque.add('q', 'x', { after, group: 'g' }), /GROUP/);
     assert.throws(() => new Then('q', 'x', { after: [{ id: member }] }), /array of job IDs/);
   });
 
@@ -65,61 +59,109 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     const callbacks = [
       await task.enqueue(null, options),
       await task.enqueue(null, { ...options, lease: 0 }),
+      await task.enqueue(null, { ...options, group: 'g', cost: 100 }),
+      await task.enqueue(null, { ...options, attributes: Object.fromEntries(Array(16).fill('b').entries()) }),
+      await task.enqueue(null, { ...options, prepared: 60_000 }),
       ...(await task.enqueueMany([1, 2], options)),
       task.handle(await disque.chain(await disque.add('first', 'x'), task.successor(null, options))),
     ];
     await disque.ack(after[0].id);
-    const batch = { total: 2, open: 1, succeeded: 1, failed: 0, unknown: 0, isPartial: false };
-    for (const callback of callbacks)
-      assert.deepEqual(await callback.status(), { state: 'delayed', progress: null, attempt: 0, error: null, batch });
+    await disque.command('ENQUEUE', callbacks[4].id, 'PREPARED');
+    for (const callback of callbacks) {
+      const { state, batch } = await callback.status();
+      assert.deepEqual([state, batch.open, batch.succeeded], ['delayed', 1, 1]);
+    }
     await after[1].cancel();
     for (const callback of callbacks) assert.deepEqual(await callback.result(), [1, 'succeeded', 'cancelled']);
   });
 
-  test('a list of successors fails with the remedy', async (t) => {
+  test('a callback has a JSON body and no attribute, and its worker asks nothing about its members', async (t) => {
     const { address, disque } = await single(t);
     const worker = new Worker(address);
-    worker.on('error', () => {});
-    const split = worker.task('split', () => [1, 2].map((page) => disque.task('page').successor(page)));
+    const task = worker.task('report', (_, job) => [job.additionalDeliveries, job.batch.length]);
+    const after = await disque.task('member').enqueueMany([1, 2]);
+    const callback = await task.enqueue(7, { after, group: 'g' });
+    const { body, attributes } = await disque.show(callback.id);
+    const envelope = { $after: after.map(({ queue, id }) => [queue, id]), $body: 7 };
+    assert.deepEqual([JSON.parse(body), attributes], [envelope, undefined]);
     serve(t, worker);
-    await assert.rejects((await split.enqueue()).result(), /a job has one successor/);
+    await disque.ack(after.map(({ id }) => id));
+    await eventually(async () => (await commands(disque, 'ackjob')) === 2, 'the callback has run');
+    assert.deepEqual([await commands(disque, 'waitjob'), await commands(disque, 'show')], [0, 1]);
+    assert.deepEqual(await callback.result(), [0, 2]);
   });
 
-  test('a worker waits where the server cannot', async (t) => {
-    const { address, disque } = await single(t);
-    const { task, member } = setUp(t, address);
-    const after = [await member.enqueue()];
-    const attributes = Object.fromEntries(Array.from({ length: 16 }, (_, n) => [`a${n}`, 'b']));
-    const callbacks = [
-      await task.enqueue(null, { after, group: 'g', attributes: { 'disque-after': 'server' } }),
-      await task.enqueue(null, { after, attributes }),
-      await task.enqueue(null, { after, prepared: 60_000 }),
-    ];
-    assert.equal((await disque.show(callbacks[0].id)).attributes, undefined);
-    await disque.enqueue(callbacks[2].id);
-    for (const callback of callbacks) await wasPutOff(disque, callback);
-    const unserved = disque.task('unserved');
-    const large = [...after, ...forgotten(9999)];
-    assert.equal(await isHeld(disque, await unserved.enqueue(null, { after: forgotten(10_001) })), false);
-    assert.equal(await isHeld(disque, (await unserved.enqueueMany(Array(11).keys(), { after: large }))[0]), false);
-    assert.equal(await isHeld(disque, await unserved.enqueue(null, { after: large })), true);
-    await disque.ack(after[0].id);
-    for (const callback of callbacks) assert.equal((await callback.result())[1], 'succeeded');
+  test('a callback takes 100,000 members, and lists them in pages', async (t) => {
+    const { disque } = await single(t);
+    const [task, members] = [disque.task('report', { enqueueTimeout: 60_000 }), forgotten(100_001)];
+    const refusal = /at most 100000 jobs, not 100001; split them among several callbacks/;
+    await assert.rejects(task.enqueue(null, { after: members }), refusal);
+    assert.throws(() => task.successor(null, { after: members }), refusal);
+    await assert.rejects(disque.add('q', 'x', { after: members.map(({ id }) => id) }), refusal);
+    const after = await disque.task('member').enqueueMany(Array(1100).keys());
+    const callback = await task.enqueue(null, { after: [...after, after[0]] });
+    const listed = await Array.fromAsync(callback.members(), ({ id }) => id);
+    assert.equal(listed.join(), after.map(({ id }) => id).join());
+    await assert.rejects(Array.fromAsync(disque.task('other').handle(callback.id).members()), /another task/);
+    assert.ok(await task.enqueue(null, { after: [...members.slice(1), members[1]] }));
   });
 
-  test('a producer that may only write is refused once', async (t) => {
+  test('a callback gets the results of its members although the node evicts others', async (t) => {
+    const { address, disque } = await single(t, '--maxmemory', '8mb');
+    const worker = new Worker(address);
+    const task = worker.task('sum', (_, { batch }) => Promise.all(batch.map((member) => member.result())));
+    const after = await disque.task('member').enqueueMany([0, 1, 2, 3, 4]);
+    const callback = await task.enqueue(null, { after });
+    const result = '7'.padEnd(20_000);
+    const [bystander] = await disque.addMany('other', ['x'], { keep: 60_000 });
+    for (const id of [...after.slice(1).map((member) => member.id), bystander]) await disque.complete(id, result);
+    await eventually(async () => {
+      const ids = await disque.addMany('other', Array(20).fill('x'), { keep: 3_600_000 });
+      await Promise.all(ids.map((id) => disque.complete(id, result)));
+      return (await disque.show(bystander))?.result === undefined;
+    }, 'results are evicted');
+    serve(t, worker);
+    await disque.complete(after[0].id, '7');
+    assert.deepEqual(await callback.result(), Array(5).fill(7));
+  });
+
+  test("a producer that may not read the members' queue is told the remedy", async (t) => {
     const { address, disque } = await single(t);
     await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '%W~*', '+@all');
-    const { task, member } = setUp(t, address);
-    const [producer, after] = [client(t, `disque://web:secret@${address}`), [await member.enqueue()]];
-    const before = await commands(disque, 'addjob');
+    const producer = client(t, `disque://web:secret@${address}`);
+    const enqueue = async () => producer.task('report').enqueue(null, { after: [await producer.task('q').enqueue()] });
+    await assert.rejects(enqueue(), { code: 'NOPERM', message: /read its members' queues: %R~QUEUE$/ });
+    await disque.command('ACL', 'SETUSER', 'web', '%R~q');
+    await enqueue();
+  });
+
+  test('whoever gets a callback whose batch has failed gives it up', async (t) => {
+    t.mock.method(console, 'error', () => {});
+    const { address, disque } = await single(t);
+    const [worker, runs, hooked] = [new Worker(address), [], []];
+    const run = (data) => void runs.push(data);
+    worker.task('task', run, { onFinalFailure: (data) => hooked.push(data) });
+    worker.task('chunk', (items) => items.forEach(run), { chunk: 5, onFinalFailure: (data) => hooked.push(data) });
+    worker.handle('handler', (job) => run(job.json()));
+    const member = await disque.task('member').enqueue();
     const callbacks = [];
-    while (callbacks.length < 3) callbacks.push(await producer.task('report').enqueue(null, { after }));
-    assert.equal((await commands(disque, 'addjob')) - before, 4);
-    await assert.rejects(producer.add('q', 'x', { after: [after[0].id] }), { code: 'NOPERM' });
-    await wasPutOff(disque, callbacks[0]);
-    await disque.ack(after[0].id);
-    assert.equal((await task.handle(callbacks[0].id).result())[1], 'succeeded');
+    for (const queue of ['task', 'chunk', 'handler', 'fetch']) {
+      await disque.command('DECLARE', queue, 'FAILUREHOOK');
+      // Only the second row of a reply has the field.
+      await disque.task(queue).enqueue('fine');
+      callbacks.push(await disque.task(queue).enqueue(queue, { after: [member] }));
+    }
+    await member.cancel();
+    await eventually(async () => (await disque.length('fetch')) === 2, 'the callbacks are queued');
+    assert.deepEqual(
+      (await disque.fetch('fetch', { count: 2 })).map((job) => job.json()),
+      ['fine'],
+    );
+    serve(t, worker);
+    for (const callback of callbacks)
+      await assert.rejects(callback.result(), ({ error }) => error.includes(member.id) && !error.includes('GiveUp'));
+    await eventually(() => hooked.length === 2 && runs.length === 3, 'the hooks have run');
+    assert.deepEqual([hooked.sort(), runs], [['chunk', 'task'], Array(3).fill('fine')]);
   });
 
   test('by default a callback gives up, and so do its dependents', async (t) => {
@@ -127,7 +169,7 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     const { task, member } = setUp(t, address);
     const [[good, cancelled, dead], [unknown]] = [await member.enqueueMany([1, 2, 3]), forgotten(1)];
     const enqueue = (...after) => task.enqueue(null, { after });
-    const [passing, failing] = [await enqueue(good), await enqueue(good, unknown, cancelled, dead)];
+    const [passing, failing] = [await enqueue(good), await enqueue(good, cancelled, dead)];
     const [unsure, dependent] = [await enqueue(good, unknown), await enqueue(passing, failing)];
     const cleanup = await task.enqueue(null, { after: [failing], onlyIfSucceeded: false });
     await disque.nack(dead.id, { dead: true });
@@ -135,15 +177,12 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     await cancelled.cancel();
     assert.deepEqual(await passing.result(), [1, 'succeeded']);
     assert.deepEqual(await cleanup.result(), [1, 'failed']);
-    for (const [callback, text] of [
-      [failing, `the member ${cancelled.id} of member has not succeeded: cancelled`],
-      [dependent, `the member ${failing.id} of report has not succeeded: dead`],
-      [unsure, `the outcome of the member ${unknown.id} of member is not known; its keep time may have passed`],
-    ]) {
-      await assert.rejects(callback.result(), { name: 'JobFailed' });
-      const { attempt, error } = await callback.status();
-      assert.deepEqual([attempt, error.split('\n')[0]], [1, `GiveUp: ${text}. ${HOW_TO_RUN}`]);
-    }
+    for (const [callback, { id }] of [
+      [failing, cancelled],
+      [dependent, failing],
+      [unsure, unknown],
+    ])
+      await assert.rejects(callback.result(), ({ name, error }) => name === 'JobFailed' && error.includes(id));
     await assert.rejects(task.enqueue(null, { onlyIfSucceeded: true }), /needs the option after/);
   });
 
@@ -159,7 +198,7 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
   for (const first of ['left', 'bottom'])
     test(`a diamond is resumed from the dashboard, beginning with ${first}`, async (t) => {
       const port = await freePort();
-      const { address, disque } = await single(t, '--http-port', port, '--http-page', 'yes');
+      const { address } = await single(t, '--http-port', port, '--http-page', 'yes');
       const [worker, runs] = [new Worker(address).on('error', () => {}), []];
       const step = async (_, { queue, batch }) => {
         const fails = queue === 'left' && !runs.includes(queue);
@@ -180,32 +219,23 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
       serve(t, worker);
       await assert.rejects(bottom.result(), { name: 'JobFailed' });
       await redrive(first);
-      const [, id] = await disque.command('SHOW', bottom.id, 'GLOBAL', 'FOLLOW');
-      if (first === 'bottom') await wasPutOff(disque, { id: String(id) });
+      if (first === 'bottom') assert.equal((await bottom.status()).state, 'delayed');
       await redrive(first === 'left' ? 'bottom' : 'left');
       assert.equal(await bottom.result(), 'bottom(left(top()),right(top()))');
       assert.deepEqual(runs.sort(), ['bottom', 'left', 'left', 'right', 'top']);
     });
 
-  test('in a cluster, forgotten members need no long wait, and one on another node is found', async (t) => {
-    const nodes = await cluster(t, 3);
-    const [disque, elsewhere] = nodes.map(({ address }) => client(t, address));
-    const { task } = setUp(t, nodes[0].address);
-    let waits = 0;
-    // If a node needs more than a second for SHOW, the worker rightly waits after all, so the test tries again.
-    await eventually(async () => {
-      const before = waits;
-      const quick = await task.enqueue(null, { after: forgotten(3), onlyIfSucceeded: false });
-      await eventually(async () => (await quick.status()).state === 'succeeded', 'the callback has run');
-      waits = await commands(disque, 'waitjob');
-      return waits === before + 1;
-    }, 'a callback needs only one WAITJOB');
-    const member = { queue: 'member', id: await elsewhere.add('member', 'x', { replicate: 1, keep: 60_000 }) };
-    const early = await task.enqueue(null, { after: [member, ...forgotten(1)], onlyIfSucceeded: false });
-    await disque.enqueue(early.id);
-    await eventually(async () => (await commands(disque, 'waitjob')) > waits + 1, 'the worker waits for the member');
-    await elsewhere.ack(member.id);
-    assert.equal((await early.result())[1], 'succeeded');
+  test('a redriven callback is cancelled with its redriven members', async (t) => {
+    const { disque } = await single(t);
+    const member = await disque.task('member').enqueue();
+    const callback = await disque.task('report').enqueue(null, { after: [member] });
+    await (await disque.fetch('member'))[0].nack({ dead: true });
+    await assert.rejects(callback.result(), { name: 'JobFailed' });
+    for (const queue of ['member', 'report']) await disque.redrive(queue);
+    const [{ id, state, handle }] = await Array.fromAsync(callback.members());
+    assert.deepEqual([id, state, handle.id === id], [member.id, 'open', false]);
+    assert.equal(await callback.cancel({ batch: true }), true);
+    assert.deepEqual(await statesOf([callback, member]), ['cancelled', 'cancelled']);
   });
 });
 
@@ -221,9 +251,7 @@ describe('captured callbacks', () => {
     const passing = await task.enqueue('data', { after: [good], onlyIfSucceeded: true });
     assert.deepEqual(tasks.dataOf(task), ['data', 'data']);
     await assert.rejects(tasks.run(), { name: 'AssertionError' });
-    await assert.rejects(tasks.run(), {
-      message: `the member ${bad.id} of check has not succeeded: dead. ${HOW_TO_RUN}`,
-    });
+    await assert.rejects(tasks.run(), ({ message }) => message.includes(bad.id));
     await tasks.run();
     assert.deepEqual(await statesOf([failing, passing]), ['failed', 'succeeded']);
   });

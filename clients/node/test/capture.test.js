@@ -35,7 +35,7 @@ test('jobs are recorded, and run later through JSON, the schema and the hooks', 
     [await remind.handle(handle.id).result(), hooked],
     [{ at: at.toISOString(), year: 2027 }, ['remind']],
   );
-  assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 0, error: null });
+  assert.deepEqual(await handle.status(), { state: 'succeeded', progress: 'half', attempt: 0, error: null, why: null });
 });
 
 for (const eager of [false, true]) {

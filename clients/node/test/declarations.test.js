@@ -26,6 +26,7 @@ describe('declarations', { concurrency: 4, timeout: 120_000 }, () => {
       stated: { maxAttempts: 72, backoff: [1000, 5000], lease: 2000, keep: 0, cost: 1500, partitioned: true },
       once: { lease: 0, maxAttempts: null },
       nulls: { maxAttempts: null, backoff: null, lease: null, keep: null, cost: null },
+      hooked: { onFinalFailure() {} },
       unserved: { maxAttempts: 2 },
     };
     for (const [name, options] of Object.entries(tasks)) worker.task(name, () => {}, options);
@@ -33,11 +34,12 @@ describe('declarations', { concurrency: 4, timeout: 120_000 }, () => {
     worker.on('error', (error) => errors.push(error)).run({ exclude: ['unserved'] });
     t.after(() => worker.stop());
     await eventually(() => sent(/^CRON DECLARE bare$/).length === 2, 'the second round has begun');
-    assert.deepEqual(sent(/^DECLARE/).slice(-4), [
+    assert.deepEqual(sent(/^DECLARE/).slice(-5), [
       'DECLARE bare',
       'DECLARE stated RETRY 2 KEEP 0 COST 1500 MAXDELIVERIES 72 BACKOFF 1..5 FAIR',
       'DECLARE once MAXDELIVERIES 1',
       'DECLARE nulls DEFAULT MAXDELIVERIES 0 DEFAULT BACKOFF default',
+      'DECLARE hooked FAILUREHOOK',
     ]);
     assert.deepEqual(errors, []);
   });

@@ -98,9 +98,10 @@ describe('beside RC1', { concurrency: true, timeout: 60_000 }, () => {
     assert.equal(await endOf(handle), 'acknowledged');
   });
 
-  test('a callback waits while it cannot follow a failed member', async (t) => {
+  test('a callback of an earlier release waits while it cannot follow a failed member', async (t) => {
     const { relay, disque, callback, member, endOf } = await setUp(t);
-    const handle = await callback.enqueue(null, { after: [member], onlyIfSucceeded: true });
+    const body = `{"$after":[["member","${member.id}"]],"$body":null} only-if-succeeded`;
+    const handle = callback.handle(await disque.add('callback', body, { keep: 60_000 }));
     await eventually(async () => (await disque.show(handle.id))['additional-deliveries'] > 0, 'it is put off');
     assert.equal((await disque.show(handle.id)).nacks, 0);
     relay.replacements = [];

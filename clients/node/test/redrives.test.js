@@ -24,7 +24,12 @@ describe('a handle', { concurrency: true, timeout: 120_000 }, () => {
       await eventually(async () => (await handle.status()).error === error, 'it has failed');
       await assert.rejects(handle.result(), { name: 'JobFailed', id: handle.id, error });
       await redrive();
-      assert.deepEqual(await handle.status(), { state: 'waiting', progress: null, attempt: 0, error: null });
+      assert.partialDeepStrictEqual(await handle.status(), {
+        state: 'waiting',
+        progress: null,
+        attempt: 0,
+        error: null,
+      });
       await assert.rejects(handle.result({ timeout: 10 }), { name: 'TimedOut' });
     }
     const result = handle.result();

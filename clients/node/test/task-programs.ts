@@ -65,6 +65,12 @@ await report.enqueue(undefined, { after: [], onlyIfSucceeded: true });
 // @ts-expect-error A task waits for handles, and a plain job for IDs.
 await report.enqueue(undefined, { after: [await worker.disque.add('q', 'x', { after: ['an ID'] })] });
 export const progress: string | null = (await remind.handle('id').status()).progress;
+const { why, batch } = await report.handle('id').status();
+export const facts: [(Date | null)?, number?, number?] = [why?.until, batch?.cancelled, batch?.descendants.open];
+for await (const { handle } of report.handle('id').members({ state: 'failed' })) await handle.result();
+// @ts-expect-error A member has no such state.
+report.handle('id').members({ state: 'dead' });
+await report.enqueue(undefined, { key: 'k', delay: 1000, replace: true, maxWait: 5000 });
 
 worker.schedule(report, { cron: '@daily' }).schedule(remind, { every: 1000, data: { at: new Date() } });
 // @ts-expect-error The task needs data.

@@ -199,7 +199,13 @@ describe('tasks', { concurrency: 4, timeout: 120_000 }, () => {
     serve(t, worker);
     await eventually(async () => (await slow.status()).progress, 'there is progress');
     await reaches(slow, 'running');
-    assert.deepEqual(await slow.status(), { state: 'running', progress: '3 of 10', attempt: 1, error: null });
+    assert.deepEqual(await slow.status(), {
+      state: 'running',
+      progress: '3 of 10',
+      attempt: 1,
+      error: null,
+      why: null,
+    });
     release.resolve();
     await reaches(slow, 'succeeded');
     await eventually(async () => /^RangeError: no\n +at /.test((await retried.status()).error), 'it has failed once');

@@ -349,6 +349,51 @@ test('a row names the queue of its partition', async (t) => {
   assert.equal(await sync.handle(jobs.enqueued[0].id).result(), 'a.b');
 });
 
+test('a row carries the options of a callback and of debouncing', async (t) => {
+  const [member, task] = [await worker.disque.task('member').enqueue(), worker.disque.task('row-options')];
+  const enqueue = () =>
+    transaction(async (client) => {
+      await outbox.enqueue(client, task, 1, { after: [member], key: 'strict' });
+      await outbox.enqueue(client, task, 2, { after: [member], key: 'lenient', onlyIfSucceeded: false });
+      await outbox.enqueue(client, task, 3, { key: 'debounced', delay: 600_000, replace: true, maxWait: 1.4 });
+    });
+  await enqueue();
+  assert.deepEqual(
+    (await rows()).map(({ job }) => JSON.parse(job).options),
+    [
+      { key: 'strict', if_succeeded: true },
+      { key: 'lenient' },
+      { key: 'debounced', delay: 600_000, replace: true, max_wait: 1 },
+    ],
+  );
+  await outbox.flush();
+  const next = async () => (await worker.disque.fetch(task.queue, { timeout: 20_000 }))[0].json();
+  assert.equal(await next(), 3);
+  await member.cancel();
+  assert.equal((await next()).$body, 2);
+  const [{ lastError }] = await worker.disque.deadLetters(task.queue);
+  assert.ok(lastError.includes(member.id), lastError);
+
+  const ran = [];
+  const local = new Worker(server.address);
+  local.task(task.queue, (data) => void ran.push(data));
+  const jobs = captured(t, { worker: local });
+  await enqueue();
+  await outbox.flush();
+  await assert.rejects(jobs.run(), ({ message }) => message.includes(member.id));
+  await jobs.run();
+  assert.deepEqual(ran, [2, 3]);
+});
+
+test('a callback of an earlier release with too many members for the server is left to its worker', async () => {
+  const members = Array.from({ length: 100_001 }, (_, n) => `D-00000000-${String(n).padStart(24, '0')}-0001`);
+  const job = JSON.stringify({ version: 1, token: 'large', body: 'the envelope', options: {}, members });
+  await pool.query('INSERT INTO disque_outbox (queue, job) VALUES ($1, $2)', ['large', job]);
+  await outbox.flush();
+  const [row] = await worker.disque.command('GETJOB', 'NOHANG', 'WITHTASKFORMAT', 'FROM', 'large');
+  assert.deepEqual(row.slice(2).map(String), ['the envelope', 'task-format', '0']);
+});
+
 test('a COMMIT that resolves after a failed statement leaves no row', async () => {
   await transaction(async (client) => {
     await outbox.enqueue(client, ship, { name: 'a' });

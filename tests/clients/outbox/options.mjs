@@ -20,9 +20,9 @@ const [direct, stored] = [[], []];
 const client = await pool.connect();
 await client.query('BEGIN');
 for (const [n, given] of (await json(process.stdin)).entries()) {
-  const { max_len: maxLength, max_attempts: maxAttempts, ...others } = given;
-  const options = { ...others, maxLength, maxAttempts };
-  for (const name of ['delay', 'lease', 'ttl', 'window', 'keep', 'at', 'backoff'])
+  const { max_len: maxLength, max_attempts: maxAttempts, max_wait: maxWait, ...others } = given;
+  const options = { ...others, maxLength, maxAttempts, maxWait };
+  for (const name of ['delay', 'lease', 'ttl', 'window', 'keep', 'maxWait', 'at', 'backoff'])
     options[name] = toMilliseconds(options[name]);
   direct.push(await refusalOf(worker.disque.task(`direct${n}`).enqueue(1, options)));
   stored.push(await refusalOf(outbox.enqueue(client, worker.disque.task(`row${n}`), 1, options)));

@@ -10,8 +10,8 @@ const { unmetRequirement } = require('./limits.js');
 
 /**
  * @typedef {import('../tasks/options.js').Options} Options
- * @typedef {{ body: string, options: Options, members?: string[] }} NewJob With the options that the application has stated.
- * @typedef {NewJob & { token: string }} StoredJob
+ * @typedef {{ body: string, options: Options, after?: import('../after.js').After }} NewJob With the options that the application has stated.
+ * @typedef {Required<NewJob> & { token: string }} StoredJob
  * @typedef {{ isValid: (stored: any) => boolean, write: (value: any) => unknown, read?: (stored: any) => unknown, name?: string }} Codec
  */
 
@@ -49,6 +49,7 @@ const OPTIONS = {
   ttl: DURATION,
   window: DURATION,
   keep: DURATION,
+  max_wait: { ...DURATION, name: 'maxWait' },
   replicate: INTEGER,
   priority: INTEGER,
   cost: INTEGER,
@@ -57,6 +58,7 @@ const OPTIONS = {
   sync: FLAG,
   replace: FLAG,
   rerun: FLAG,
+  if_succeeded: { ...FLAG, name: 'onlyIfSucceeded' },
   key: TEXT,
   group: TEXT,
   backoff: { isValid: isText, write: (backoff) => jobOptions({ backoff })[1] },
@@ -77,7 +79,9 @@ const OPTIONS = {
  * @param {string} queue
  * @param {NewJob} job
  */
-function encodeJob(queue, { body, options, members }) {
+function encodeJob(queue, { body, options: stated, after }) {
+  /** @type {Options} A sender of an earlier release can read a row without the option. */
+  const options = { ...stated, onlyIfSucceeded: after?.onlyIfSucceeded || undefined };
   check(queue, options);
   /** @type {Options} */
   const stored = {};
@@ -90,7 +94,7 @@ function encodeJob(queue, { body, options, members }) {
     if (requirement) throw new TypeError(`the option ${name} must ${requirement}`);
   }
   const token = randomBytes(12).toString('base64url');
-  return JSON.stringify({ version: VERSION, token, body, options: stored, members });
+  return JSON.stringify({ version: VERSION, token, body, options: stored, members: after?.ids });
 }
 
 /**
@@ -105,7 +109,9 @@ function decodeJob(text) {
     if (version !== VERSION) throw new Error(`it has version ${version}, and this package reads version ${VERSION}`);
     if (!(token && areTexts([token, body]) && (members === undefined || areTexts(members)) && isObject(options)))
       throw new Error('its token, body, options or members are invalid');
-    return { token, body, members, options: Object.fromEntries(Object.entries(options).map(readOption)) };
+    const { after, onlyIfSucceeded, ...others } = Object.fromEntries(Object.entries(options).map(readOption));
+    const ids = [...new Set([...(after ?? []), ...(members ?? [])])];
+    return { token, body, options: others, after: { ids, onlyIfSucceeded } };
   } catch (cause) {
     throw new TypeError(`the row is unreadable: ${/** @type {Error} */ (cause).message}`, { cause });
   }

@@ -4,7 +4,7 @@
 
 const { DisqueError } = require('../errors.js');
 const { CAPTURE, REPORT, SERIALIZE, SERVICES } = require('../internal.js');
-const { given, refuseUnknown } = require('../options.js');
+const { given, refuseUnknown, withCall } = require('../options.js');
 const { withPlainDefaults } = require('../tasks/options.js');
 const { CACHED_QUEUES } = require('../tasks/partitions.js');
 const { runSteps } = require('../tasks/steps.js');
@@ -106,11 +106,11 @@ class Outbox {
     capturedTokens.set(capture, tokens);
     // Rows move one at a time, because an eager capture runs their tasks, which may throw, enqueue or flush.
     for (let row; (row = await table.first());) {
-      const { token, body, options } = decodeJob(row.job);
+      const { token, body, options, after } = decodeJob(row.job);
       await table.delete([row.id]);
       if (tokens.has(token)) continue;
       tokens.add(token);
-      await capture.add(row.queue, [body], withPlainDefaults(options));
+      await capture.add(row.queue, [body], withCall(withPlainDefaults(options), { after }));
     }
   }
 

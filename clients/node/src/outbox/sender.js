@@ -5,11 +5,13 @@
 const { randomUUID } = require('node:crypto');
 
 const { RESEND_PREFIX } = require('../adding.js');
+const { MAX_MEMBERS } = require('../after.js');
 const { DEFAULT_TIMEOUT, Deadline } = require('../deadline.js');
 const { DisqueError, Refused } = require('../errors.js');
+const { TASK_WORDS } = require('../internal.js');
 const { withCall } = require('../options.js');
 const { isOutage, wasAdmitted } = require('../replies.js');
-const { asTaskJob } = require('../tasks/options.js');
+const { asTaskJob, serverDefaults } = require('../tasks/options.js');
 const { decodeJob } = require('./format.js');
 const { Metrics } = require('./metrics.js');
 const { OutboxTable } = require('./table.js');
@@ -150,7 +152,7 @@ class Sender {
    * @param {number} createdAt
    * @param {Round} round
    */
-  async #send(row, { token, body, options, members }, createdAt, round) {
+  async #send(row, { token, body, options, after }, createdAt, round) {
     if (this.#stopping?.aborted || performance.now() >= round.sendsUntil) return false;
     try {
       const deadline = Deadline.ofTask(DEFAULT_TIMEOUT);
@@ -158,17 +160,15 @@ class Sender {
       const least = options.replace ? Math.min(options.delay, REPLACE_TIME) : 0;
       const delay = options.delay && Math.max(least, Math.ceil(createdAt + options.delay - performance.now()));
       const stated = { ...options, delay, ...(withState && { key: RESEND_PREFIX + token, window: WINDOW }) };
-      const memberIds = members && [...(options.after ?? []), ...members];
-      const adding = withCall(asTaskJob(stated), {
-        deadline,
-        memberIds,
-        withState,
-      });
+      // Earlier releases allowed more members than the server takes. Without the marker of tasks, the worker waits for them.
+      const isTooLarge = after.ids.length > MAX_MEMBERS && !after.onlyIfSucceeded;
+      const adding = withCall(asTaskJob(stated), { deadline, withState, after: isTooLarge ? undefined : after });
+      if (isTooLarge) Object.assign(adding, { [TASK_WORDS]: serverDefaults(stated) });
       await this.#disque.add(row.queue, body, adding);
       round.sent.push(row.id);
       return true;
     } catch (error) {
-      return this.#fail(row, error, options, round);
+      return this.#fail(row, error, { options, after }, round);
     }
   }
 
@@ -177,13 +177,15 @@ class Sender {
    *
    * @param {Row} row
    * @param {any} error
-   * @param {StoredJob['options']} options
+   * @param {Partial<StoredJob>} job
    * @param {Round} round
    */
-  #fail({ id, queue }, error, { replicate }, round) {
+  #fail({ id, queue }, error, { options, after }, round) {
+    // The user may lack only the permission to read the queue of a member.
+    const ownCodes = ['ERR', options?.replicate != null && 'NOREPL', after?.ids.length && 'NOPERM'];
     const postpone =
       error instanceof Refused && !isOutage(error)
-        ? error.code === 'ERR' || (error.code === 'NOREPL' && replicate != null)
+        ? ownCodes.includes(error.code)
         : error instanceof TypeError || error instanceof RangeError;
     // PostgreSQL stores neither NUL nor half a surrogate pair.
     const text = Buffer.from(String(error?.message).replaceAll('\0', ' ')).toString('utf8', 0, 1000);

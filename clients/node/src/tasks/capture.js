@@ -4,23 +4,30 @@
 
 const { randomBytes } = require('node:crypto');
 
+const { MAX_MEMBERS, afterOf, refuseFailedBatch } = require('../after.js');
 const { Job } = require('../client.js');
-const { JobFailed, NoResult, Refused, ResultExpired, Snooze, TimedOut } = require('../errors.js');
+const { JobAborted, JobFailed, NoResult, Refused, ResultExpired, Snooze, TimedOut } = require('../errors.js');
 const { failureText } = require('../failure-text.js');
 const { CAPTURE, DECLARATION, PREPARE, RUN_HERE, STATE } = require('../internal.js');
 const { TASK_FORMAT } = require('../markers.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
-const { requireSuccess } = require('./batch.js');
+const { parseExactly } = require('../integers.js');
 const { withoutTypes } = require('../value-types.js');
 const { decodeBody } = require('./body.js');
-const { readResult } = require('./result.js');
+const { CapturedBatch, isUnfinished } = require('./captured-batch.js');
 const { ChunkCall, fitting } = require('./chunks.js');
+const { checkMembersOptions, forgotten } = require('./members.js');
 const { taskOf } = require('./partitions.js');
+const { readResult } = require('./result.js');
 const { unwrap } = require('./runner.js');
 const { Task } = require('./task.js');
 
 const NOT_REPLACED = 'ERR The job with this key has started, and no other can follow it; nothing was replaced';
+const OTHER_MEMBERS =
+  'ERR The job with this key does not wait for all of these members; use another key, and cancel that job if it is not wanted';
+const TOO_MANY = 'ERR The bodies of one ADDJOBS times its AFTER count may be at most 100000; send fewer bodies at once';
+const CYCLE = 'ERR The successor would wait for a job that waits for it; add it with ADDJOB instead of THEN';
 
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
@@ -28,22 +35,35 @@ const NOT_REPLACED = 'ERR The job with this key has started, and no other can fo
  * @typedef {object} Entry
  * @property {import('../testing.d.ts').CapturedJob} job
  * @property {string} body
- * @property {string[]} memberIds The jobs that it waits for.
+ * @property {import('../after.js').After} after
+ * @property {CapturedBatch} [batch] Only a job with members has one.
+ * @property {AbortController} [controller] That of its signal, once it has begun.
  * @property {TaskStatus} status
  * @property {unknown} [result]
  * @property {number} reservedUntil The end of its `window`.
  * @property {boolean} [isReplaced]
- * @property {string} [successor]
+ * @property {boolean} [isBatchCancelled] It was cancelled as a part of a batch.
+ * @property {Entry} [successor]
+ * @typedef {{ entry: Entry, job: Job, ending?: import('./chunks.js').Ending }} Started
  */
-
-/** @type {Record<string, string>} The reasons that the server would give. */
-const REASONS = { succeeded: 'acknowledged', failed: 'dead', cancelled: 'cancelled' };
 
 /** The server's window for the keys of a batch. */
 const BATCH_WINDOW = 3 * 3_600_000;
 
-/** @param {Entry | undefined} entry */
-const isUnfinished = (entry) => entry?.status.state === 'waiting' || entry?.status.state === 'running';
+/** Returns whether the job was unfinished. @param {Entry} entry */
+function cancel(entry) {
+  if (!isUnfinished(entry)) return false;
+  Object.assign(entry.status, { state: 'cancelled', attempt: 0 });
+  entry.controller?.abort(new JobAborted('cancelled'));
+  return true;
+}
+
+/** Returns whether any descendant was unfinished. @param {CapturedBatch | undefined} batch */
+function cancelBatch(batch) {
+  const cancelled = [...(batch?.jobs() ?? [])].filter(cancel);
+  for (const entry of cancelled) entry.isBatchCancelled = true;
+  return cancelled.length > 0;
+}
 
 /** Whether the job waits while another one with its key runs. @param {Entry['job']} job */
 const followsItsKey = ({ options }) => options.rerun || options.replace;
@@ -61,6 +81,8 @@ class Capture {
   #entries = new Map();
   /** @type {Set<Entry>} Those that may be unfinished. */
   #open = new Set();
+  /** @type {Set<Entry>} Those that an eager capture could not run when they were added. */
+  #held = new Set();
   /** @type {Map<string, Entry>} The newest job for each key that `#takeKey` returns. */
   #keyHolders = new Map();
 
@@ -73,13 +95,7 @@ class Capture {
     if (CAPTURE.current) throw new TypeError('tasks are already captured; call restore() at the end of each test');
     CAPTURE.current = {
       add: (queue, bodies, adding) => this.#add(queue, bodies, adding),
-      handle: (queue, id) =>
-        new CapturedHandle(
-          queue,
-          id,
-          () => this.#entries.get(id),
-          () => this.#members(id),
-        ),
+      handle: (queue, id) => new CapturedHandle(queue, id, this.#entries),
       has: (id) => this.#entries.has(id),
       apply: (command, id) => this.#apply(command, id),
       refusePlainJob,
@@ -122,6 +138,8 @@ class Capture {
    */
   async #add(queue, bodies, { keys, costs, ...options }, predecessor) {
     const optionsOf = (/** @type {number} */ at) => (costs ? { ...options, cost: costs[at] } : options);
+    const after = afterOf(options);
+    if (bodies.length * after.ids.length > MAX_MEMBERS) throw new Refused(TOO_MANY);
     if (keys) {
       const ids = [];
       for (const [at, key] of keys.entries())
@@ -130,28 +148,29 @@ class Capture {
     }
     const { key, duplicate } = this.#takeKey(queue, options);
     if (duplicate && options.replace) throw new Refused(NOT_REPLACED);
+    if (duplicate && !new Set(after.ids).isSubsetOf(new Set(duplicate.after.ids))) throw new Refused(OTHER_MEMBERS);
     if (duplicate) return [duplicate.job.id];
     const reservedUntil = options.window ? Date.now() + Number(options.window) : 0;
     const entries = bodies.map((body, at) => {
       const id = `D-00000000-${randomBytes(12).toString('hex')}-ffff`;
       const { data, batch } = decodeBody(body);
-      const memberIds = batch?.members.map(([, member]) => member) ?? options.after ?? [];
       const job = { id, queue, data: withoutTypes(data), options: Object.fromEntries(Object.entries(optionsOf(at))) };
       /** @type {Entry} */
       const entry = {
         job,
         body,
-        memberIds,
+        after: batch?.hasSuffix ? { ...after, onlyIfSucceeded: true } : after,
+        batch: after.ids.length > 0 ? new CapturedBatch(this.#entries, after.ids) : undefined,
         reservedUntil,
-        status: { state: 'waiting', progress: null, attempt: 0, error: null },
+        status: { state: 'waiting', progress: null, attempt: 0, error: null, why: null },
       };
       this.#entries.set(id, entry);
       this.#open.add(entry);
       if (key !== undefined) this.#keyHolders.set(key, entry);
       return entry;
     });
-    if (predecessor) predecessor.successor = entries[0].job.id;
-    if (this.#isEager) await this.#runEagerly(entries);
+    if (predecessor) predecessor.successor = entries[0];
+    else if (this.#isEager) await this.#runEagerly(entries);
     return entries.map(({ job }) => job.id);
   }
 
@@ -163,11 +182,10 @@ class Capture {
    * @param {string} id
    */
   #apply(command, id) {
-    const { job, status } = /** @type {Entry} */ (this.#entries.get(id));
-    if (command === 'ENQUEUE') return job.options.prepared != null && status.state !== 'cancelled';
-    if (status.state !== 'waiting') return false;
-    status.state = 'cancelled';
-    return true;
+    const entry = /** @type {Entry} */ (this.#entries.get(id));
+    return command === 'CANCEL'
+      ? cancel(entry)
+      : entry.job.options.prepared != null && entry.status.state !== 'cancelled';
   }
 
   /**
@@ -192,7 +210,8 @@ class Capture {
    * @param {Options} options
    * @returns {{ key?: string, duplicate?: Entry }}
    */
-  #claim(key, { replace, window, prepared, after }) {
+  #claim(key, options) {
+    const { replace, window, prepared } = options;
     const duplicate = this.#keyHolders.get(key);
     if (!duplicate || !(isUnfinished(duplicate) || Date.now() < duplicate.reservedUntil)) return { key };
     if (replace && duplicate.status.state === 'waiting') {
@@ -201,7 +220,7 @@ class Capture {
       return { key };
     }
     // The server adds it behind the key's job, which has started.
-    const isPlain = !(window || prepared || after);
+    const isPlain = !(window || prepared || afterOf(options).ids.length > 0);
     const canFollow = isPlain && duplicate.status.state === 'running' && duplicate.job.options.retry !== 0;
     return replace && canFollow ? { key } : { duplicate };
   }
@@ -216,36 +235,30 @@ class Capture {
 
   /** A job that waits for a running one is left for the end of that. @param {Entry[]} entries */
   async #runEagerly(entries) {
-    for (const entry of entries) if (this.#isDue(entry)) await this.#run(entry);
-    for (const entry of this.#unfinished())
-      if ((entry.memberIds.length > 0 || followsItsKey(entry.job)) && this.#isDue(entry)) await this.#run(entry);
-  }
-
-  /**
-   * Returns a job's last successor, or the job itself.
-   *
-   * @param {string} id
-   * @returns {Entry | undefined}
-   */
-  #last(id) {
-    let entry = this.#entries.get(id);
-    while (entry?.successor) entry = this.#entries.get(entry.successor);
-    return entry;
-  }
-
-  /** Returns the jobs that stand for the members of a callback, unless it has succeeded or was cancelled. @param {string} id */
-  #members(id) {
-    const entry = this.#entries.get(id);
-    const memberIds = isUnfinished(entry) || entry?.status.error ? entry?.memberIds : [];
-    return [...new Set(memberIds)].map((member) => this.#last(member));
+    for (const entry of entries) {
+      if (this.#isDue(entry)) await this.#run(entry);
+      else this.#held.add(entry);
+    }
+    for (let entry; (entry = this.#held.values().find((each) => this.#isDue(each)));) await this.#run(entry);
   }
 
   /** @param {Entry} entry */
-  #isDue({ job, status, memberIds }) {
-    if (status.state !== 'waiting' || memberIds.some((id) => isUnfinished(this.#last(id)))) return false;
+  #isDue(entry) {
+    const { job, status, batch } = entry;
+    if (status.state !== 'waiting' || batch?.isOpen || this.#isBehindCallback(entry)) return false;
     const runsWithKey = (/** @type {Entry} */ other) =>
       other.status.state === 'running' && other.job.queue === job.queue && other.job.options.key === job.options.key;
     return !(followsItsKey(job) && this.#unfinished().some(runsWithKey));
+  }
+
+  /** A callback keeps its place in its group while it waits. @param {Entry} entry */
+  #isBehindCallback(entry) {
+    const { queue, options } = entry.job;
+    const isCallbackOfGroup = (/** @type {Entry} */ { job, status, batch }) =>
+      batch && status.state === 'waiting' && job.queue === queue && job.options.group === options.group;
+    return (
+      options.group != null && this.#unfinished().find((each) => each === entry || isCallbackOfGroup(each)) !== entry
+    );
   }
 
   /** Runs a job, or the chunk that begins with it. Rejects with the first error. @param {Entry} first */
@@ -266,22 +279,15 @@ class Capture {
       );
       ready.forEach((each, at) => (each.ending = endings[at]));
     }
-    const errors = [];
-    for (const { entry, ending } of started) {
-      if (ending?.failed) Object.assign(entry.status, { state: 'failed', error: failureText(ending.error) });
-      else {
-        Object.assign(entry.status, { state: 'succeeded', attempt: 0 });
-        entry.result = ending?.result instanceof Then ? ending.result.result : ending?.result;
-      }
-    }
-    for (const { entry, job, ending } of started) {
-      if (!ending?.failed) await this.#addSuccessor(entry, ending?.result);
-      else {
-        errors.push(ending.error);
-        if (!(ending.error instanceof Snooze)) await task.afterDeadLetter(job, ending.error);
-      }
-    }
-    if (errors.length > 0) throw errors[0];
+    for (const each of started) await this.#end(each);
+    const failures = started.flatMap(({ entry, job, ending }) =>
+      ending?.failed && entry.status.state === 'failed' ? [{ job, error: ending.error }] : [],
+    );
+    for (const { job, error } of failures) if (!(error instanceof Snooze)) await task.afterDeadLetter(job, error);
+    // All successors of a chunk are added before any job runs, since a callback waits for each.
+    const successors = started.flatMap(({ entry }) => entry.successor ?? []);
+    if (this.#isEager && successors.length > 0) await this.#runEagerly(successors);
+    if (failures.length > 0) throw failures[0].error;
   }
 
   /**
@@ -305,10 +311,11 @@ class Capture {
 
   /**
    * @param {Entry} entry
-   * @returns {{ entry: Entry, job: Job, ending?: import('./chunks.js').Ending }} It has an ending if it is not to run.
+   * @returns {Started} It has an ending if it is not to run.
    */
   #begin(entry) {
     const { id, queue, options } = entry.job;
+    this.#held.delete(entry);
     const job = new Job(
       undefined,
       [queue, id, Buffer.from(entry.body), 'attributes', Object.entries(options.attributes ?? {}).flat()],
@@ -317,56 +324,77 @@ class Capture {
     const { batch } = unwrap(job);
     Object.assign(job, { batch: batch.members.map((member) => CAPTURE.current?.handle(...member)) });
     const report = (/** @type {string} */ text) => (entry.status.progress = text);
-    Object.assign(job[STATE], { taskFormat: TASK_FORMAT, lease: { report, stop: () => {} } });
+    const batchFailure = entry.after.onlyIfSucceeded ? entry.batch?.failure : undefined;
+    const controller = (entry.controller = new AbortController());
+    Object.assign(job[STATE], { taskFormat: TASK_FORMAT, batchFailure, controller, lease: { report, stop: () => {} } });
     Object.assign(entry.status, { state: 'running', attempt: 1 });
     try {
-      requireSuccess(
-        batch,
-        new Map(entry.memberIds.map((member) => [member, REASONS[this.#last(member)?.status.state ?? '']])),
-      );
+      refuseFailedBatch(job);
       return { entry, job };
     } catch (error) {
       return { entry, job, ending: { failed: true, error } };
     }
   }
 
+  /** Records how a job has ended, and adds its successor. If that is refused, the job fails. @param {Started} started */
+  async #end(started) {
+    const { entry, job, ending } = started;
+    try {
+      if (ending?.failed) throw ending.error;
+      await this.#succeed(entry, ending?.result);
+    } catch (error) {
+      started.ending = { failed: true, error };
+      if (entry.status.state !== 'cancelled')
+        Object.assign(entry.status, {
+          state: 'failed',
+          attempt: 1,
+          error: job[STATE].batchFailure ?? failureText(error),
+        });
+    }
+  }
+
   /**
-   * @param {Entry} predecessor
-   * @param {unknown} returned
+   * @param {Entry} entry
+   * @param {any} returned
    */
-  async #addSuccessor(predecessor, returned) {
-    if (!(returned instanceof Then)) return;
-    const successor = await /** @type {any} */ (returned)[PREPARE]?.();
-    await this.#add(
-      returned.queue,
-      successor?.bodies ?? [String(returned.body)],
-      successor?.options ?? returned.options,
-      predecessor,
-    );
+  async #succeed(entry, returned) {
+    const then = returned instanceof Then ? returned : undefined;
+    const plain = then && { bodies: [String(then.body)], options: then.options };
+    const successor = then && ((await returned[PREPARE]?.()) ?? plain);
+    const batch = new CapturedBatch(this.#entries, successor ? afterOf(successor.options).ids : []);
+    if (entry.isBatchCancelled) cancelBatch(batch);
+    if (entry.status.state === 'cancelled') return;
+    const waitsForEntry = (/** @type {Entry} */ job) =>
+      isUnfinished(job) && job.batch?.jobs().some((each) => each === entry);
+    if (batch.jobs().some(waitsForEntry)) throw new Refused(CYCLE);
+    Object.assign(entry.status, { state: 'succeeded', attempt: 0 });
+    entry.result = then ? then.result : returned;
+    if (then) await this.#add(then.queue, successor.bodies, successor.options, entry);
   }
 }
 
 /** Has the methods of `TaskHandle`, but never waits. */
 class CapturedHandle {
-  #find;
-  #members;
+  #entries;
 
   /**
    * @param {string} queue
    * @param {string} id
-   * @param {() => Entry | undefined} find
-   * @param {() => (Entry | undefined)[]} members
+   * @param {Map<string, Entry>} entries
    */
-  constructor(queue, id, find, members) {
-    this.#members = members;
+  constructor(queue, id, entries) {
     this.id = id;
     this.queue = queue;
-    this.#find = find;
+    this.#entries = entries;
+  }
+
+  #find() {
+    return this.#entries.get(this.id);
   }
 
   /** @param {{ schema?: import('../index.d.ts').Schema }} [options] */
   async result(options) {
-    const { state, error } = await this.status();
+    const { state = 'unknown', error } = this.#find()?.status ?? {};
     if (state === 'unknown') throw new ResultExpired(`job ${this.id} was not captured`);
     if (state === 'failed' || state === 'cancelled')
       throw new JobFailed(this.id, state === 'failed' ? 'dead' : state, error ?? undefined);
@@ -381,34 +409,31 @@ class CapturedHandle {
 
   /** @returns {Promise<TaskStatus>} */
   async status() {
-    const members = this.#members();
-    const [total, open, unknown] = [members, members.filter(isUnfinished), members.filter((entry) => !entry)].map(
-      ({ length }) => length,
-    );
-    const succeeded = members.filter((entry) => entry?.status.state === 'succeeded').length;
-    const batch = { total, open, succeeded, failed: total - open - succeeded - unknown, unknown, isPartial: false };
-    return {
-      state: 'unknown',
-      progress: null,
-      attempt: 0,
-      error: null,
-      ...this.#find()?.status,
-      ...(total ? { batch } : {}),
-    };
+    const entry = this.#find();
+    if (!entry) return { state: 'unknown', progress: null, attempt: 0, error: null, why: null };
+    return { ...entry.status, ...(entry.batch && { batch: entry.batch.progress }) };
+  }
+
+  /** @param {import('../index.d.ts').MembersOptions} [options] */
+  async *members(options) {
+    const [wanted, entry] = [checkMembersOptions(options), this.#find()];
+    if (!entry) throw forgotten(this.id);
+    for (const { id, state, latestId, queue } of entry.batch?.members ?? [])
+      if (state === (wanted ?? state)) yield { id, state, handle: new CapturedHandle(queue, latestId, this.#entries) };
   }
 
   /** @param {{ discard?: boolean, batch?: boolean }} [options] */
   async cancel(options) {
-    for (const member of options?.batch ? this.#members() : [])
-      if (member?.status.state === 'waiting') member.status.state = 'cancelled';
-    const status = this.#find()?.status;
+    const entry = this.#find();
+    if (!entry) return false;
+    const hasCancelled = Boolean(options?.batch) && cancelBatch(entry.batch);
     // The error stands for the dead letter.
-    if (options?.discard && status?.error) {
-      status.error = null;
+    if (options?.discard && entry.status.error) {
+      entry.status.error = null;
       return true;
     }
-    if (status?.state === 'waiting') status.state = 'cancelled';
-    return status?.state === 'cancelled' && !this.#find()?.isReplaced;
+    cancel(entry);
+    return hasCancelled || (entry.status.state === 'cancelled' && !entry.isReplaced);
   }
 }
 

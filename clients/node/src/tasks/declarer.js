@@ -13,7 +13,7 @@ const { serverDefaults } = require('./options.js');
 /**
  * @typedef {object} Served
  * @property {string} queue
- * @property {{ options: import('./options.js').Options, isPartitioned: boolean }} task
+ * @property {{ options: import('./options.js').Options, isPartitioned: boolean, hasFailureHook: boolean }} task
  * @property {import('./periodic.js').Periodic[]} schedules
  * @typedef {object} Host What the declarer needs of its worker.
  * @property {(error: unknown) => void} report
@@ -137,7 +137,7 @@ class Declarer {
 }
 
 /** The options of DECLARE: only what the task states. @param {Served['task']} task */
-function declaredOptions({ options, isPartitioned }) {
+function declaredOptions({ options, isPartitioned, hasFailureHook }) {
   const { retry, keep, backoff, cost } = given(options);
   // Only a producer can give a job a lease of 0.
   const isAtMostOnce = retry !== undefined && Number(retry) === 0;
@@ -150,7 +150,12 @@ function declaredOptions({ options, isPartitioned }) {
     keep,
   };
   const defaults = serverDefaults({ maxDeliveries, backoff: options.backoff });
-  return [...jobOptions(stated), ...defaults, ...(isPartitioned ? ['FAIR'] : [])];
+  return [
+    ...jobOptions(stated),
+    ...defaults,
+    ...(isPartitioned ? ['FAIR'] : []),
+    ...(hasFailureHook ? ['FAILUREHOOK'] : []),
+  ];
 }
 
 /**

@@ -14,6 +14,7 @@ const { fields, hasEnded, isOutage } = require('../replies.js');
 const { sleep } = require('../timing.js');
 const { readResult } = require('./result.js');
 const { checkSchema } = require('./schema.js');
+const { checkMembersOptions, forgotten, listMembers, progressOf } = require('./members.js');
 
 /**
  * @typedef {import('../index.d.ts').TaskStatus} TaskStatus
@@ -131,7 +132,7 @@ class TaskHandle {
       (await lookup
         .latest(this.#disque[CLUSTER], this.id, deadline, { needsState: true })
         .catch((error) => (error instanceof lookup.Unanswered ? null : Promise.reject(error))));
-    if (!job) return { state: 'unknown', progress: null, attempt: 0, error: null };
+    if (!job) return { state: 'unknown', progress: null, attempt: 0, error: null, why: null };
     lookup.refuseOtherTask(job, this.#task);
     if (!hasEnded(job))
       return {
@@ -139,10 +140,26 @@ class TaskHandle {
         progress: job.progress ?? null,
         attempt: job.attempt,
         error: job['last-error'] ?? null,
-        ...batchOf(job),
+        why: whyOf(job),
+        ...progressOf(job),
       };
     const [state, attempt] = [FINAL_STATES[job.ended] ?? 'failed', job.letter ? job.attempt : 0];
-    return { state, progress: null, attempt, error: errorOf(job.letter) ?? null, ...batchOf(job) };
+    return { state, progress: null, attempt, error: errorOf(job.letter) ?? null, why: null, ...progressOf(job) };
+  }
+
+  /**
+   * @param {import('../index.d.ts').MembersOptions} [options]
+   * @returns {AsyncGenerator<import('../index.d.ts').BatchMember, void>}
+   */
+  async *members(options) {
+    const [wanted, cluster] = [checkMembersOptions(options), this.#disque[CLUSTER]];
+    const newDeadline = () => Deadline.ofTask(this.#enqueueTimeout, options?.signal);
+    const job = isJobId(this.id) && (await lookup.latest(cluster, this.id, newDeadline(), { needsState: true }));
+    if (!job) throw forgotten(this.id);
+    lookup.refuseOtherTask(job, this.#task);
+    const timeout = this.#enqueueTimeout;
+    for await (const { id, state, latestId, queue } of listMembers(cluster, job.id, wanted, newDeadline))
+      yield { id, state, handle: new TaskHandle(this.#disque, queue, latestId, { timeout }) };
   }
 
   /** @param {import('../tasks.d.ts').CancelOptions} [options] */
@@ -237,15 +254,10 @@ class TaskHandle {
 
 /**
  * @param {Shown} job
- * @returns {Pick<TaskStatus, 'batch'>}
+ * @returns {TaskStatus['why']}
  */
-function batchOf(job) {
-  if (!('members-open' in job)) return {};
-  const [open, succeeded, failed, unknown] = ['open', 'succeeded', 'failed', 'unknown'].map(
-    (name) => job[`members-${name}`],
-  );
-  const total = open + succeeded + failed + unknown;
-  return { batch: { total, open, succeeded, failed, unknown, isPartial: job.silent > 0 } };
+function whyOf({ 'wait-reason': reason, 'wait-on': on, 'wait-until': until, 'wait-text': text }) {
+  return reason ? { reason, on, until: until === null ? null : new Date(Number(until)), text } : null;
 }
 
 /**

@@ -5,7 +5,8 @@
 const { types } = require('node:util');
 
 const { GiveUp } = require('../errors.js');
-const { isError } = require('../handlers.js');
+const { checkReturned, isError } = require('../handlers.js');
+const { refuseNestedSuccessors } = require('../successors.js');
 const { Then } = require('../then.js');
 
 /** @typedef {import('./chunks.js').Ending} Ending */
@@ -25,15 +26,26 @@ async function readEndings(task, returned, count) {
   if (isError(returned)) throw returned;
   const values = returned ?? Array(count).fill(null);
   if (!Array.isArray(values)) {
-    if (!hasUnfinishedWork(values, DEPTH)) return undefined;
+    if (!hasUnfinishedWork(values, DEPTH) && !(await endingOf(values)).failed) return undefined;
     return inDoubt(task, count, `a value of the class ${Object(values).constructor?.name || 'Object'}`);
   }
   const settled = values.length > 0 && values.every(isSettlement) ? values : await Promise.allSettled(values);
   if (settled.length !== count) return inDoubt(task, count, String(settled.length));
-  return settled.map((each) => {
-    if (each.status === 'rejected') return { failed: true, error: each.reason };
-    return isError(each.value) ? { failed: true, error: each.value } : { failed: false, result: each.value };
-  });
+  return Promise.all(
+    settled.map((each) => (each.status === 'rejected' ? { failed: true, error: each.reason } : endingOf(each.value))),
+  );
+}
+
+/**
+ * @param {unknown} value
+ * @returns {Promise<Ending>}
+ */
+async function endingOf(value) {
+  try {
+    return { failed: false, result: await refuseNestedSuccessors(checkReturned(value)) };
+  } catch (error) {
+    return { failed: true, error };
+  }
 }
 
 /**

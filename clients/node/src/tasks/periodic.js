@@ -42,7 +42,8 @@ class PeriodicTasks {
     // With a key, the server skips a tick while the previous job is unfinished. A group keeps all ticks, in order.
     const group = task[DECLARATION].options.group ?? fullName;
     const apart = missed === 'all' ? { key: null, window: null, replace: false, group } : { key: fullName };
-    const job = task.successor(data, overlap ? {} : apart);
+    // A schedule takes no MAXWAIT, which the task may have for its other jobs.
+    const job = task.successor(data, { maxWait: null, ...(overlap ? {} : apart) });
     const prepare = async () => {
       /** @type {{ bodies: string[], options: Record<string | symbol, any> }} */
       const { bodies, options } = await job[PREPARE]();

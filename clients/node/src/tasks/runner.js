@@ -7,24 +7,19 @@ const { headline, headlineWithCause, membersOf } = require('../failure-text.js')
 const { checkReturned, inOwnContext, refuseGenerator } = require('../handlers.js');
 const { isAtLeastOnce } = require('../ids.js');
 const { stringifyExactly } = require('../integers.js');
-const { CLUSTER, PREPARE, STATE } = require('../internal.js');
+const { CLUSTER, STATE } = require('../internal.js');
 const { showDelivered } = require('../job-lookup.js');
 const { MAX_RESULT_BYTES } = require('../json.js');
 const { NO_RESULT, TASK_FORMAT } = require('../markers.js');
+const { refuseNestedSuccessors } = require('../successors.js');
 const { Then } = require('../then.js');
 const { atMost } = require('../timing.js');
-const { checkBatch } = require('./batch.js');
 const { decodeBody } = require('./body.js');
 const { TaskHandle } = require('./handle.js');
 const { readEndings } = require('./outcomes.js');
 const { resultJson } = require('./result.js');
 const { applySchema, describeLoss } = require('./schema.js');
-const { mayFitNewerWorker, wasEnqueuedAsTask } = require('./unmarked.js');
-
-const ONE_SUCCESSOR = 'a job has one successor: enqueue the others, or return a callback over them with after';
-
-/** @param {unknown} returned */
-const hasSuccessors = (returned) => Array.isArray(returned) && returned.some((each) => each instanceof Then);
+const { checkMembers, mayFitNewerWorker, wasEnqueuedAsTask } = require('./unmarked.js');
 
 /**
  * @typedef {import('../client.js').Job} Job
@@ -69,11 +64,12 @@ class TaskRunner {
     if (onFinalFailure !== undefined && typeof refuseGenerator(onFinalFailure) !== 'function')
       throw new TypeError('onFinalFailure must be a function');
     this.#onFinalFailure = onFinalFailure;
+    this.hasFailureHook = onFinalFailure !== undefined;
   }
 
   /**
    * Unwraps the body of a job, and sets `job.batch`. It runs before the hooks and the time limit, which are for the function.
-   * Throws `Snooze` for a callback whose batch has not ended or a job of a later format, and `GiveUp` for one that must never run.
+   * Throws `Snooze` for a job of a later format, and like `checkMembers` for a callback of an earlier release.
    *
    * @param {Job} job
    * @returns {Promise<boolean>} Whether there is a function to run.
@@ -86,23 +82,16 @@ class TaskRunner {
         `the job has format ${taskFormat}, and this package reads ${TASK_FORMAT}`,
       );
     const { batch, isBarrier } = this.unpack(job);
-    if (batch.members.length > 0) this.#setBatch(job, await checkBatch(this.#context.disque, job, batch));
+    if (batch.members.length > 0) await checkMembers(this.#context.disque, job, batch);
     return !isBarrier;
   }
 
   /** The part of `open` that does not wait. @param {Job} job */
   unpack(job) {
     const content = unwrap(job);
-    this.#setBatch(job, content.batch.members);
+    const batch = content.batch.members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id));
+    Object.assign(job, { batch });
     return content;
-  }
-
-  /**
-   * @param {Job} job
-   * @param {import('./body.js').Batch['members']} members
-   */
-  #setBatch(job, members) {
-    Object.assign(job, { batch: members.map(([queue, id]) => new TaskHandle(this.#context.disque, queue, id)) });
   }
 
   /** The task's handler. @param {Job} job */
@@ -144,7 +133,6 @@ class TaskRunner {
       const job = jobs[at];
       const report = (/** @type {Error} */ error) =>
         mode === 'test' ? rethrow(error) : this.#context.report(error, job);
-      if (!ending.failed && hasSuccessors(ending.result)) return { failed: true, error: new GiveUp(ONE_SUCCESSOR) };
       if (!ending.failed) return { failed: false, result: this.#encode(ending.result, job, report) };
       job[STATE].isHopeless = this.#isHopeless(ending.error);
       return ending;
@@ -175,14 +163,14 @@ class TaskRunner {
     let returned;
     try {
       const run = this.#run;
-      returned = checkReturned(await inOwnContext(() => run(data, job)));
+      returned = refuseNestedSuccessors(checkReturned(await inOwnContext(() => run(data, job))));
+      if (returned instanceof Promise) returned = await returned;
     } catch (error) {
       job[STATE].isHopeless = this.#isHopeless(error);
       // A job with retry 0 never runs again. Its failure ends it.
       if (error instanceof GiveUp || isAtLeastOnce(job.id)) throw error;
       throw new GiveUp(headlineWithCause(error), { cause: error });
     }
-    if (hasSuccessors(returned)) throw new GiveUp(ONE_SUCCESSOR);
     return this.#encode(returned, job, report);
   }
 
@@ -207,9 +195,7 @@ class TaskRunner {
       result = NO_RESULT + why.slice(0, 1000);
     }
     if (!(returned instanceof Then)) return result;
-    const prepare = /** @type {any} */ (returned)[PREPARE];
-    const ofGroup = prepare && job[STATE].isGrouped ? { [PREPARE]: () => prepare(job) } : {};
-    return Object.assign(Object.create(Then.prototype), returned, { result }, ofGroup);
+    return Object.assign(Object.create(Then.prototype), returned, { result });
   }
 
   /**

@@ -5,13 +5,12 @@
 const { keysFor, resendWindow } = require('../adding.js');
 const { Deadline } = require('../deadline.js');
 const { parseExactly } = require('../integers.js');
-const { CAPTURE, DECLARATION, GROUP_ORDER, PREPARE, SERIALIZE } = require('../internal.js');
+const { CAPTURE, DECLARATION, GROUP_ORDER, HAS_MEMBERS, PREPARE, SERIALIZE } = require('../internal.js');
 const { isPureJson } = require('../json.js');
 const { given, withCall } = require('../options.js');
 const { checkRerun } = require('../rerun.js');
 const { Then } = require('../then.js');
 const { queueName, refuseRerun, textOrBytes } = require('../words.js');
-const { GroupQueues } = require('./batch.js');
 const { typedJson } = require('../value-types.js');
 const { batchOf, encodeBody } = require('./body.js');
 const { checkLease, declareChunking } = require('./chunks.js');
@@ -26,10 +25,9 @@ const { runSteps } = require('./steps.js');
 /**
  * @typedef {import('../client.js').Disque} Disque
  * @typedef {import('./options.js').Options} Options
- * @typedef {import('./body.js').Batch} Batch
+ * @typedef {import('./body.js').NewBatch} Batch
  * @typedef {{ options: Options, schema?: import('../index.d.ts').Schema, isPartitioned: boolean, chunking?: import('./chunks.js').Chunking }} Declaration
  * @typedef {import('./data.js').Change} Change
- * @typedef {{ queue: string }} Predecessor The grouped job that has returned a successor.
  * @typedef {{ queue: string, jsons: string[], changes: Change[][], options: Options, batch?: Batch, deadline?: Deadline }} Request What a caller asks to enqueue.
  */
 
@@ -46,9 +44,6 @@ const RUN_OPTIONS = [
 ];
 /** The options that make a job a callback. */
 const BATCH_OPTIONS = ['after', 'onlyIfSucceeded'];
-
-/** @type {WeakMap<Disque, GroupQueues>} */
-const groupsByClient = new WeakMap();
 
 class Task {
   #disque;
@@ -150,8 +145,8 @@ class Task {
       withPlainDefaults(request.options),
     );
     return Object.assign(then, {
-      [PREPARE]: (/** @type {Predecessor | undefined} */ predecessor = undefined) =>
-        this.#prepare(request, predecessor),
+      [HAS_MEMBERS]: Boolean(request.batch?.members.length),
+      [PREPARE]: () => this.#prepare(request),
     });
   }
 
@@ -167,7 +162,7 @@ class Task {
       queue: String(queue),
       body: encodeBody(json, batch),
       options,
-      members: batch?.members.map(([, id]) => id),
+      after: batch?.after,
     };
   }
 
@@ -221,6 +216,8 @@ class Task {
     const merged = mergeOptions(this.#options, own);
     if (hasPartition && merged.prepared != null)
       throw new TypeError('a partition takes no prepared job, since nobody gets its status checks; use the outbox');
+    if (merged.maxWait != null && (!merged.replace || merged.prepared != null))
+      throw new TypeError('maxWait needs the option replace, and cannot be combined with prepared');
     if (this.#chunking) checkLease(merged);
     if (typeof merged.cost === 'function') applyCostFunction(this.queue, merged, items);
     return { queue, jsons, changes, options: merged, batch: batchOf(options ?? {}) };
@@ -230,19 +227,15 @@ class Task {
    * Resolves to the bodies and options for `add`.
    *
    * @param {Request} request
-   * @param {Predecessor} [predecessor]
    */
-  async #prepare({ queue, jsons, changes, options, batch, deadline }, predecessor) {
+  async #prepare({ jsons, changes, options, batch, deadline }) {
     for (const [at, json] of jsons.entries())
       if (this.#schema || changes[at].length > 0) jsons[at] = await runSteps(this.#check(json, changes[at]));
-    if (CAPTURE.current)
-      return { bodies: jsons.map((json) => encodeBody(json, batch)), options: withPlainDefaults(options) };
-    if (options.group != null) this.#checkGroup(queue, options, predecessor);
+    const [bodies, after] = [jsons.map((json) => encodeBody(json, batch)), batch?.after];
+    if (CAPTURE.current) return { bodies, options: withCall(withPlainDefaults(options), { after }) };
     const window = resendWindow(options);
     const isSentOnce = options.key != null && !options.window && !options.replace && !options.rerun;
-    const memberIds = batch?.members.map(([, id]) => id);
-    const adding = withCall(asTaskJob(options), { deadline, window, isSentOnce, memberIds, hasTurn: true });
-    return { bodies: jsons.map((json) => encodeBody(json, batch)), options: adding };
+    return { bodies, options: withCall(asTaskJob(options), { deadline, window, isSentOnce, after, hasTurn: true }) };
   }
 
   /**
@@ -261,25 +254,6 @@ class Task {
     const misfit = reading.problem || (yield* findMisfit(reading, changes));
     if (misfit) throw new TypeError(`the data does not fit the task ${this.queue}: ${misfit}`);
     return withoutFields(json, reading.unknown ?? []);
-  }
-
-  /**
-   * Records the queue of a member. Refuses a barrier whose group is known to have jobs that it would not wait for.
-   * A group counts among the partitions with the same key.
-   *
-   * @param {string} ownQueue
-   * @param {Options} options
-   * @param {Predecessor} [predecessor] Another process may have enqueued it.
-   */
-  #checkGroup(ownQueue, { group, barrier }, predecessor) {
-    const groups = groupsByClient.get(this.#disque) ?? new GroupQueues();
-    groupsByClient.set(this.#disque, groups);
-    const name = `${String(ownQueue).slice(String(this.queue).length)} ${group}`;
-    if (!barrier) return groups.add(name, ownQueue);
-    const other = [...groups.of(name), predecessor?.queue ?? ownQueue].find((queue) => queue !== ownQueue);
-    const advice = 'enqueue it with { after: handles } instead, or give each task its own group';
-    if (other)
-      throw new TypeError(`a barrier of ${this.queue} would not wait for the jobs of its group in ${other}: ${advice}`);
   }
 }
 
