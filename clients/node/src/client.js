@@ -265,7 +265,7 @@ class Disque {
       const positions = reply?.[0] && positionsIn(reply[0]);
       let jobs = (reply ?? []).map((row) => new Job(this, row, node, row.length === reply[0].length ? positions : undefined));
       if (!isWorker && jobs.some(hasFailedBatch)) jobs = await withoutFailedBatches(jobs);
-      if (jobs.length > 0 || !(reply || performance.now() < until)) return jobs;
+      if (jobs.length > 0 || reply?.length === 0 || !(performance.now() < until)) return jobs;
     }
   }
 

@@ -388,7 +388,7 @@ test('a row carries the options of a callback and of debouncing', async (t) => {
 test('a callback of an earlier release with too many members for the server is left to its worker', async () => {
   const members = Array.from({ length: 100_001 }, (_, n) => `D-00000000-${String(n).padStart(24, '0')}-0001`);
   const job = JSON.stringify({ version: 1, token: 'large', body: 'the envelope', options: {}, members });
-  await pool.query('INSERT INTO disque_outbox (queue, job) VALUES ($1, $2)', ['large', job]);
+  await pool.query('INSERT INTO disque_outbox (queue, job, created) VALUES ($1, $2, now())', ['large', job]);
   await outbox.flush();
   const [row] = await worker.disque.command('GETJOB', 'NOHANG', 'WITHTASKFORMAT', 'FROM', 'large');
   assert.deepEqual(row.slice(2).map(String), ['the envelope', 'task-format', '0']);
