@@ -56,6 +56,21 @@ def test_it_ignores_the_names_of_unset_fields_and_fails_a_body_that_does_not_fit
     assert (outcome(node, job), dict(app.started())[job]) == (b"acknowledged", "alice")
 
 
+def test_it_gives_up_a_callback_whose_batch_has_failed(cluster, app):
+    node = start(cluster, app, 1)
+    member = ask(node, "ADDJOB", "members", "x", 0, "KEEP", "1h").decode()
+    ask(node, "PAUSE", "emails", "out")
+    words = ["KEEP", "1h", "TASKFORMAT", 1, "AFTER", 1, member, "IFSUCCEEDED"]
+    job = ask(node, "ADDJOB", "emails", '{"to":"alice"}', 0, *words).decode()
+    wait_until(lambda: ask(node, "CRON", "LIST"), "the worker has declared its task")
+    ask(node, "DECLARE", "emails", "FAILUREHOOK")
+    ask(node, "CANCEL", member)
+    wait_until(lambda: ask(node, "QLEN", "emails"), "the callback is queued for a hook")
+    ask(node, "PAUSE", "emails", "none")
+    assert (outcome(node, job), app.started()) == (b"dead", [])
+    assert outcome(node, add(node, '{"to":"bob"}')) == b"acknowledged"
+
+
 def test_a_job_of_a_later_format_waits_and_uses_up_no_attempt(cluster, app):
     node = start(cluster, app, 1)
     job = add(node, json.dumps({"to": "alice"}), "TASKFORMAT", 2)
