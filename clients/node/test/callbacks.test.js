@@ -115,11 +115,11 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     const result = '7'.padEnd(20_000);
     const [bystander] = await disque.addMany('other', ['x'], { keep: 60_000 });
     for (const id of [...after.slice(1).map((member) => member.id), bystander]) await disque.complete(id, result);
-    await eventually(async () => {
+    for (let round = 0; (await disque.show(bystander))?.result !== undefined; round++) {
+      assert.ok(round < 50, 'no result is evicted');
       const ids = await disque.addMany('other', Array(20).fill('x'), { keep: 3_600_000 });
       await Promise.all(ids.map((id) => disque.complete(id, result)));
-      return (await disque.show(bystander))?.result === undefined;
-    }, 'results are evicted');
+    }
     serve(t, worker);
     await disque.complete(after[0].id, '7');
     assert.deepEqual(await callback.result(), Array(5).fill(7));
