@@ -12,7 +12,6 @@ const { CAPTURE, DECLARATION, PREPARE, RUN_HERE, STATE } = require('../internal.
 const { TASK_FORMAT } = require('../markers.js');
 const { given, refuseUnknown } = require('../options.js');
 const { Then } = require('../then.js');
-const { parseExactly } = require('../integers.js');
 const { withoutTypes } = require('../value-types.js');
 const { decodeBody } = require('./body.js');
 const { CapturedBatch, isUnfinished } = require('./captured-batch.js');
