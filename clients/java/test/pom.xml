@@ -1,0 +1,33 @@
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <parent>
+    <groupId>disque</groupId>
+    <artifactId>disque-parent</artifactId>
+    <version>0.14.0</version>
+  </parent>
+  <artifactId>disque-test</artifactId>
+  <description>Tests an application's tasks without a server</description>
+  <dependencies>
+    <dependency>
+      <groupId>disque</groupId>
+      <artifactId>disque-client</artifactId>
+      <version>${project.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-context</artifactId>
+      <optional>true</optional>
+    </dependency>
+    <dependency>
+      <groupId>disque</groupId>
+      <artifactId>disque-spring-boot-starter</artifactId>
+      <version>${project.version}</version>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-starter-test</artifactId>
+      <scope>test</scope>
+    </dependency>
+  </dependencies>
+</project>
