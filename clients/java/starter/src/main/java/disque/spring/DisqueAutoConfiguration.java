@@ -166,10 +166,10 @@ public final class DisqueAutoConfiguration {
 
     @Configuration(proxyBeanMethods = false)
     @ConditionalOnClass(HealthIndicator.class)
-    @ConditionalOnEnabledHealthIndicator("disque")
     @ConditionalOnMissingBean(JobStore.class)
     static class HealthConfiguration {
         @Bean
+        @ConditionalOnEnabledHealthIndicator("disque")
         HealthIndicator disqueHealthIndicator(Jobs jobs, Worker worker) {
             return () -> {
                 try {

@@ -19,7 +19,7 @@ public @interface Recurring {
     /** The task's name, which is also its queue. */
     String name();
 
-    /** Spring's six fields, or the server's five. A hyphen deletes the schedule, and keeps the task. */
+    /** Spring's six fields, or the server's five. A hyphen removes the schedule, and keeps the task. */
     String cron() default "";
 
     /** An interval instead, such as {@code 10m}. */

@@ -112,9 +112,9 @@ class StarterTest {
             assertThat(context.getBean(HealthIndicator.class).health().getStatus())
                     .isEqualTo(Status.UP);
         });
-        served.withPropertyValues("tick=-")
+        served.withPropertyValues("tick=-", "disque.queue-prefix=off:")
                 .run(context -> assertThat(
-                                context.getBean(Jobs.class).command("CRON", "GET", "disque-task:starter:tick"))
+                                context.getBean(Jobs.class).command("CRON", "GET", "disque-task:off:tick"))
                         .isNull());
     }
 
