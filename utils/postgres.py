@@ -6,6 +6,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import urllib.parse
 from collections.abc import Iterator
 
 #: PostgreSQL refuses to run as root.
@@ -32,6 +33,16 @@ class Postgres:
         if not (path := shutil.which(program, path=os.pathsep.join(folders))):
             raise FileNotFoundError(f"{program} is missing: install PostgreSQL")
         return subprocess.check_output([path, *words], cwd=self._folder, user=USER, text=True)
+
+
+def jdbc_url(url: str) -> str:
+    """Converts a database's URL for Java, whose driver needs junixsocket for a Unix socket."""
+    parts = urllib.parse.urlsplit(url)
+    query = dict(urllib.parse.parse_qsl(parts.query))
+    socket = f"{query['host']}/.s.PGSQL.{query.get('port', 5432)}"
+    factory = "org.newsclub.net.unix.AFUNIXSocketFactory$FactoryArg"
+    login = f"user={parts.username}&sslmode=disable"
+    return f"jdbc:postgresql://localhost{parts.path}?{login}&socketFactory={factory}&socketFactoryArg={socket}"
 
 
 @contextlib.contextmanager

@@ -23,7 +23,7 @@ import pathlib
 import subprocess
 
 import pytest
-from installations import ENVIRONMENT, GO_PROGRAMS, PYTHON, RUST_PROGRAMS
+from installations import ENVIRONMENT, GO_PROGRAMS, JAVA, PYTHON, RUST_PROGRAMS
 from processes import CA
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -32,6 +32,7 @@ PROGRAMS = {
     "node": ["node", HERE / "program.mjs"],
     "rust": [RUST_PROGRAMS / "behaviour"],
     "go": [GO_PROGRAMS / "behaviour"],
+    "java": [*JAVA, "Behaviour"],
 }
 
 

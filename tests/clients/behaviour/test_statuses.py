@@ -72,4 +72,4 @@ def test_length_counts_the_jobs_of_all_nodes(language, ask, cleanup):
     nodes = start_cluster(cleanup, 3)
     for node in nodes:
         node.ask("ADDJOB", "q", "null", 0, "REPLICATE", 1)
-    assert_settles(lambda: ask(nodes[0].url, "length", "q"), "unsupported" if language == "go" else 3)
+    assert_settles(lambda: ask(nodes[0].url, "length", "q"), "unsupported" if language in ("go", "java") else 3)

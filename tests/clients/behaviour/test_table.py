@@ -134,11 +134,11 @@ def test_lost_replies(cell, ask, node, queue):
 @cells("commits")
 def test_commits(cell, language, ask, node, queue):
     answer = ask(node.url, "prepared", queue, keep=cell["keep"], steps=cell.get("steps", []))
-    assert answer == ("unsupported" if language == "go" else cell["answer"])
+    assert answer == ("unsupported" if language in ("go", "java") else cell["answer"])
 
 
 def test_call_raises_at_its_timeout(language, ask, node, queue):
-    assert ask(node.url, "call", queue, timeout=0.01) == ("unsupported" if language == "go" else "timeout")
+    assert ask(node.url, "call", queue, timeout=0.01) == ("unsupported" if language in ("go", "java") else "timeout")
 
 
 @pytest.mark.parametrize("name", ["waiting", "dead", "dead-unkept", "succeeded", "cancelled"])

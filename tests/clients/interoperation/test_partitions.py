@@ -5,7 +5,7 @@ import subprocess
 
 import disque
 import pytest
-from installations import ENVIRONMENT, GO_PROGRAMS
+from installations import ENVIRONMENT, GO_PROGRAMS, JAVA
 from processes import PATIENCE, start_cluster
 
 KEYS = ["a", "a.dead", "*", "ü/x", 17, "100% ~!'()+", "😀"]
@@ -16,7 +16,11 @@ const sync = worker.task('sync', (_, { partition }) => [partition, sync.queueOf(
 await worker.run();
 """
 GO = GO_PROGRAMS / "interoperation"
-WORKERS = {"node": ["node", "--input-type=module", "--eval", WORKER], "go": [GO, "work"]}
+WORKERS = {
+    "node": ["node", "--input-type=module", "--eval", WORKER],
+    "go": [GO, "work"],
+    "java": [*JAVA, "Interoperation", "work"],
+}
 
 
 @pytest.mark.parametrize("worker", WORKERS)

@@ -4,7 +4,7 @@ import subprocess
 
 import disque
 import pytest
-from installations import ENVIRONMENT, GO_PROGRAMS, PYTHON
+from installations import ENVIRONMENT, GO_PROGRAMS, JAVA, PYTHON
 from processes import start_cluster, wait_until
 
 PYTHON_WORKER = """
@@ -23,10 +23,13 @@ WORKERS = {
     "python": [PYTHON, "-c", PYTHON_WORKER],
     "node": ["node", "--input-type=module", "--eval", NODE_WORKER],
     "go": [GO_PROGRAMS / "interoperation", "schedule"],
+    "java": [*JAVA, "Interoperation", "schedule"],
 }
 
 
-@pytest.mark.parametrize(("old", "new"), [("python", "go"), ("go", "python"), ("node", "go"), ("go", "node")])
+@pytest.mark.parametrize(
+    ("old", "new"), [("python", "go"), ("go", "python"), ("node", "go"), ("go", "node"), ("python", "java")]
+)
 def test_the_later_version_decides(old, new, cleanup):
     [node] = start_cluster(cleanup, 1)
     client = cleanup.enter_context(disque.Disque(node.url))

@@ -1,4 +1,4 @@
-"""Runs fastapi_app.py, express_app.mjs or ../go/outbox as a web server and as workers, and reads what they do."""
+"""Runs fastapi_app.py, express_app.mjs or the shop of Go or Java as a web server and workers, and watches them."""
 
 import contextlib
 import http.client
@@ -9,9 +9,10 @@ import signal
 import subprocess
 import sys
 
+import postgres
 import sqlalchemy
 from disque import Disque
-from installations import ENVIRONMENT, GO_PROGRAMS, NODE_PACKAGE
+from installations import ENVIRONMENT, GO_PROGRAMS, JAVA, NODE_PACKAGE
 from processes import PATIENCE, kill_programs, wait_until
 from servers import free_port
 
@@ -22,6 +23,7 @@ DRIVERS = {
     "node": "postgresql",
     "go": "postgresql",
     "go-pq": "postgresql",
+    "java": "postgresql",
     "asyncio-psycopg2": "postgresql+psycopg2",
     "threads-sqlite": "sqlite",
     "asyncio-sqlite": "sqlite+aiosqlite",
@@ -48,7 +50,8 @@ class Shop:
         """`environment` is for all its processes."""
         self.environment = environment
         self.kind, self.url, self.nodes, self.folder, self.port = kind, url, nodes, folder, free_port()
-        self.is_go = kind.startswith("go")
+        #: The program of Go or Java. They lack some options, and their workers serve no metrics.
+        self.compiled = {"go": [GO_PROGRAMS / "outbox"], "java": [*JAVA, "Shop"]}.get(kind.partition("-")[0])
         self.engine = sqlalchemy.create_engine(url.replace("postgresql:", "postgresql+psycopg:"), pool_pre_ping=True)
         self.disque = cleanup.enter_context(Disque(nodes[0].address))
         cleanup.callback(self.engine.dispose)
@@ -58,14 +61,14 @@ class Shop:
     def start_web(self):
         uvicorn = [sys.executable, "-m", "uvicorn", "fastapi_app:app", "--no-access-log", "--port"]
         command = ["node", "express_app.mjs", "serve"] if self.kind == "node" else uvicorn
-        command = [GO_PROGRAMS / "outbox", "serve"] if self.is_go else command
+        command = [*self.compiled, "serve"] if self.compiled else command
         self.web = self._start("web", [*command, str(self.port)])
         wait_until(self._has_migrated, "the web server is up")
 
     def start_workers(self, processes, *arguments, **environment):
         node = ["node", f"{NODE_PACKAGE}/src/processes/cli.js", "express_app.mjs"]
         python = [pathlib.Path(sys.executable).with_name("disque-worker"), "fastapi_app:worker"]
-        program = [GO_PROGRAMS / "outbox"] if self.is_go else node if self.kind == "node" else python
+        program = self.compiled or (node if self.kind == "node" else python)
         command = [*program, "--processes", str(processes), *arguments]
         count = len(self.lines("started")) + processes
         supervisor = self._start("worker", command, **environment)
@@ -142,6 +145,7 @@ class Shop:
     def _start(self, name, command, **environment):
         environment = self.environment | environment
         url = f"{DRIVERS[self.kind]}:{environment.pop('DATABASE_URL', self.url).partition(':')[2]}"
+        url = postgres.jdbc_url(url) if self.kind == "java" else url
         nodes = ",".join(node.address for node in self.nodes)
         own = {"KIND": self.kind, "DATABASE_URL": url, "NODES": nodes, "SHOP": str(self.folder), **environment}
         with (self.folder / f"{name}.log").open("a") as log:

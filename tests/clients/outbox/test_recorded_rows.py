@@ -17,7 +17,9 @@ JOBS = {
 }
 
 
-@pytest.mark.parametrize("worker", [pytest.param("threads-sqlite", marks=pytest.mark.short), "asyncio", "node", "go"])
+@pytest.mark.parametrize(
+    "worker", [pytest.param("threads-sqlite", marks=pytest.mark.short), "asyncio", "node", "go", "java"]
+)
 def test_recorded_rows_become_jobs(worker, request, tmp_path, cleanup):
     is_sqlite = "sqlite" in worker
     url = f"sqlite:///{tmp_path}/shop.db" if is_sqlite else request.getfixturevalue("database_server").new_database()

@@ -36,7 +36,7 @@ def shop(shared_shop):
 @pytest.fixture
 def writer(shop, tmp_path, cleanup):
     """A producer that has `rerun` and callbacks. Go lacks them, and must still send such rows."""
-    return Shop("node", shop.url, shop.nodes, tmp_path, cleanup) if shop.is_go else shop
+    return Shop("node", shop.url, shop.nodes, tmp_path, cleanup) if shop.compiled else shop
 
 
 @pytest.fixture
@@ -96,7 +96,7 @@ def test_all_languages_write_the_same_options(shop, queue):
     times = {"delay": 600, "lease": 7, "ttl": 900, "keep": None, "backoff": [1, 2]}
     numbers = {"replicate": 2, "max_len": 9, "priority": -3, "max_attempts": 2}
     expected = json.loads(STORED)
-    if shop.is_go:  # It can state neither of these, and writes all durations in milliseconds.
+    if shop.compiled:  # It can state neither of these, and writes all durations in milliseconds.
         del times["keep"], numbers["max_len"], expected["options"]["keep"], expected["options"]["max_len"]
         expected["options"]["backoff"] = "1000ms..2000ms"
     shop.order(call("a", queue, **times, **numbers, sync=True, group="g", attributes={"priority": "x"}))

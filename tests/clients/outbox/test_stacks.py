@@ -11,7 +11,7 @@ from processes import start_cluster, wait_until
 from shop import Shop, call
 
 KINDS = ["threads", "asyncio", "asyncio-psycopg2", "node"]
-every_kind = pytest.mark.parametrize("worker", [*KINDS, "go", "go-pq"])
+every_kind = pytest.mark.parametrize("worker", [*KINDS, "go", "go-pq", "java"])
 with_metrics = pytest.mark.parametrize("worker", KINDS)
 OTHERS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 DATABASE_ERRORS, SEND_ERRORS = (f'errors_total{{reason="{reason}"}}' for reason in ("database", "send"))
@@ -40,8 +40,8 @@ def alter_database(shop, setting):
 
 
 def health_port(shop):
-    """Go's package serves no metrics."""
-    return () if shop.is_go else HEALTH_PORT
+    """The programs of Go and Java serve no metrics."""
+    return () if shop.compiled else HEALTH_PORT
 
 
 def has_logged(shop, text):
@@ -111,7 +111,7 @@ def test_the_grants_of_the_guide_suffice(shop, new_shop, url):
     wait_until(lambda: [bool(row.error) for row in shop.rows()] == [True], "only the refused row is left")
     wait_until(lambda: shop.lines("shipped") == ["a"], "the other has run")
     assert not has_logged(shop, "the table cannot")
-    assert shop.is_go or shop.metrics()[DATABASE_ERRORS] == 0
+    assert shop.compiled or shop.metrics()[DATABASE_ERRORS] == 0
 
 
 @with_metrics

@@ -19,7 +19,7 @@ from shop import DRIVERS, Shop, call, frozen
 from resp import Client
 
 every_kind = pytest.mark.parametrize("worker", DRIVERS)
-on_postgres = pytest.mark.parametrize("worker", ["threads", "asyncio", "node", "go"])
+on_postgres = pytest.mark.parametrize("worker", ["threads", "asyncio", "node", "go", "java"])
 KILLS = 8
 
 
@@ -84,7 +84,7 @@ def test_three_workers_keep_the_order_of_a_group_and_stop_cleanly(shop):
     assert not shop.is_locked() and "disque_outbox" not in "".join(shop.lines("worker.log"))
 
 
-@pytest.mark.parametrize("worker", ["threads", "asyncio", "node", "go", "threads-sqlite"])
+@pytest.mark.parametrize("worker", ["threads", "asyncio", "node", "go", "java", "threads-sqlite"])
 def test_each_committed_task_runs_once_while_producers_and_senders_are_killed(shop):
     # Other processes run the tasks, since the death of a job's worker may repeat any job.
     shop.start_workers(1, WITHOUT_OUTBOX="yes")
@@ -209,7 +209,9 @@ def test_the_connection_limit_postpones_no_row_although_its_code_is_err(shop, cl
 
 
 @pytest.mark.parametrize(
-    ("worker", "other"), [("threads", "node"), ("node", "asyncio"), ("go", "threads"), ("go", "node"), ("node", "go")]
+    ("worker", "other"),
+    [("threads", "node"), ("node", "asyncio"), ("go", "threads"), ("go", "node"), ("node", "go")]
+    + [("java", "threads"), ("node", "java")],
 )
 def test_each_language_sends_the_rows_of_the_other_and_shares_its_lock(shop, other, cleanup):
     shop.order(*(call(number, group="g") for number in range(20)))

@@ -3,7 +3,7 @@
 import os
 import subprocess
 
-from installations import ENVIRONMENT, GO_PROGRAMS, INSTALLED, PYTHON, ROOT, RUST_PROGRAMS
+from installations import ENVIRONMENT, GO_PROGRAMS, INSTALLED, JAVA, PYTHON, ROOT, RUST_PROGRAMS
 
 CLIENTS = ROOT / "tests/clients"
 INTEROPERATION = {
@@ -11,6 +11,7 @@ INTEROPERATION = {
     "node": ["node", CLIENTS / "interoperation/node_app.mjs"],
     "rust": [RUST_PROGRAMS / "interoperation"],
     "go": [GO_PROGRAMS / "interoperation"],
+    "java": [*JAVA, "Interoperation"],
 }
 VALUES = {
     "python": [PYTHON, CLIENTS / "values/python_app.py", "python"],

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
-from installations import GO_PROGRAMS, NODE_PACKAGE, PYTHON, ROOT, RUST_PROGRAMS
+from installations import GO_PROGRAMS, JAVA, NODE_PACKAGE, PYTHON, ROOT, RUST_PROGRAMS
 
 PROGRAMS = pathlib.Path(__file__).resolve().parent / "programs"
 EXAMPLE = ROOT / "examples/workers/python/task_worker.py"
@@ -89,6 +89,19 @@ KINDS = {
             "prepared": "the package has no prepared jobs",
             "keys": "the package has no option rerun",
             "gil": "Go has no global interpreter lock",
+        },
+    ),
+    "java": Kind(
+        [*JAVA, "Scenarios", "produce"],
+        [*JAVA, "Scenarios"],
+        {"results", "in-place", "final-hook", "schedules", "partitions", "keys"}
+        | {"deploy-window", "one-connection", "one-client"},
+        {},
+        {
+            "supervisor": "signals, subprocesses and health are the application's",
+            "aborts": "a thread cannot be killed, so a job that ignores its interrupt keeps its slot",
+            "prepared": "the package has no prepared jobs",
+            "gil": "Java has no global interpreter lock",
         },
     ),
 }
