@@ -153,6 +153,17 @@ install_our_packages() {
     wait
 }
 
+# Debian's JDK is too old for the package, so a machine without Java 25 gets that of conda-forge.
+java_tools() {
+    [ ! -d .venv/jdk ] || export JAVA_HOME=$here/.venv/jdk/lib/jvm PATH=$here/.venv/jdk/bin:$PATH
+    { javac --release 25 --version && mvn --version; } >/dev/null 2>&1 && return
+    [ ! -d .venv/jdk ] && micromamba create --quiet --yes --prefix "$here/.venv/jdk" -c conda-forge openjdk=25 maven && java_tools
+}
+
+java_build() { java_tools && java/build "$@"; }
+
+install_java_package() { provide java-package "Maven cannot build clients/java" java_build; }
+
 install_rust_programs() {
     # After `cargo test` there is nothing to compile.
     provide faults-worker "cargo cannot build the example faults-worker" \
@@ -167,6 +178,7 @@ install_extended() {
     debian_packages pgbouncer pgbouncer
     provide drizzle-kit "npm cannot install drizzle-kit" unless_current .venv/drizzle.sum "$DRIZZLE_PACKAGES" drizzle_kit
     provide go-programs "go cannot build the programs in tests/clients/go" go/build
+    provide java-programs "Maven cannot build the programs in tests/clients/java" java_build programs
     provide last-release "git cannot unpack the last release" last_release
     # The rest is not kept between runs, or would wait for another build.
     ! "$only_installs" || return 0
