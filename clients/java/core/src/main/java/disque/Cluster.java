@@ -24,6 +24,8 @@ final class Cluster implements AutoCloseable {
     private static final int LATE_MILLIS = 1000;
 
     private static final int PAUSE_MILLIS = 100;
+    /** A node that accepts no more connections is asked for another after so long. */
+    private static final int SHARING_MILLIS = 10_000;
     /** An outage ends after so long without a call. */
     private static final Duration OUTAGE_IDLE = Duration.ofSeconds(10);
 
@@ -160,7 +162,9 @@ final class Cluster implements AutoCloseable {
             }
             Link link = sharesUntil.hasPassed()
                     ? idle.poll()
-                    : Threads.waitFor(() -> idle.poll(call.deadline.millisLeft(PAUSE_MILLIS), TimeUnit.MILLISECONDS));
+                    : Threads.waitFor(() -> idle.poll(
+                            call.deadline.millisLeft(links.isEmpty() ? PAUSE_MILLIS : LATE_MILLIS),
+                            TimeUnit.MILLISECONDS));
             if (link == null) {
                 if (sharesUntil.hasPassed() && connect(call, failures) instanceof Link opened) {
                     return opened;
@@ -193,7 +197,7 @@ final class Cluster implements AutoCloseable {
                 mayHelp |= isFull || failure instanceof SocketTimeoutException;
                 if (isFull) {
                     lastReply = System.nanoTime();
-                    sharesUntil = Deadline.afterMillis(links.isEmpty() ? PAUSE_MILLIS : LATE_MILLIS);
+                    sharesUntil = Deadline.afterMillis(links.isEmpty() ? PAUSE_MILLIS : SHARING_MILLIS);
                 } else {
                     nodes.avoid(address);
                 }
@@ -239,6 +243,7 @@ final class Cluster implements AutoCloseable {
     private void discard(Link link) {
         links.remove(link);
         link.reset();
+        sharesUntil = Deadline.after(Duration.ZERO);
     }
 
     private void discardIdle() {
@@ -265,6 +270,11 @@ final class Cluster implements AutoCloseable {
             }
             outage.compareAndSet(begun, null);
         });
+    }
+
+    /** Shortens the time for which a command blocks, while other calls need its connection. */
+    int blockMillis(int wanted) {
+        return sharesUntil.hasPassed() ? wanted : Math.min(wanted, PAUSE_MILLIS);
     }
 
     boolean isClosed() {

@@ -126,7 +126,7 @@ record ServerStore(Cluster cluster, Duration timeout) implements JobStore {
                 if (status.state().hasEnded() || isUnknown && !status.isPartial() || end.hasPassed()) {
                     return outcome;
                 }
-                int millis = end.millisLeft(WAIT_MILLIS);
+                int millis = end.millisLeft(cluster.blockMillis(WAIT_MILLIS));
                 var wait = Call.of(
                         Deadline.afterMillis(end.millisLeft() + (long) PAUSE_MILLIS * 5),
                         "WAITJOB",

@@ -149,8 +149,10 @@ final class Shift {
         try {
             Deadline deadline = Deadline.after(Jobs.DEFAULT_TIMEOUT.plusMillis(fetch.millis()));
             // A resent fetch must not lease jobs for a worker that has begun to stop meanwhile.
-            Call call =
-                    new Call(deadline, _ -> isStopping() ? List.of("ECHO", "") : fetch.words()).resendUntil(deadline);
+            Call call = new Call(
+                            deadline,
+                            _ -> isStopping() ? List.of("ECHO", "") : fetch.words(cluster.blockMillis(fetch.millis())))
+                    .resendUntil(deadline);
             deliveries = cluster.call(call.unlimited(fetch.millis())) instanceof List<?> rows
                     ? rows.stream().map(Delivery::of).toList()
                     : List.of();

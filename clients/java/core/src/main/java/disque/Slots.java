@@ -43,8 +43,8 @@ final class Slots {
     }
 
     record Fetch(List<Lane> lanes, int count, int millis) {
-        List<Object> words() {
-            var words = new ArrayList<Object>(List.of("GETJOB", "TIMEOUT", millis, "COUNT", count));
+        List<Object> words(int timeout) {
+            var words = new ArrayList<Object>(List.of("GETJOB", "TIMEOUT", timeout, "COUNT", count));
             words.addAll(Delivery.FIELDS);
             for (Lane lane : lanes) {
                 words.addAll(List.of("QUEUE", lane.handler.queue));

@@ -113,8 +113,7 @@ class StarterTest {
                     .isEqualTo(Status.UP);
         });
         served.withPropertyValues("tick=-", "disque.queue-prefix=off:")
-                .run(context -> assertThat(
-                                context.getBean(Jobs.class).command("CRON", "GET", "disque-task:off:tick"))
+                .run(context -> assertThat(context.getBean(Jobs.class).command("CRON", "GET", "disque-task:off:tick"))
                         .isNull());
     }
 
