@@ -44,6 +44,7 @@ final class Cluster implements AutoCloseable {
 
     Cluster(Url url, SSLContext tls) {
         nodes = new Nodes(url, tls);
+        Link.loadClasses();
     }
 
     Object call(Call call) {

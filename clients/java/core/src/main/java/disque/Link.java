@@ -3,7 +3,9 @@ package disque;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import disque.Url.Address;
+import java.io.ByteArrayInputStream;
 import java.io.IOException;
+import java.io.OutputStream;
 import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.net.SocketTimeoutException;
@@ -43,6 +45,14 @@ final class Link {
 
     Link(Address address) {
         this.address = address;
+    }
+
+    /** Loads the classes of a connection. With little CPU, that would use up the timeout of the first call. */
+    static void loadClasses() {
+        new Link(null).reset();
+        var command = new CommandArguments(Protocol.Command.PING);
+        Protocol.sendCommand(new RedisOutputStream(OutputStream.nullOutputStream()), command);
+        Protocol.read(new RedisInputStream(new ByteArrayInputStream(encode("+PONG\r\n"))), null);
     }
 
     /** Connects and logs in, with so many milliseconds for each step. Returns the reply to HELLO. */
