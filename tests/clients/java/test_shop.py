@@ -19,6 +19,7 @@ from processes import PATIENCE, Node, start_cluster, wait_until
 from servers import free_port
 
 JAR = ROOT / "examples/spring-app/target/shop.jar"
+OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
 class Instance:
@@ -37,9 +38,8 @@ class Instance:
     def ask(self, path: str, item: str | None = None) -> str | None:
         """Returns None for an error."""
         body = f"item={item}".encode() if item else None
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         try:
-            with opener.open(f"http://127.0.0.1:{self.port}{path}", body, PATIENCE) as response:
+            with OPENER.open(f"http://127.0.0.1:{self.port}{path}", body, PATIENCE) as response:
                 return str(response.read().decode())
         except urllib.error.HTTPError as error:
             error.close()
