@@ -42,7 +42,7 @@ def cpu(roots: list[int]) -> float:
 
 def measure(title: str, url: str, database: str, pids: list[int], options: argparse.Namespace) -> None:
     """Runs Benchmark.java, which prints a line at the start and at the end of each phase, and then its latencies."""
-    java = ["java", "--enable-native-access=ALL-UNNAMED", "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
+    java = ["java", "--enable-native-access=ALL-UNNAMED", "-Dorg.slf4j.simpleLogger.defaultLogLevel=error"]
     sizes = [options.warm_up + options.rounds, options.jobs, options.concurrency, options.samples]
     command = [*java, "-cp", f"{BUILD}/classes:{BUILD}/dependency/*", "Benchmark", url, database, *map(str, sizes)]
     phases: dict[str, list[list[float]]] = {"enqueue": [], "run": []}
