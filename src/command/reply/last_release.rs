@@ -9,6 +9,13 @@ use crate::types::{Body, PendingBody, callback};
 /// Follows the data of a task's job.
 const OF_TASK: &[u8] = b"  ";
 
+/// Data up to this length, such as `{}`, has no field. It gets no sign, with which a Rust task without arguments would not read it.
+const MAX_EMPTY_LEN: usize = "null".len();
+
+fn sign_for(data_len: usize) -> &'static [u8] {
+    if data_len > MAX_EMPTY_LEN { OF_TASK } else { b"" }
+}
+
 /// Whether a fetch has the options that those workers send.
 #[inline]
 pub(super) fn is_old_fetch(with: With) -> bool {
@@ -24,7 +31,7 @@ pub(super) fn needs_signs(effects: &Effects, row: &JobRow) -> bool {
 pub(super) fn write_body(effects: &Effects, row: &JobRow, out: &mut Output) {
     let failure = effects.extras(row).get(BATCH_FAILURE).map(|_| callback::ONLY_IF_SUCCEEDED);
     if let Some(body) = effects.pending_body(row) {
-        return write_spilled(body, failure.unwrap_or(OF_TASK), out);
+        return write_spilled(body, failure.unwrap_or(sign_for(body.wanted())), out);
     }
     let body: &[u8] = match effects.body(row) {
         BodyRef::Inline(body) => body,
@@ -42,7 +49,7 @@ pub(super) fn write_shown_body(job: &JobDetails, effects: &Effects, out: &mut Ou
     match (&job.body, effects.shown_body(&job.id)) {
         (Some(Body::Small(body)), _) => write_loaded(body, b"", out),
         (Some(Body::Shared(body)), _) => write_loaded(body, b"", out),
-        (None, Some(body)) => write_spilled(body, OF_TASK, out),
+        (None, Some(body)) => write_spilled(body, sign_for(body.wanted()), out),
         (None, None) => return false,
     }
     true
@@ -56,7 +63,8 @@ fn write_spilled(body: &PendingBody, sign: &[u8], out: &mut Output) {
 
 fn write_loaded(body: &[u8], failure: &[u8], out: &mut Output) {
     // A callback's data ends within its envelope.
-    let data_end = callback::data_of(body)
-        .map_or(body.len(), |_| body.iter().rposition(|byte| *byte == b'}').unwrap_or(0));
-    write::bulk(out.bytes_mut(), &[&body[..data_end], OF_TASK, &body[data_end..], failure].concat());
+    let data = callback::data_of(body);
+    let data_end = data.map_or(body.len(), |_| body.iter().rposition(|byte| *byte == b'}').unwrap_or(0));
+    let sign = sign_for(data.unwrap_or(body).len());
+    write::bulk(out.bytes_mut(), &[&body[..data_end], sign, &body[data_end..], failure].concat());
 }

@@ -34,7 +34,9 @@ pub(super) enum Need {
 /// Decides what a request needs whose job was found.
 pub(super) fn need_of(mut lookup: Box<Lookup>) -> Need {
     let Lookup { request, report, .. } = &mut *lookup;
-    let (job, user) = (report.letter.as_ref().unwrap_or(&report.job), request.restriction.as_ref());
+    // Cancelling a failed callback leaves its dead letter, as it does for any job.
+    let letter = report.letter.as_ref().filter(|_| request.purpose != ShowPurpose::Batch(BatchAct::Cancel));
+    let (job, user) = (letter.unwrap_or(&report.job), request.restriction.as_ref());
     let (id, is_callback, is_open) =
         (job.id, after::is_callback(&job.extras), report.job.extras.get(ENDED).is_none());
     let final_counts = QueueTallies::stored_in(&job.extras).filter(|_| job.extras.get(ENDED).is_some());
