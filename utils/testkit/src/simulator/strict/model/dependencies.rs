@@ -220,8 +220,28 @@ impl<'a> Model<'a> {
         })
     }
 
+    /// Whether the job may have been cancelled by `at` as a descendant of a refused successor. "If the batch is cancelled while a member
+    /// splits, the server cancels the parts when that member returns its callback."
+    pub(super) fn is_cancelled_as_part(&self, job: &Tracked<'a>, at: u64) -> bool {
+        let is_cancelled = |id: &str| {
+            let mut batches = self.effective("CANCEL").filter(|call| call.sent <= at);
+            batches.any(|call| self.jobs.iter().any(|it| it.id == id && self.cancels_as_member(call, it)))
+        };
+        let is_late =
+            |chain: &&Family<'a>| chain.source == Source::Chain && chain.has("AFTER") && chain.sent <= at;
+        let has_part = |chain: &&Family<'a>| {
+            let parts = self.jobs.iter().filter(|part| chain.options.contains(&part.id));
+            parts
+                .flat_map(|part| self.closure_from(vec![part], None, |it| self.next_in_batch(it)))
+                .any(|it| it.index == job.index)
+        };
+        self.families.iter().filter(is_late).filter(has_part).any(|chain| is_cancelled(chain.call().word(1)))
+    }
+
     fn possible_descendants(&self, job: &Tracked<'a>) -> Vec<&Tracked<'a>> {
-        self.closure(job, |member| self.next_in_batch(member))
+        let find =
+            || self.closure(job, |member| self.next_in_batch(member)).iter().map(|it| it.index).collect();
+        job.descendants.get_or_init(find).iter().map(|index| &self.jobs[*index]).collect()
     }
 
     /// Returns the job's members, and all jobs that `next` leads to from them.
@@ -230,10 +250,19 @@ impl<'a> Model<'a> {
         job: &Tracked<'a>,
         next: impl Fn(&'s Tracked<'a>) -> Vec<&'s Tracked<'a>>,
     ) -> Vec<&'s Tracked<'a>> {
-        let (mut found, mut visited) = (Vec::from_iter(self.awaited_by(job)), 0);
+        self.closure_from(Vec::from_iter(self.awaited_by(job)), Some(job.index), next)
+    }
+
+    fn closure_from<'s>(
+        &'s self,
+        mut found: Vec<&'s Tracked<'a>>,
+        except: Option<usize>,
+        next: impl Fn(&'s Tracked<'a>) -> Vec<&'s Tracked<'a>>,
+    ) -> Vec<&'s Tracked<'a>> {
+        let mut visited = 0;
         while let Some(member) = found.get(visited).copied() {
             for other in next(member) {
-                if other.index != job.index && found.iter().all(|known| known.index != other.index) {
+                if Some(other.index) != except && found.iter().all(|known| known.index != other.index) {
                     found.push(other);
                 }
             }
@@ -244,6 +273,14 @@ impl<'a> Model<'a> {
 
     /// Returns the jobs that a batch may wait for because it has this one: its members, successors, replacements and redrives.
     fn next_in_batch(&self, job: &Tracked<'a>) -> Vec<&Tracked<'a>> {
+        job.next_in_batch
+            .get_or_init(|| self.find_next_in_batch(job))
+            .iter()
+            .map(|index| &self.jobs[*index])
+            .collect()
+    }
+
+    fn find_next_in_batch(&self, job: &Tracked<'a>) -> Vec<usize> {
         let family = self.family(job);
         let is_next = |next: &&Tracked<'a>| {
             let added = self.family(next);
@@ -267,7 +304,7 @@ impl<'a> Model<'a> {
                     && (self.families.iter().any(is_chained)
                         || has_key_of(family) && (added.has("REPLACE") || family.has("PREPARED")))
         };
-        self.jobs.iter().filter(is_next).chain(self.awaited_by(job)).collect()
+        self.jobs.iter().filter(is_next).chain(self.awaited_by(job)).map(|next| next.index).collect()
     }
 
     /// Returns the jobs that a job with REPLACE may wait for. "If a worker already has the job, the new one runs after it

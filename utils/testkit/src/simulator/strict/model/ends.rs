@@ -456,17 +456,20 @@ impl<'a> Model<'a> {
     /// Whether CANCEL KEY, CANCEL IN or the CANCEL BATCH of a callback may have ended the job by `at`.
     pub(super) fn is_cancelled_in_bulk(&self, job: &Tracked<'a>, at: u64) -> bool {
         let family = self.family(job);
-        self.effective("CANCEL").any(|call| {
-            let by_key = call.word(1) == "KEY"
-                && call.word(2) == job.queue
-                && family.option("DEDUP") == Some(call.word(3));
-            let is_in_time = call.sent <= at && job.born().min(job.created) <= self.settled(call);
-            // Holders that missed the end learn of it when the acknowledgement is repeated.
-            let is_prompt = at <= self.settled(call) + 5 * SECOND || !self.timeline.is_quiet(call.sent, at);
-            is_in_time
-                && is_prompt
-                && (by_key || self.selects(call, job) || self.cancels_as_member(call, job))
-        })
+        let has_batches = self.effective("CANCEL").any(|call| call.word(1) == "BATCH");
+        (has_batches && self.is_cancelled_as_part(job, at))
+            || self.effective("CANCEL").any(|call| {
+                let by_key = call.word(1) == "KEY"
+                    && call.word(2) == job.queue
+                    && family.option("DEDUP") == Some(call.word(3));
+                let is_in_time = call.sent <= at && job.born().min(job.created) <= self.settled(call);
+                // Holders that missed the end learn of it when the acknowledgement is repeated.
+                let is_prompt =
+                    at <= self.settled(call) + 5 * SECOND || !self.timeline.is_quiet(call.sent, at);
+                is_in_time
+                    && is_prompt
+                    && (by_key || self.selects(call, job) || self.cancels_as_member(call, job))
+            })
     }
 
     /// Whether CANCEL IN or ENQUEUE IN may have found the job.

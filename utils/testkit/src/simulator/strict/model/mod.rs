@@ -32,7 +32,7 @@ mod returns;
 mod tasks;
 mod timed_pauses;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
 
 use super::disruption::{ALL_NODES, Timeline};
@@ -71,6 +71,9 @@ struct Tracked<'a> {
     origins: Vec<Entry>,
     /// Another job has the same ID: both sides of a partition added the successor of one job.
     has_twin: bool,
+    /// The indexes of the jobs that a batch may reach from this one: in one step, and from its members in any number.
+    next_in_batch: OnceCell<Vec<usize>>,
+    descendants: OnceCell<Vec<usize>>,
 }
 
 impl<'a> std::ops::Deref for Tracked<'a> {
@@ -140,8 +143,18 @@ impl<'a> Model<'a> {
             };
             let index = self.jobs.len();
             by_id.entry(&job.id).or_default().push(index);
-            let (calls, deliveries, origins) = Default::default();
-            self.jobs.push(Tracked { job, index, family, calls, deliveries, origins, has_twin: false });
+            let (calls, deliveries, origins, next_in_batch, descendants) = Default::default();
+            self.jobs.push(Tracked {
+                job,
+                index,
+                family,
+                calls,
+                deliveries,
+                origins,
+                has_twin: false,
+                next_in_batch,
+                descendants,
+            });
         }
         by_id.values().filter(|jobs| jobs.len() > 1).for_each(|jobs| self.check_shared_id(jobs));
         for (number, call) in self.history.calls.iter().enumerate() {
