@@ -44,11 +44,10 @@ fn possible_words(docs: &Docs, before: &[Vec<u8>]) -> Vec<String> {
                 let is_typed = |token: &&str| {
                     words[named_by..].iter().any(|word| word.eq_ignore_ascii_case(token.as_bytes()))
                 };
-                let mut last = command.arguments.iter().filter(|argument| argument.takes_the_rest());
-                if last.any(|argument| argument.tokens().iter().any(is_typed)) {
-                    return Vec::new();
-                }
-                let tokens = command.arguments.iter().flat_map(|argument| argument.tokens());
+                let arguments = || command.arguments.iter();
+                let typed = Vec::from_iter(arguments().filter(|it| it.tokens().iter().any(is_typed)));
+                let open = arguments().filter(|next| typed.iter().all(|it| command.allows_after(it, next)));
+                let tokens = open.flat_map(|argument| argument.tokens());
                 tokens.filter(|token| !is_typed(token)).map(str::to_string).collect()
             }
             None => Vec::new(),
@@ -69,7 +68,7 @@ fn in_the_case_of(begun: &str, word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::docs::tests::disque;
+    use super::super::docs::tests::{disque, with_final_lists};
     use super::*;
 
     fn offered(line: &str) -> Vec<String> {
@@ -89,6 +88,13 @@ mod tests {
         assert_eq!(offered("addjob q b 0 retry 5 r"), ["replicate"]);
         assert_eq!(offered("pause q "), ["in", "none"]);
         assert!(offered("getjob from q ").is_empty(), "an option would be a queue's name there");
+    }
+
+    #[test]
+    fn no_option_is_offered_within_a_final_list() {
+        let offered = |line| candidates(&with_final_lists(), line).1.join(" ");
+        assert_eq!(["getjob from q ", "addjobs bodies a "].map(offered), ["", ""]);
+        assert_eq!(["getjob queue q ", "addjobs attr a b "].map(offered), ["CHUNK", "ASYNC BODIES"]);
     }
 
     #[test]

@@ -36,6 +36,8 @@ pub(crate) struct Argument {
     pub(crate) token: Option<String>,
     pub(crate) optional: bool,
     pub(crate) multiple: bool,
+    /// Whether each further value needs the keyword again.
+    pub(crate) repeats_token: bool,
     pub(crate) parts: Vec<Argument>,
 }
 
@@ -110,12 +112,22 @@ impl CommandDoc {
         }
         self.arguments.iter().map(Argument::syntax).collect()
     }
+
+    /// Whether `next` can follow `typed`. An argument that takes the rest ends the command. So does a list of those that
+    /// are documented after it, such as `QUEUE a PATTERN b*`.
+    pub(crate) fn allows_after(&self, typed: &Argument, next: &Argument) -> bool {
+        let is_final = |argument: &Argument| {
+            self.arguments.iter().skip_while(|it| !it.takes_the_rest()).any(|it| it == argument)
+        };
+        !is_final(typed) || (is_final(next) && !typed.takes_the_rest() && !next.takes_the_rest())
+    }
 }
 
 impl Argument {
     /// Whether all words after its keyword are its values, as with `FROM queue [queue ...]`.
     pub(crate) fn takes_the_rest(&self) -> bool {
-        self.token.is_some() && self.multiple && !self.optional
+        // A keyword ends a list of named values, as after ATTR.
+        self.token.is_some() && self.multiple && !self.repeats_token && self.name != "name value"
     }
 
     /// As a hint shows it: `queue`, `[COUNT count]`, `FROM queue [queue ...]`, `HEAD|TAIL`.
@@ -232,6 +244,7 @@ fn argument(entry: &Reply, depth: usize) -> Option<Argument> {
                 for flag in value.elements()? {
                     argument.optional |= flag.bytes() == Some(b"optional");
                     argument.multiple |= flag.bytes() == Some(b"multiple");
+                    argument.repeats_token |= flag.bytes() == Some(b"multiple_token");
                 }
             }
             b"arguments" if depth > 0 => argument.parts = arguments(value, depth - 1)?,
@@ -297,6 +310,22 @@ pub(super) mod tests {
                 config|set {summary Sets_one. since 1.0.0 group server arguments [
                     {name block type block flags [multiple] arguments [
                         {name parameter type string} {name value type string}]}]}}}",
+        );
+        Docs::from_command_docs(&reply).expect("well-formed")
+    }
+
+    /// Commands that end with one of several lists.
+    pub(in super::super) fn with_final_lists() -> Docs {
+        let reply = canned(
+            "getjob {arguments [
+                {name nohang type pure-token token NOHANG flags [optional]}
+                {name queue type string token FROM flags [optional multiple]}
+                {name queue type string token QUEUE flags [optional multiple multiple_token]}
+                {name size type integer token CHUNK flags [optional]}]}
+             addjobs {arguments [
+                {name async type pure-token token ASYNC flags [optional]}
+                {name name_value type string token ATTR flags [optional multiple]}
+                {name body type string token BODIES flags [optional multiple]}]}",
         );
         Docs::from_command_docs(&reply).expect("well-formed")
     }

@@ -67,9 +67,7 @@ fn remaining(command: &CommandDoc, typed: &[Vec<u8>]) -> Result<Vec<String>, usi
                 let argument = open.remove(n);
                 awaited = values;
                 repeatable = argument.multiple.then(|| argument.more());
-                if argument.takes_the_rest() {
-                    open.clear();
-                }
+                open.retain(|next| command.allows_after(argument, next));
             }
             // Another value of the repeatable argument.
             _ if repeatable.is_some() => {}
@@ -101,7 +99,7 @@ fn values_after_first(argument: &Argument) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::docs::tests::disque;
+    use super::super::docs::tests::{disque, with_final_lists};
     use super::*;
 
     fn shown(line: &str) -> String {
@@ -133,6 +131,13 @@ mod tests {
         assert_eq!(shown("getjob count 3 "), "[NOHANG] FROM queue [queue ...]");
         assert_eq!(shown("getjob from "), "queue [queue ...]");
         assert_eq!(shown("getjob count 3 from q1 q2 "), "[queue ...]");
+    }
+
+    #[test]
+    fn no_option_is_shown_within_a_final_list() {
+        let shown = |line| hint(&with_final_lists(), line).unwrap_or_default();
+        assert_eq!(["getjob from q ", "addjobs bodies a "].map(shown), ["[queue ...]", "[body ...]"]);
+        assert_eq!(shown("getjob queue q "), "[queue ...] [CHUNK size]");
     }
 
     #[test]

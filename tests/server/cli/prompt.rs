@@ -47,6 +47,17 @@ fn pasted_commands_all_run_until_one_is_interrupted() {
 }
 
 #[test]
+fn the_prompt_offers_no_option_after_from() {
+    let server = Server::start(&[]);
+    let Some(terminal) = Tmux::start(&format!("DISQUE_HISTORY= '{CLIENT}' -p {}", server.port)) else {
+        return skip_without("tmux");
+    };
+    terminal.shows("the prompt waits", |screen| screen.trim_end().ends_with('>'));
+    terminal.run(&["send-keys", "-l", "GETJOB FROM q "]);
+    terminal.shows("only queues may follow", |screen| screen.trim_end().ends_with("FROM q [queue ...]"));
+}
+
+#[test]
 fn an_option_after_from_is_pointed_out() {
     let server = Server::start(&[]);
     let note = |rest: &str| {
