@@ -17,8 +17,8 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
     ..ArgDoc::optional(
         "queue STATE state",
         ArgType::Text,
-        "all waiting, delayed, retrying, working or dead jobs of a queue, or of a prefix followed by *, on all nodes; \
-         CANCEL also takes any, for all but the dead; \
+        "all waiting, delayed, running, retrying or failed jobs of a queue, or of a prefix followed by *, on all nodes; \
+         CANCEL also takes any, for all but the failed; working means running, and dead means failed; \
          append FIND text to search IDs, keys, attributes, last errors and the start of bodies, \
          or CONTAINS text, WHERE filter, ERROR exception or IDS id,id,…",
     )
@@ -27,15 +27,15 @@ pub(super) const IN_FORM: ArgDoc = ArgDoc {
 #[derive(Default)]
 struct InOptions {
     states: JobStates,
-    /// Whether STATE is `dead`, which selects the queue's dead letters instead of `states`.
+    /// Whether STATE is `failed` or `dead`, which selects the queue's dead letters instead of `states`.
     dead: bool,
     criteria: Criteria,
 }
 
 static OPTIONS: [OptionRow<InOptions>; 6] = [
     OptionRow::value("STATE", "state", ArgType::Text, "the state in which they are", |options, value| {
-        let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"working"];
-        options.dead = value.eq_ignore_ascii_case(b"dead");
+        let known = [b"waiting".as_slice(), b"queued", b"delayed", b"retrying", b"running", b"working"];
+        options.dead = value.eq_ignore_ascii_case(b"failed") || value.eq_ignore_ascii_case(b"dead");
         let is_known = known.iter().any(|word| value.eq_ignore_ascii_case(word));
         let is_any = value.eq_ignore_ascii_case(b"any");
         options.states = if is_any { JobStates::ANY } else { JobStates::default() };
@@ -166,12 +166,18 @@ mod tests {
     fn the_state_must_be_named() {
         check_parsing("ENQUEUE IN q STATE retrying", "Queue q retrying \"\"");
         check_parsing("cancel in * find 7 state dead", "End * dead \"7\"");
-        for line in
-            ["ENQUEUE IN q", "CANCEL IN q STATE done", "CANCEL IN q STATE active", "ENQUEUE IN q STATE any"]
-        {
+        check_parsing("CANCEL IN q STATE running", "End q working \"\"");
+        check_parsing("ENQUEUE IN q STATE FAILED", "Queue q dead \"\"");
+        for line in [
+            "ENQUEUE IN q",
+            "CANCEL IN q STATE succeeded",
+            "CANCEL IN q STATE done",
+            "CANCEL IN q STATE active",
+            "ENQUEUE IN q STATE any",
+        ] {
             check_parsing(
                 line,
-                "-ERR STATE must be waiting, delayed, retrying, working or dead, or for CANCEL also any",
+                "-ERR STATE must be waiting, delayed, running, retrying or failed, or for CANCEL also any",
             );
         }
         check_parsing("ENQUEUE IN q STATE dead now", "-ERR syntax error");

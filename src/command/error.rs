@@ -371,7 +371,7 @@ impl CommandError {
             CommandError::GlobalGoesWithCount => "ERR Of the options only COUNT goes with GLOBAL",
             CommandError::BadJobState => "ERR Invalid job state name",
             CommandError::BadOrderState => {
-                "ERR STATE must be waiting, delayed, retrying, working or dead, or for CANCEL also any"
+                "ERR STATE must be waiting, delayed, running, retrying or failed, or for CANCEL also any"
             }
             CommandError::SearchTextTooLong => "ERR CONTAINS takes at most 4096 bytes",
             CommandError::TooManySearchIds => "ERR IDS takes at most 200 IDs",

@@ -186,9 +186,10 @@ static JSCAN_OPTIONS: [OptionRow<JScanOptions>; 6] = [
     .replaceable(),
     OptionRow::value(
         "STATE",
-        "wait-repl|active|queued|acked|done|delayed|retrying|working",
+        "state",
         ArgType::Text,
-        "only jobs in these states; done lists retained outcomes, and the last three subdivide active",
+        "only jobs that are prepared, delayed, waiting, running or retrying, or retained outcomes that are succeeded, \
+         failed, cancelled or expired; also done for all outcomes, working for running, and wait-repl, active, queued or acked",
         |options: &mut JScanOptions, value| {
             if options.states.insert(value) { Ok(()) } else { Err(CommandError::BadJobState) }
         },

@@ -13,7 +13,7 @@ use crate::engine::local::Local;
 use crate::engine::runtime::QueueId;
 use crate::engine::store::{Job, JobFlags, Phase, Queue, Store};
 use crate::types::UnixMillis;
-use crate::types::extras::RETAINED;
+use crate::types::extras::{ENDED, RETAINED};
 
 /// How many slots are visited for each element asked for.
 const SLOTS_PER_ELEMENT: usize = 10;
@@ -75,7 +75,8 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
     let is_candidate = |job: &Job| {
         job.queue != QueueId::NONE
             && queue.is_none_or(|queue| queue == job.queue)
-            && request.states.admits(job.state(), active_part(job))
+            && (request.states.admits(job.state(), active_part(job))
+                || (job.phase == Phase::Prepared && request.states.admits_prepared()))
     };
     let start = if request.cursor == FIRST_SLOT { 0 } else { request.cursor };
     let by_body = request.filter.as_deref().filter(|filter| filter.reads_body());
@@ -120,7 +121,9 @@ pub(crate) fn scan_jobs(local: &mut Local, request: &JScan<'_>, out: &mut Effect
                 cursor = OUTCOMES | place >> 2;
                 break;
             }
-            if !outcome.is_of_job() {
+            if !outcome.is_of_job()
+                || !request.states.admits_end(outcome.extras.get(ENDED).unwrap_or_default())
+            {
                 continue;
             }
             let texts = || outcome.extras.without(RETAINED).bytes().len();
