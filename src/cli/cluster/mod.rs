@@ -14,6 +14,7 @@ mod progress;
 mod split;
 mod trouble;
 mod wait;
+mod waiting;
 mod zones;
 
 use std::fmt;

@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use serde_json::{Value, json};
 
 use super::node::{self, Member, Node, millis_now};
-use super::{Cluster, Exit, Fault, hint};
+use super::{Cluster, Exit, Fault, hint, waiting};
 use crate::cli::columns::{Shape, lines, terminal_width};
 use crate::cli::format::{readable_line, shown_name, span};
 use crate::cli::mistakes::is_unfinished;
@@ -16,15 +16,15 @@ use crate::resp::Reply;
 use crate::types::{JobId, counted, error_text};
 
 /// The maximum number of queues inspected per node.
-const MOST_QUEUES: usize = 10_000;
+pub(super) const MOST_QUEUES: usize = 10_000;
 /// The maximum number of jobs per node whose workers are looked up. The oldest jobs are chosen.
 const MOST_JOBS: usize = 100;
 /// The maximum number of JSCAN pages requested from a node before the search stops.
 const MOST_PAGES: usize = 1000;
 /// How many SHOW commands are sent in one pipeline.
 const SHOWN_AT_ONCE: usize = 500;
-/// After how many seconds a job is reported if it waits for busy workers, or stays with one worker.
-const LONG: u64 = 300;
+/// After how many seconds a job is reported if it waits for its turn, or stays with one worker.
+pub(super) const LONG: u64 = 300;
 /// Dead letters that are shown.
 const LETTERS_SHOWN: usize = 20;
 /// Characters of an error that are shown.
@@ -37,17 +37,16 @@ const LETTERS: Shape<6> = Shape {
 };
 
 /// A queue that is stuck or has a stuck job, with the reason.
-struct Finding {
-    queue: String,
-    why: String,
+pub(super) struct Finding {
+    pub(super) queue: String,
+    pub(super) why: String,
 }
 
 /// Lists the stuck queues and jobs. Exit code 1 if there are any.
 pub(super) fn stuck(cluster: &Cluster, address: Option<&String>) -> Result<Exit, Fault> {
     let (mut nodes, missing) = node::all(cluster, cluster.node(address)?);
     let dead = dead_queues(&mut nodes)?;
-    let mut found = Vec::new();
-    waiting_jobs(&mut nodes, &dead, &mut found)?;
+    let mut found = waiting::held_queues(&mut nodes, &dead)?;
     failing_jobs(&mut nodes, &mut found)?;
     jobs_awaiting_replicas(&mut nodes, &mut found)?;
     for node in &mut nodes {
@@ -192,86 +191,6 @@ fn dead_queues(nodes: &mut [Node]) -> Result<BTreeSet<Vec<u8>>, Fault> {
     // The value `default` is not a name: it stands for the queue's own name with `.dead`.
     queues.remove(b"default".as_slice());
     Ok(queues)
-}
-
-/// A queue's statistics, combined over all nodes.
-#[derive(Default)]
-struct Sum {
-    jobs: u64,
-    /// The age of the oldest waiting job, in seconds.
-    oldest: u64,
-    /// The workers that are blocked on the queue.
-    waiting: u64,
-    /// The jobs that workers have.
-    in_flight: u64,
-    paused: bool,
-    /// The paused topic that holds the queue back.
-    paused_topic: Option<Vec<u8>>,
-    /// Whether jobs wait for earlier jobs of their groups.
-    is_held_by_groups: bool,
-    /// Whether jobs wait because of the queue's `rate` or `in-flight` limit.
-    is_held_by_limits: bool,
-}
-
-/// Finds the queues whose waiting jobs are not being fetched.
-fn waiting_jobs(nodes: &mut [Node], dead: &BTreeSet<Vec<u8>>, found: &mut Vec<Finding>) -> Result<(), Fault> {
-    let mut sums: BTreeMap<Vec<u8>, Sum> = BTreeMap::new();
-    for node in nodes.iter_mut() {
-        let names = node.queue_names(MOST_QUEUES)?;
-        for (name, stat) in names.iter().zip(node.queue_stats(&names)?) {
-            let sum = sums.entry(name.clone()).or_default();
-            let jobs = number(&stat, "len");
-            sum.jobs += jobs;
-            sum.oldest = sum.oldest.max(number(&stat, "oldest"));
-            sum.waiting += number(&stat, "blocked");
-            sum.in_flight += number(&stat, "in-flight");
-            sum.paused |= jobs > 0 && matches!(text(&stat, "pause").as_str(), "out" | "all");
-            sum.paused_topic = field(&stat, "paused-topic")
-                .and_then(Reply::bytes)
-                .map(Vec::from)
-                .or(sum.paused_topic.take());
-            sum.is_held_by_groups |= text(&stat, "held-by") == "groups";
-            sum.is_held_by_limits |= text(&stat, "held-by") == "limits";
-        }
-    }
-    // Skip dead-letter queues, whose jobs are meant to wait for an operator.
-    for (name, sum) in sums.into_iter().filter(|(name, sum)| sum.jobs > 0 && !dead.contains(name)) {
-        let queue = shown_name(&name);
-        let wait = if sum.jobs == 1 { "waits" } else { "wait" };
-        let jobs = format!("{} {wait}", counted(sum.jobs, "job", "jobs"));
-        let oldest = span(sum.oldest);
-        let paused = if sum.paused { Some(&name) } else { sum.paused_topic.as_ref() };
-        let to_resume = paused.map(|paused| paused_name(nodes, paused)).unwrap_or_default();
-        let command = |words: &[&[u8]]| hint::for_prompt(nodes[0].address(), words);
-        let why = if let Some(paused) = paused {
-            let what =
-                if sum.paused { "the queue".to_owned() } else { format!("its topic {}", shown_name(paused)) };
-            let resume = command(&[b"PAUSE", &to_resume, b"none", b"BCAST"]);
-            format!("{jobs}, since {what} is paused. To let them go: {resume}")
-        } else if sum.is_held_by_limits && sum.oldest >= LONG {
-            let limits = command(&[b"QCONF", b"GET", &name, b"rate", b"in-flight"]);
-            format!("{jobs}, the oldest for {oldest}, since the queue is at its limit. See {limits}")
-        } else if sum.is_held_by_groups && sum.oldest >= LONG {
-            format!(
-                "{jobs}, the oldest for {oldest}, behind unfinished jobs of the same groups. If one of those always fails: {}",
-                command(&[b"QCONF", b"SET", &name, b"max-deliveries", b"10"])
-            )
-        } else if sum.waiting == 0 && sum.in_flight == 0 {
-            format!(
-                "{jobs}, the oldest for {oldest}, and no worker asks for this queue. Are its workers running, and do they \
-                 ask for this name?"
-            )
-        } else if sum.waiting == 0 && sum.oldest >= LONG {
-            format!(
-                "{jobs}, the oldest for {oldest}, while workers are busy with {} others. More workers?",
-                sum.in_flight
-            )
-        } else {
-            continue;
-        };
-        found.push(Finding { queue, why });
-    }
-    Ok(())
 }
 
 /// The jobs of one queue in one state, on all nodes.
@@ -452,20 +371,8 @@ fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     pairs.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
 }
 
-/// Returns the name to pass to PAUSE to resume `queue`. A timed pause ends through the name that it was set on. For any
-/// other, the queue's own name is enough.
-fn paused_name(nodes: &mut [Node], queue: &[u8]) -> Vec<u8> {
-    let reply = nodes[0].request(&[b"QCONF", &b"GET"[..], queue, b"pause"]);
-    // The reply's row is field, value and source. The source of a timed pause is `paused until TIME: NAME`.
-    let source =
-        reply.ok().and_then(|reply| Some(reply.elements()?.first()?.elements()?.get(2)?.bytes()?.to_vec()));
-    let timed = source.as_deref().and_then(|source| source.strip_prefix(b"paused until "));
-    let name = timed.and_then(|rest| rest.splitn(2, |byte| *byte == b' ').nth(1));
-    name.unwrap_or(queue).to_vec()
-}
-
 /// A field that is a number; 0 if there is none.
-fn number(reply: &Reply, name: &str) -> u64 {
+pub(super) fn number(reply: &Reply, name: &str) -> u64 {
     match field(reply, name) {
         Some(Reply::Integer(number)) => u64::try_from(*number).unwrap_or(0),
         _ => 0,
@@ -478,7 +385,7 @@ fn text(reply: &Reply, name: &str) -> String {
 }
 
 /// Returns a text field as raw bytes; empty if it is missing.
-fn bytes<'a>(reply: &'a Reply, name: &str) -> &'a [u8] {
+pub(super) fn bytes<'a>(reply: &'a Reply, name: &str) -> &'a [u8] {
     field(reply, name).and_then(Reply::bytes).unwrap_or_default()
 }
 

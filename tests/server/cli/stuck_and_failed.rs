@@ -1,13 +1,14 @@
 //! `disque --cluster stuck` and `failed` on real servers.
 
 use std::process::{Command, Stdio};
+use std::time::Duration;
 
 use disque::resp::Value;
 
 use crate::http::endpoints::Http;
 use crate::http::statistics::fetch;
-use crate::support::Server;
-use crate::tools::{addr_of, text, wait_until};
+use crate::support::{Connection, Server};
+use crate::tools::{addr_of, text, wait_until, wait_within};
 
 /// Runs an action and returns its exit code and what it printed.
 fn cluster(action: &str, server: &Server) -> (Option<i32>, String) {
@@ -19,6 +20,38 @@ pub fn disque(args: &[&str], server: &Server) -> (Option<i32>, String) {
     command.args(["-p", &server.port.to_string()]).args(args).stdin(Stdio::null());
     let output = command.env_remove("DISQUE_PASSWORD").output().expect("the client runs");
     (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// Returns the server's sentence about why the jobs of a queue wait, up to its first number.
+fn reason_of(client: &mut Connection, queue: &str) -> String {
+    let Value::Array(fields) = client.run(&format!("QSTAT {queue} GLOBAL")) else { panic!("{queue} exists") };
+    let sentence = fields.iter().skip_while(|name| **name != Value::Bulk(b"wait-text".to_vec())).nth(1);
+    text(sentence.expect("its jobs wait")).chars().take_while(|letter| !letter.is_ascii_digit()).collect()
+}
+
+#[test]
+fn stuck_gives_the_servers_reason_for_workers_at_another_node() {
+    let nodes = Http::cluster::<3>(&[]);
+    let [mut producer, mut worker] = [&nodes[0], &nodes[1]].map(|node| node.server.connect());
+    producer.run("QCONF SET llm cost-rate 10/h");
+    producer.run("QCONF SET embed limit llm rate 100/s");
+    for queue in ["embed", "render"] {
+        producer.run(&format!("ADDJOB {queue} x 0 COST 500"));
+        fetch(&mut worker, queue);
+        producer.run(&format!("ADDJOB {queue} x 0"));
+    }
+    worker.send(&["GETJOB", "FROM", "embed"]);
+    wait_within(Duration::from_secs(60), "the jobs have waited for ten seconds", || {
+        let Value::Array(fields) = producer.run("QSTAT render GLOBAL") else { return false };
+        let seconds = fields.iter().skip_while(|name| **name != Value::Bulk(b"oldest".to_vec())).nth(1);
+        matches!(seconds, Some(Value::Int(10..)))
+    });
+    let (code, output) = cluster("stuck", &nodes[2].server);
+    let lines = Vec::from_iter(output.lines());
+    assert_eq!((code, lines.len()), (Some(1), 2), "{output}");
+    assert!(lines[0].contains(&reason_of(&mut producer, "embed")), "{output}");
+    assert!(lines[0].ends_with(" See LIMIT GET llm"), "{output}");
+    assert!(lines[1].contains(&reason_of(&mut producer, "render")), "{output}");
 }
 
 #[test]
@@ -48,10 +81,11 @@ fn stuck_says_of_each_queue_why_its_jobs_do_not_go_on() {
     assert!(lines[1].starts_with("failing: 1 job has failed, and the next attempt is in "), "{output}");
     assert!(lines[1].ends_with(". Last error: out-of-paper"), "{output}");
     assert!(lines[2].starts_with("forgotten: 1 job waits, the oldest for "), "{output}");
-    assert!(lines[2].contains("no worker asks for this queue"), "{output}");
-    assert!(lines[3].ends_with("the queue is paused. To let them go: PAUSE paused none BCAST"), "{output}");
+    assert!(lines[2].contains(&reason_of(&mut client, "forgotten")), "{output}");
+    assert!(lines[3].contains(&reason_of(&mut client, "paused")), "{output}");
+    assert!(lines[3].ends_with(". To let them go: PAUSE paused none BCAST"), "{output}");
     client.run("PAUSE paused none BCAST");
-    assert!(!cluster("stuck", &server).1.contains("is paused"), "the advice helps");
+    assert!(!cluster("stuck", &server).1.contains("To let them go"), "the advice helps");
     client.run("PAUSE pau* out FOR 1h");
     assert!(cluster("stuck", &server).1.contains("To let them go: PAUSE 'pau*' none BCAST"));
 }
