@@ -10,21 +10,31 @@ use memchr::memmem::Finder;
 pub(crate) struct Needle {
     /// Finds the text in lower case.
     finder: Finder<'static>,
+    /// If the text looks like a part of JSON, finds it without the spaces between its tokens.
+    json_finder: Option<Finder<'static>>,
     case: CaseFolding,
 }
 
 impl Needle {
     pub(crate) fn new(text: &[u8]) -> Needle {
         let case = CaseFolding::for_letters_of(text);
-        Needle { finder: Finder::new(&case.fold(text)).into_owned(), case }
+        let finder = |text: &[u8]| Finder::new(&case.fold(text)).into_owned();
+        let is_json = text.iter().any(|byte| b"\"{[".contains(byte)) && text.iter().any(is_punctuation);
+        let json_finder = is_json.then(|| finder(&compact(text, begins_in_string(text))));
+        Needle { finder: finder(text), json_finder, case }
     }
 
-    /// Returns whether `bytes` contain the text, as it is or behind JSON escapes. Python writes `ü` as `\u00fc`.
+    /// Returns whether `bytes` contain the text, as it is or behind JSON escapes. Python writes `ü` as `\u00fc`. Spaces
+    /// between the tokens of JSON do not count, because each writer and the dashboard have their own.
     ///
     /// The time is linear in the length of `bytes`.
     pub(crate) fn is_in(&self, bytes: &[u8]) -> bool {
-        let is_in = |bytes: &[u8]| self.finder.find(&self.case.fold(bytes)).is_some();
-        is_in(bytes) || (memchr(b'\\', bytes).is_some() && is_in(&unescaped(bytes)))
+        let finds = |finder: &Finder<'_>, bytes: &[u8]| {
+            let is_in = |bytes: &[u8]| finder.find(&self.case.fold(bytes)).is_some();
+            is_in(bytes) || (memchr(b'\\', bytes).is_some() && is_in(&unescaped(bytes)))
+        };
+        finds(&self.finder, bytes)
+            || self.json_finder.as_ref().is_some_and(|finder| finds(finder, &compact(bytes, false)))
     }
 
     /// Returns whether `bytes` start with the text.
@@ -81,6 +91,34 @@ impl CaseFolding {
     }
 }
 
+fn is_punctuation(byte: &u8) -> bool {
+    b"{}[],:".contains(byte)
+}
+
+/// Guesses whether a part of JSON begins inside a string, from what follows its first quote.
+fn begins_in_string(text: &[u8]) -> bool {
+    let after_quote = memchr(b'"', text).and_then(|at| text[at + 1..].trim_ascii_start().first());
+    after_quote.is_some_and(|byte| b":,}]".contains(byte))
+}
+
+/// Removes the white space around the punctuation of JSON, except in strings.
+fn compact(json: &[u8], mut is_in_string: bool) -> Vec<u8> {
+    let (mut kept, mut is_escaped) = (Vec::with_capacity(json.len()), false);
+    for byte in json {
+        if is_in_string {
+            (is_in_string, is_escaped) = (is_escaped || *byte != b'"', !is_escaped && *byte == b'\\');
+        } else if byte.is_ascii_whitespace() && kept.last().is_some_and(is_punctuation) {
+            continue;
+        } else if is_punctuation(byte) {
+            kept.truncate(kept.trim_ascii_end().len());
+        } else {
+            is_in_string = *byte == b'"';
+        }
+        kept.push(*byte);
+    }
+    kept
+}
+
 /// Replaces the escapes of JSON strings with their characters, and leaves other backslashes as they are.
 fn unescaped(mut rest: &[u8]) -> Vec<u8> {
     let mut plain = Vec::with_capacity(rest.len());
@@ -132,6 +170,25 @@ mod tests {
             ("a/b \"c\"", r#""a\/b \"c\"""#, true),
             ("Müller", r#""M\\u00fcller""#, false),
             ("Müller", "Muller \\ud83d \\u00f \\", false),
+        ] {
+            assert_eq!(Needle::new(text.as_bytes()).is_in(body.as_bytes()), is_found, "{text} in {body}");
+        }
+    }
+
+    #[test]
+    fn json_is_found_whatever_spaces_are_between_its_tokens() {
+        for (text, body, is_found) in [
+            (r#""customer": "IBM""#, r#"{"customer":"IBM"}"#, true),
+            (r#""customer":"IBM""#, r#"{"customer": "IBM"}"#, true),
+            (r#"omer": "I, B"#, r#"{"a":"\"","customer":"I, B"}"#, true),
+            (
+                r#"{   "ids": [     1,     2   ],   "to": "Müller" }"#,
+                r#"{"ids":[1,2],"to":"M\u00fcller"}"#,
+                true,
+            ),
+            (r#""to": "a, b""#, r#"{"to":"a,b"}"#, false),
+            (r#""to": "a,b""#, r#"{"to":"a, b"}"#, false),
+            ("Lee, Ann", r#"{"to":"Lee,Ann"}"#, false),
         ] {
             assert_eq!(Needle::new(text.as_bytes()).is_in(body.as_bytes()), is_found, "{text} in {body}");
         }
