@@ -13,7 +13,7 @@ use crate::engine::admission::unique::KeyTotals;
 use crate::engine::api::input::ChangedUser;
 use crate::engine::api::reply::{JobDetails, QueueFacts, ScheduleDetails};
 use crate::engine::api::request::QueueRequest;
-use crate::engine::api::{AddJob, PauseState};
+use crate::engine::api::{AddJob, PauseState, PolicyField};
 use crate::engine::features::query::dashboard;
 use crate::engine::features::schedules::health::ScheduleTroubles;
 use crate::engine::features::topics::pauses;
@@ -24,11 +24,11 @@ use crate::engine::runtime::effort::Effort;
 use crate::engine::segments::{Segments, SegmentsMut};
 use crate::engine::store::journal::Walk;
 use crate::engine::store::memory::MemoryUse;
-use crate::engine::store::policy::map::PolicyMap;
 use crate::engine::store::policy::map::restrictions::{Lifted, Permissions};
+use crate::engine::store::policy::map::{PolicyMap, Source};
 use crate::engine::stored::Stored;
 use crate::types::JsonBody;
-use crate::types::{Ended, Filter, HeldBy, JobId, NodeId, UnixMillis};
+use crate::types::{Ended, Filter, JobId, NodeId, UnixMillis};
 
 impl Engine {
     /// Visits the queues in `slots` slots of the queue table, starting at `from`. Returns the next slot, or
@@ -313,9 +313,13 @@ impl PolicyView<'_> {
         (policy.own_pause(), policies.ends_of_pause(name), policy.paused_topic().map(<[u8]>::to_vec))
     }
 
-    /// Returns the name of the budget that holds back a queue, or the queues of a prefix.
-    pub(crate) fn budget_name(&self, name: &[u8], limit: HeldBy) -> Option<Box<[u8]>> {
-        Some(self.0.store.queues.policies.draws_of(name).list.get(usize::from(limit.draw))?.name.clone())
+    /// Returns the name through which the pause of `name` was set, and whether that pause is only this node's.
+    pub(crate) fn origin_of_pause(&self, name: &[u8]) -> (Vec<u8>, bool) {
+        match self.0.store.queues.policies.explain(name, &[PolicyField::Pause]).pop() {
+            Some((_, Source::PausedHere(origin))) => (origin, true),
+            Some((_, Source::SetFor(origin) | Source::PausedUntil(_, origin))) => (origin, false),
+            _ => (name.to_vec(), false),
+        }
     }
 
     /// Returns the shared limit whose pause holds a queue back.

@@ -12,9 +12,11 @@ test.afterAll(stopAll);
 const run = (node, ...words) => nodes[node].run(...words);
 const add = (node, queue, jobs) => run(node, 'ADDJOBS', queue, 0, 'BODIES', ...Array(jobs).fill('x'));
 
-/** Fetches so many jobs, and fails them with these options of NACK. */
-async function fail(node, queue, jobs, ...options) {
-  const fetched = await run(node, 'GETJOB', 'COUNT', jobs, 'FROM', queue);
+/** Fetches so many jobs at the node after their producer's, and fails them with these options of NACK. */
+async function fail(producer, queue, jobs, ...options) {
+  const [node, fetched] = [(producer + 1) % nodes.length, []];
+  while (fetched.length < jobs)
+    fetched.push(...(await run(node, 'GETJOB', 'COUNT', jobs - fetched.length, 'FROM', queue)));
   expect(await run(node, 'NACK', ...fetched.map(([, id]) => id), 'REASON', 'OSError', ...options)).toBe(jobs);
 }
 
@@ -59,7 +61,7 @@ test('the redrive of a group leaves later failures, and reports jobs that are go
   await run(2, 'ACKJOB', (await run(2, 'GETJOB', 'FROM', 'group.dead'))[0][1]);
   await fail(2, 'group', 5, 'DEAD');
   await click(page, '#question .yes');
-  await shows(page, '#told', 'Redrive: 3 jobs. Skipped: 1, no longer dead or not eligible.');
+  await shows(page, '#told', 'Redrive: 3 jobs. Skipped: 1, no longer failed or not eligible.');
   await shows(page, '#failures button', 'Redrive 5');
 });
 

@@ -3,11 +3,11 @@
 import { startApplication, startCluster, stopAll } from './support/servers.js';
 import { PHONE, click, eventually, expect, expectNoOverflow, go, logIn, open, shows, test } from './support/test.js';
 
-let nodes, url, run;
+let nodes, url, run, work;
 test.beforeAll(async () => {
   nodes = await startCluster();
   // The dashboard's node owns none of the jobs.
-  [{ url }, { run }] = nodes;
+  [{ url }, { run }, { run: work }] = nodes;
 });
 test.afterAll(stopAll);
 test.afterEach(({ page }) => expectNoOverflow(page));
@@ -25,7 +25,7 @@ async function add(queue, ...members) {
 
 /** Fetches the next job of a queue, and dead-letters it. */
 async function fail([queue], reason) {
-  await run('NACK', (await run('GETJOB FROM', queue))[0][1], 'DEAD', 'REASON', reason);
+  await work('NACK', (await work('GETJOB FROM', queue))[0][1], 'DEAD', 'REASON', reason);
 }
 
 /** Gives a callback up as the packages do. */
@@ -40,11 +40,11 @@ async function resume(page, button, question, told) {
 
 test('ten diamonds fail at one step, and one action finishes them', async ({ page }) => {
   const [{ url, run }, producer, consumer] = await startCluster();
-  const broken = await startApplication('diamonds.cjs', producer.port, 'broken', 10);
+  const broken = await startApplication('diamonds.cjs', producer.port, consumer.port, 'broken', 10);
   await eventually(() => deadLetters(url)).toBe(30);
   await broken.stop();
   await open(page, url);
-  await shows(page, '#failing a', 'price 10 dead | and 20 later steps that did not run');
+  await shows(page, '#failing a', 'price 10 failed | and 20 later steps that did not run');
   await click(page, '#tabs [data-key=Failures]');
   await shows(
     page,
@@ -59,7 +59,7 @@ test('ten diamonds fail at one step, and one action finishes them', async ({ pag
   await shows(
     page,
     '.step',
-    /^fetch succeeded \| price dead RangeError.* \| stock succeeded \| merge dead, did not run \| publish dead, did not run$/,
+    /^fetch succeeded \| price failed RangeError.* \| stock succeeded \| merge failed, did not run \| publish failed, did not run$/,
   );
   for (const size of [page.viewportSize(), PHONE]) {
     await page.setViewportSize(size);
@@ -68,7 +68,7 @@ test('ten diamonds fail at one step, and one action finishes them', async ({ pag
   await click(page, '.column:last-child .step');
   await shows(page, '#recovery li', /^RangeError: no tax rate for order \d in price$/);
 
-  const fixed = await startApplication('diamonds.cjs', consumer.port, 'fixed', 0);
+  const fixed = await startApplication('diamonds.cjs', consumer.port, producer.port, 'fixed', 0);
   await go(page, '#failures');
   await resume(
     page,
@@ -85,7 +85,7 @@ test('ten diamonds fail at one step, and one action finishes them', async ({ pag
   await eventually(() => runs(fixed)).toEqual(each('merge', 'price', 'publish'));
   await eventually(() => run('INFO')).toContain('registered_jobs:0');
   expect([runs(broken), runs(fixed)]).toEqual([each('fetch', 'price', 'stock'), each('merge', 'price', 'publish')]);
-  await shows(page, '#failures td', 'No job is dead or waiting for a retry.');
+  await shows(page, '#failures td', 'No job has failed or is waiting for a retry.');
 });
 
 test('a step that depends on two failures is resumed with the second', async ({ page }) => {
@@ -130,7 +130,7 @@ test('the list of one cause has no job of another, and resumes its later steps',
   await fail(await add('list.cause'), "ValueError: sync failed (caused by KeyError: 'to')");
   await open(page, `${url}#queue=list.cause&state=dead&error=ValueError: sync failed`);
   await shows(page, '#orders button', 'Resume all 1 with later steps | Redrive all 1 | Delete all 1');
-  await resume(page, '#orders [data-order=resume]', /^Redrive 1 dead job .*, and 1 later step\?/, 'Resume: 2 jobs.');
+  await resume(page, '#orders [data-order=resume]', /^Redrive 1 failed job .*, and 1 later step\?/, 'Resume: 2 jobs.');
   expect([await run('CANCEL IN list.next STATE delayed'), await run('CANCEL IN list.cause STATE dead')]).toEqual([
     1, 1,
   ]);

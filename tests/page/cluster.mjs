@@ -41,7 +41,7 @@ test.afterAll(stopAll);
 for (const number of [0, 1, 2]) {
   test(`node ${number} shows the counts and schedules of the cluster`, async ({ page }) => {
     await open(page, urls[number]);
-    await shows(page, '#tabs a:has(b)', 'Waiting 4 | Working 3 | Retrying 2 | Delayed 1 | Dead 1 | Nodes 3');
+    await shows(page, '#tabs a:has(b)', 'Waiting 4 | Running 3 | Retrying 2 | Delayed 1 | Failed 1 | Nodes 3');
     await shows(page, '#queues tr[data-key=smail] td.number:nth-child(-n+7)', '4 | 3 | 2 | 1 | 1');
     await go(page, '#queue=mail&state=done');
     // The job that was dead-lettered has ended too.
@@ -76,7 +76,7 @@ test('failing jobs show why and since when, and are retried', async ({ page }) =
   );
   await click(page, '#detail [data-order=queue]');
   await submit(page, {});
-  await shows(page, '#tabs a:has(b)', /^Waiting 5 .* Dead 0 /);
+  await shows(page, '#tabs a:has(b)', /^Waiting 5 .* Failed 0 /);
 });
 
 test('connections with the same name are one worker', async ({ page }) => {

@@ -44,7 +44,7 @@ test.beforeAll(async () => {
   await run('CRON PAUSE nightly');
   await run(`NACK ${scheduled} DEAD REASON OSError`);
   const member = await run('ADDJOB imports a 0');
-  await run(`ADDJOB callbacks {"$after":[["imports","${member}"]],"$body":1} 0`);
+  await run(`ADDJOB callbacks {"$after":[["imports","${member}"]],"$body":1} 0 AFTER 1 ${member}`);
   await run('PAUSE imports out FOR 1h');
 });
 test.afterAll(stopAll);
@@ -70,10 +70,10 @@ async function activate(page, selector) {
 
 test('failing queues are visible at once, and lead to their causes', async ({ page }) => {
   await open(page, url);
-  await shows(page, '.failing-queue', `mail ${(3 * perCause).toLocaleString('en-US')} dead | reports 1 dead`);
+  await shows(page, '.failing-queue', `mail ${(3 * perCause).toLocaleString('en-US')} failed | reports 1 failed`);
   await assertOnScreen(page, '.failing-queue');
   await click(page, '.failing-queue');
-  await shows(page, '#failures td:nth-child(3)', Array(3).fill(`${jobs} dead`).join(' | '));
+  await shows(page, '#failures td:nth-child(3)', Array(3).fill(`${jobs} failed`).join(' | '));
   await shows(
     page,
     '#failures td.name a',
@@ -84,7 +84,7 @@ test('failing queues are visible at once, and lead to their causes', async ({ pa
   await shows(
     page,
     '#queue-charts figcaption .soft',
-    'Jobs | Throughput, jobs / s | Retrying and dead | Failed deliveries / s | Waiting time | Run time',
+    'Jobs | Throughput, jobs / s | Retrying and failed | Failed deliveries / s | Waiting time | Run time',
   );
   await shows(page, '#jobs .bad', /^SMTPRecipientsRefused: no mailbox for user-0@example.com /);
 });
@@ -182,9 +182,9 @@ test('a schedule shows its dead jobs, and is deleted', async ({ page }) => {
 });
 
 test('a batch shows its progress, a pause its end, and a policy its fields', async ({ page }) => {
-  await open(page, `${url}#queue=callbacks`);
+  await open(page, `${url}#queue=callbacks&state=delayed`);
   await click(page, '#jobs .row');
-  await shows(page, '#batch p', 'Ended: 0 of 1 member; 0 succeeded, 0 failed.');
+  await shows(page, '#batch p', 'Ended: 0 of 1 member; 1 open.');
   await shows(page, '#detail dt', /\| Lease \|/);
   await go(page, '#queue=imports');
   await shows(page, '#queue-facts p', /resumes in 5\d min.*, at 20\d\d-.* UTC/);

@@ -52,6 +52,14 @@ test("a tenant is not offered to resume a topic that holds another's queue", asy
   await shows(page, '#queue-facts button', 'Pause delivery | Pause both | Pause for…');
 });
 
+test('a user who may only read is told of the topics, and why their bindings are hidden', async ({ page }) => {
+  await logIn(page, 'viewer:secret');
+  await open(page, `${url}#topics`);
+  await shows(page, '#topics td', /^shop.events \| [^|]+ \| Bindings are shown only to users who/);
+  await go(page, '#queue=shop.events&policy');
+  await shows(page, '#bindings td', /^Bindings are shown only to users who/);
+});
+
 test('the address of a job list has its order', async ({ page }) => {
   await open(page, `${url}#state=waiting`);
   await page.locator('#jobs-order').selectOption('latest');
@@ -65,7 +73,7 @@ test('the address of the queue list has its search and its order', async ({ page
   await page.fill('#find', 'shop.c');
   await expect(page).toHaveURL(/#sort=dead&find=shop.c$/);
   await open(page, page.url());
-  await shows(page, '#queues :is([aria-sort=descending], td.name)', 'Dead | shop.charge');
+  await shows(page, '#queues :is([aria-sort=descending], td.name)', 'Failed | shop.charge');
   await expect(page.locator('#find')).toHaveValue('shop.c');
 });
 

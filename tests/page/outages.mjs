@@ -38,6 +38,16 @@ test('a frozen node is not green', async ({ page }) => {
   );
 });
 
+test('the page and an open job say that their own node is late, before a request times out', async ({ page }) => {
+  const node = await startNode();
+  const id = await node.run('ADDJOB mail x 0');
+  await open(page, `${node.url}#job=${encodeURIComponent(id)}`);
+  await shows(page, '#detail-title', 'Job in mail');
+  node.freeze();
+  await shows(page, '#state.late', /^Waiting for this node; showing data from /);
+  await shows(page, '#outdated', /^Waiting for this node/);
+});
+
 test('a worker stays busy when its node restarts', async ({ page, errors }) => {
   const node = await startNode('--appendonly', 'yes', '--appendfsync', 'always');
   await startShop(node, 'running');

@@ -4,16 +4,17 @@ import { startCluster, startNode, stopAll } from './support/servers.js';
 import { PHONE, click, eventually, expect, expectNoOverflow, go, logIn, open, shows, test } from './support/test.js';
 
 const CUSTOMERS = 1000;
-let nodes, url, run;
+const NAMES = '#queues td.name :is(a, button)';
+let nodes, url, run, work;
 
 /** Fetches the next job of a queue, and dead-letters it. */
 async function fail(queue, reason) {
-  await run('NACK', (await run('GETJOB FROM', queue))[0][1], 'DEAD', 'REASON', reason);
+  await work('NACK', (await work('GETJOB FROM', queue))[0][1], 'DEAD', 'REASON', reason);
 }
 
 test.beforeAll(async () => {
   nodes = await startCluster();
-  [{ url }, { run }] = nodes;
+  [{ url }, { run }, { run: work }] = nodes;
   const queues = [...Array.from({ length: CUSTOMERS - 1 }, (_, at) => `sync/c${at}`), 'sync/z%C3%BCrich%2Ech'];
   await Promise.all([...queues, 'mail', 'shop/a', 'shop/b'].map((queue) => run('ADDJOBS', queue, 0, 'BODIES', 1, 2)));
   const reason = (at) => (at < 10 ? 'HTTPError: API answered 401' : `KeyError: order ${1000 + at} not found`);
@@ -25,14 +26,14 @@ test.afterEach(({ page }) => expectNoOverflow(page));
 
 test('the task is one line with its totals, and one customer is found and paused', async ({ page }) => {
   await open(page, url);
-  await shows(page, '#queues td.name', 'sync/* 1,000 queues | shop/a | shop/b | mail');
-  await shows(page, '#queues tbody tr:first-child :is([data-label=Waiting], [data-label=Dead])', '1,000 | 1,000');
-  await shows(page, '#failing a', 'sync/* 1,000 dead | mail 1 dead');
+  await shows(page, NAMES, 'sync/* | 1,000 queues | shop/a | shop/b | mail');
+  await shows(page, '#queues tbody tr:first-child :is([data-label=Waiting], [data-label=Failed])', '1,000 | 1,000');
+  await shows(page, '#failing a', 'sync/* 1,000 failed | mail 1 failed');
   await shows(page, '#shown', '1,003 queues');
   await click(page, '#queues td.name button');
-  await shows(page, '#queues td.name', /^sync\/\* 1,000 queues \| sync\/c0 \| /);
+  await shows(page, NAMES, /^sync\/\* \| 1,000 queues \| sync\/c0 \| /);
   await page.fill('#find', 'zürich.ch');
-  await shows(page, '#queues td.name', 'sync/“zürich.ch”');
+  await shows(page, NAMES, 'sync/“zürich.ch”');
   await click(page, '#queues td.name a');
   await page.getByRole('button', { name: 'Pause delivery' }).click();
   await click(page, '#question .yes');
@@ -63,11 +64,14 @@ test('a sum has only the queues that the user may read', async () => {
   expect([queue.sum.queues, queue.waiting, queue.dead]).toEqual([111, 111, 111]);
 });
 
-test('a search of the failures prefers a cause to a key, and decodes keys', async ({ page }) => {
+test('a search of the failures finds any error of a group, prefers a cause to a key, and decodes keys', async ({
+  page,
+}) => {
   await open(page, `${url}#failures`);
   const rows = '#failures :is([data-label=queue], button)';
   await page.fill('#failures-find', '401');
-  await shows(page, rows, 'sync/* | Redrive 10');
+  await shows(page, rows, 'sync/* | Redrive 990 | sync/* | Redrive 10');
+  await shows(page, '#failures .example', 'Includes: KeyError: order 1401 not found');
   await page.fill('#failures-find', 'zürich.ch');
   await shows(page, rows, 'sync/“zürich.ch” | Redrive 1');
 });

@@ -53,12 +53,12 @@ for (const [tab, field] of [
   test(`a search in ${field} outlasts a change of tabs`, async ({ page }) => {
     await open(page, url + tab);
     await page.fill(field, 'zürich');
-    await click(page, '#tabs [data-key=Dead]');
-    await shows(page, '#jobs-title', 'Dead jobs');
+    await click(page, '#tabs [data-key=Failed]');
+    await shows(page, '#jobs-title', 'Failed jobs');
     await expect(page.locator('#jobs-find')).toHaveValue('zürich');
     await expect(page.locator('#orders button:visible')).toHaveCount(0);
     await click(page, '#jobs .empty a');
-    await shows(page, '#queues td.name', 'sync/“zürich.ch”');
+    await shows(page, '#queues td.name a', 'sync/“zürich.ch”');
   });
 }
 

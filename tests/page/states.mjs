@@ -23,13 +23,13 @@ test("a queue's search and the job's page agree with SHOW in every state", async
     ['waiting', 'waiting', 'waiting, ', ago],
     ['prepared', 'prepared', '', 'prepared, waits for its commit'],
     ['delayed', 'delayed', 'delayed, ', `in ${hour}`],
-    ['running', 'running', 'working, ', '(running for .*, )?lease ends in (\\d+ s|1 min)'],
+    ['running', 'running', '(running, )?', '(running for .*, )?lease ends in (\\d+ s|1 min)'],
     ['retrying', 'retrying', 'retrying, ', 'retry in \\d+ (min|h).*'],
     ['snoozed', 'delayed', 'delayed, ', `snoozed, due in ${hour}`],
-    ['succeeded', 'succeeded', 'done, ', `acknowledged ${ago}`],
-    ['failed', 'failed', 'dead', `dead-lettered ${ago}`],
-    ['cancelled', 'cancelled', 'done, ', `cancelled ${ago}`],
-    ['expired', 'expired', 'done, ', `expired ${ago}`],
+    ['succeeded', 'succeeded', '', `succeeded ${ago}`],
+    ['failed', 'failed', 'failed', `dead-lettered ${ago}`],
+    ['cancelled', 'cancelled', '', `cancelled ${ago}`],
+    ['expired', 'expired', '', `expired ${ago}`],
   ]) {
     await eventually(() => status(node, ids[job]), job).toBe(expected);
     await go(page, `#queue=shop.render&find=${encodeURIComponent(ids[job])}`);
@@ -107,5 +107,5 @@ test('a job whose dead letter was deleted has failed, and was not redriven', asy
   await shows(page, '#told', 'Delete: 1 job.');
   await go(page, `#job=${encodeURIComponent(ids.job)}`);
   await shows(page, '#successor, #no-letter', /^This job has failed. Its dead letter, which had its error/);
-  await shows(page, '#job-facts dd:first-of-type', /^done, dead-lettered /);
+  await shows(page, '#job-facts dd:first-of-type', /^failed \(dead-lettered\) /);
 });

@@ -3,10 +3,11 @@
 import { startNode, startProxy, stopAll } from './support/servers.js';
 import { click, eventually, expect, logIn, open, shows, test } from './support/test.js';
 
-let direct, proxied, run;
+let direct, proxied, run, connect;
 test.beforeAll(async () => {
   const node = await startNode('--maxmemory', '64mb');
   [direct, proxied, run] = [node.url, await startProxy(node, '127.0.0.1'), node.run];
+  ({ connect } = node);
   await run('ACL SETUSER shop on >secret ~shop.* +@all');
   await run('QCONF SET shop.* retry 20m');
   await run('QBIND shop.events shop.mail WHERE total>100');
@@ -73,6 +74,19 @@ test('a queue shows its policy, bindings and workers', async ({ page }) => {
   await shows(page, '#workers td:nth-child(-n+3)', 'mailer-1 | busy | shop.mail');
   await click(page, '#workers a[href^="#job="]');
   await shows(page, '#detail pre', 'published');
+});
+
+test("a shared worker is shown with the tenant's jobs, and no others", async ({ page }) => {
+  const worker = connect();
+  await worker('CLIENT SETNAME shared');
+  for (const queue of ['bank', 'shop.shared', 'bank', 'shop.shared', 'bank']) {
+    await run('ADDJOB', queue, 'x', 0);
+    await worker('GETJOB FROM', queue);
+  }
+  await open(page, `${direct}#queue=shop.shared&workers`);
+  await shows(page, '#workers td:nth-child(-n+4)', /^shared \| busy, 2 jobs \| shop.shared \| shop.shared, for /);
+  await run('CANCEL IN shop.shared STATE running');
+  await shows(page, '#workers td:nth-child(-n+4)', 'shared | none of your jobs | shop.shared | –');
 });
 
 test('topics show their traffic', async ({ page }) => {

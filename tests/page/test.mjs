@@ -78,7 +78,7 @@ test('queues are sorted by the jobs that workers have, which lead to them', asyn
   await open(page, url)
   await click(page, '[data-sort=working]')
   await shows(page, '#queues tr:nth-child(2) td.name a', 'plain-149')
-  await click(page, '#queues tbody a[href="#queue=plain-149&state=working"]')
+  await click(page, '#queues tbody a[href="#queue=plain-149&state=running"]')
   await expect(page.locator('#jobs .row')).toHaveCount(1)
   await shows(page, '#jobs-title', 'plain-149')
   assert.deepEqual(await bodies(page), ['first'])
@@ -162,11 +162,11 @@ test('an operator retries, sends back, runs, deletes and cancels, and is asked b
   const one = 'Run this job? This skips the remaining delay.'
   assert.equal(await sayYes(page, '#detail [data-order=queue]', one), 'Run: 1 job.')
   await jobsOf(page, 'delayed', 1)
-  await jobsOf(page, 'dead', 2)
-  const dead = 'Redrive 2 dead jobs of orders? Dead letters return to their original queue.'
+  await jobsOf(page, 'failed', 2)
+  const dead = 'Redrive 2 failed jobs of orders? Dead letters return to their original queue.'
   assert.equal(await sayYes(page, '#orders [data-order=queue]', dead), 'Redrive: 2 jobs.')
-  await jobsOf(page, 'working', 1)
-  const working = 'Cancel 1 working job of orders? Workers notice this when they extend their lease.'
+  await jobsOf(page, 'running', 1)
+  const working = 'Cancel 1 running job of orders? Workers notice this when they extend their lease.'
   assert.equal(await sayYes(page, '#orders [data-order=end]', working), 'Cancel: 1 job.')
   await jobsOf(page, 'waiting', 6)
   assert.equal(await sayYes(page, '#orders [data-order=end]', 'Delete 6 waiting jobs of orders? This cannot be undone.'), 'Delete: 6 jobs.')

@@ -4,18 +4,19 @@
 import { fetchJob, startCluster, startNode, stopAll } from './support/servers.js';
 import { PHONE, click, eventually, expect, expectNoOverflow, go, logIn, open, shows, test } from './support/test.js';
 
-let nodes, url, run;
+let nodes, url, run, work;
 test.beforeAll(async () => {
   nodes = await startCluster();
   // The dashboard's node owns none of the jobs.
-  [{ url }, { run }] = nodes;
+  [{ url }, { run }, { run: work }] = nodes;
 });
 test.afterAll(stopAll);
 test.afterEach(({ page }) => expectNoOverflow(page));
 
 const add = (queue, body, ...options) => run('ADDJOB', queue, body, 0, ...options);
 const openJob = (page, id) => open(page, `${url}#job=${encodeURIComponent(id)}`);
-const fail = async (queue, reason, ...options) => run('NACK', await fetchJob(run, queue), 'REASON', reason, ...options);
+const fail = async (queue, reason, ...options) =>
+  work('NACK', await fetchJob(work, queue), 'REASON', reason, ...options);
 const envelope = (members, data) => JSON.stringify({ $after: members, $body: data });
 const after = (members) => ['AFTER', members.length, ...members.map(([, id]) => id)];
 
@@ -160,11 +161,15 @@ test('the graph of a callback has its members and theirs, and follows a redrive'
   await shows(
     page,
     '.column:nth-child(3) .step',
-    "stock dead KeyError: 'sku' | prices retrying API answered 503 | convert waits for others | users succeeded",
+    "stock failed KeyError: 'sku' | prices retrying API answered 503 | convert waits for others | users succeeded",
   );
   await run('ENQUEUE IN stock STATE dead');
-  await run('ACKJOB', await fetchJob(run, 'stock'));
-  await shows(page, '#batch p', 'Ended: 2 of 4 members; 2 succeeded, 0 failed.');
+  await work('ACKJOB', await fetchJob(work, 'stock'));
+  await shows(
+    page,
+    '#batch p',
+    /^Ended: 2 of 4 members; 2 open, 2 succeeded. At all levels: 2 of 5 jobs; 3 open, 2 succeeded.$/,
+  );
   await click(page, '.step.warn');
   await shows(page, '#detail-title', 'Job in prices');
 });
@@ -176,7 +181,7 @@ test("a dead callback lists its members, but not the errors of another tenant's"
   for (const queue of ['shop.load', 'bank', 'shop.merge']) await fail(queue, 'OSError', 'DEAD');
   await logIn(page, 'shop:secret');
   await open(page, `${nodes[1].url}#job=${encodeURIComponent(id)}`);
-  await shows(page, '.step', 'shop.load dead OSError | bank no longer known | shop.merge dead OSError');
+  await shows(page, '.step', 'shop.load failed OSError | bank no longer known | shop.merge failed OSError');
 });
 
 test('an open job follows its run to the end, and keeps the selected text', async ({ page, errors }) => {
@@ -184,8 +189,8 @@ test('an open job follows its run to the end, and keeps the selected text', asyn
   const id = await add('video', 'clip', 'RETRY', '1h');
   await openJob(page, id);
   await page.locator('#detail pre').selectText();
-  await run('WORKING', await fetchJob(run, 'video'));
-  await shows(page, '#detail dd', /^working, running for \d+ m?s, lease ends in (59 min|1 h)/);
+  await work('WORKING', await fetchJob(work, 'video'));
+  await shows(page, '#detail dd', /^running for \d+ m?s, lease ends in (59 min|1 h)/);
   expect(await page.evaluate(() => String(getSelection()))).toBe('clip');
   await run('ACKJOB', id);
   await shows(page, '#outdated', /^This job has ended/);
@@ -210,12 +215,12 @@ test('status codes are separate failures, and numbers of orders are not', async 
   await shows(page, '#told', 'Redrive: 3 jobs.');
 });
 
-test('Done says what its search covers, and Policy that tasks have other defaults', async ({ page }) => {
+test('Ended says what its search covers, and Policy that tasks have other defaults', async ({ page }) => {
   await open(page, `${url}#state=done&find=alice`);
   await shows(
     page,
     '#jobs p:first-child',
-    /^No done jobs matching “alice”. .* only if its queue has the policy keep-body.$/,
+    /^No ended jobs matching “alice”. .* only if its queue has the policy keep-body.$/,
   );
   await go(page, '#queue=mail&policy');
   await expect(page.getByText('Tasks have other defaults: max-deliveries 14')).toBeVisible();

@@ -99,24 +99,23 @@ ${[['orm/session', 2032, 'commit'], ['orm/session', 4345, 'flush'], ['orm/unitof
     .map(([file, line, name]) => `  File "/srv/venv/lib/python3.13/site-packages/sqlalchemy/${file}.py", line ${line}, in ${name}`).join('\n')}
 sqlalchemy.exc.IntegrityError: null value in column "currency" violates not-null constraint`
 
-/** Workflows in the shape of a diamond that fail at one step, with their callbacks as the packages add and end them. */
+/** Workflows in the shape of a diamond that fail at one step, with their callbacks as the packages add them. */
 async function diamonds(node) {
   for (let catalog = 1; catalog <= 10; catalog += 1) {
     const add = async (queue, ...members) => {
-      const body = members.length === 0 ? JSON.stringify({ catalog }) : `${JSON.stringify({ $after: members, $body: { catalog } })} only-if-succeeded`
-      const after = members.length === 0 ? [] : ['AFTER', members.length, ...members.map(([, id]) => id)]
+      const body = members.length === 0 ? JSON.stringify({ catalog }) : JSON.stringify({ $after: members, $body: { catalog } })
+      const after = members.length === 0 ? [] : ['AFTER', members.length, ...members.map(([, id]) => id), 'IFSUCCEEDED']
       return [queue, (await node.run(['ADDJOB', queue, body, 0, 'KEEP', '1h', 'REPLICATE', 1, ...after])).match(/D-\S+/)[0]]
     }
     const end = async ([queue, id], reason) => {
       while (!(await node.run(['GETJOB', 'NOHANG', 'FROM', queue])).includes(id)) await pause(50)
       await node.run(reason === undefined ? ['ACKJOB', id] : ['NACK', id, 'DEAD', 'REASON', reason])
     }
-    const blame = ([queue, id]) => `GiveUp: the member ${id} of ${queue} has not succeeded: dead`
     const download = await add('download')
     const [price, stock] = [await add('price', download), await add('stock', download)]
     const merge = await add('merge', price, stock)
-    const publish = await add('publish', merge)
-    for (const step of [[download], [stock], [price, LIBRARY_TRACE], [merge, blame(price)], [publish, blame(merge)]]) await end(...step)
+    await add('publish', merge)
+    for (const step of [[download], [stock], [price, LIBRARY_TRACE]]) await end(...step)
   }
 }
 
@@ -188,7 +187,7 @@ try {
 
   const lone = await Server.start()
   await tutorial(lone)
-  await picture('page-tutorial', await show(lone.url, '#queue=invoice&state=dead', { width: 1200, height: 670 }))
+  await picture('page-tutorial', await show(lone.url, '#queue=invoice&state=failed', { width: 1200, height: 670 }))
 
   const nodes = []
   while (nodes.length < 3) nodes.push(await Server.start('--maxmemory', '64mb'))
@@ -219,7 +218,7 @@ try {
   await picture('page-failures', await show(url, '#failures', { ...size, height: 480 }))
   await picture('page-workers', await show(url, '#workers', { ...size, height: 480 }))
   await picture('page-phone', await show(url, '', phone))
-  const job = await show(url, '#queue=price&state=dead', { ...size, height: 1040 })
+  const job = await show(url, '#queue=price&state=failed', { ...size, height: 1040 })
   await job.locator('#jobs .row').first().click()
   await job.locator('#alike button').waitFor()
   await job.locator('.graph').waitFor()

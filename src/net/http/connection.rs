@@ -39,8 +39,10 @@ use crate::net::security::HttpDenial;
 const MAX_HEAD_BYTES: usize = 64 * 1024;
 const MAX_HEADERS: usize = 100;
 const MAX_LOGGED_PATH: usize = 100;
-/// The body limit for all requests but commands of authenticated callers.
+/// The body limit for all requests but the commands and the forms of authenticated callers.
 const MAX_SMALL_BODY: usize = 16 * 1024;
+/// A form of the dashboard has a text of up to 128 KiB, and JSON may take six bytes for each of its bytes.
+const MAX_FORM_BODY: usize = 1024 * 1024;
 const MAX_COMMAND_BODY: usize = 64 * 1024 * 1024;
 /// Each byte of a body extends its deadline by this much, so a large upload needs about 100 kB/s.
 const TIME_PER_BODY_BYTE: Duration = Duration::from_micros(10);
@@ -143,7 +145,15 @@ impl Connection {
         if may_send_large_body {
             self.slot.set_idle();
         }
-        let limit = if may_send_large_body { MAX_COMMAND_BODY } else { MAX_SMALL_BODY };
+        let is_form = || {
+            let may_post = |caller| !app.shared.authenticator.read().shuts_out(&caller);
+            meets_tls_settings && settings.dashboard && app.caller(&request, self.peer).is_some_and(may_post)
+        };
+        let limit = match may_send_large_body {
+            true => MAX_COMMAND_BODY,
+            false if !is_command && !body.is_end_stream() && is_form() => MAX_FORM_BODY,
+            false => MAX_SMALL_BODY,
+        };
         let mut body = match read_body(&request, body, limit, app.buffer()).await {
             Ok(body) => body,
             Err(refusal) => return Some(refusal.with("connection", "close")),

@@ -1,15 +1,16 @@
 // An application with workflows in the shape of a diamond: fetch, then price and stock, then merge, and last publish.
 //
-//     node diamonds.cjs PORT broken|fixed DIAMONDS
+//     node diamonds.cjs PRODUCER-PORT WORKER-PORT broken|fixed DIAMONDS
 //
 // It enqueues so many diamonds, runs their steps, and prints a line for each run.
 
 'use strict';
 
-const { Worker } = require('../../../clients/node/src/index.js');
+const { Disque, Worker } = require('../../../clients/node/src/index.js');
 
-const [port, version, diamonds] = process.argv.slice(2);
-const worker = new Worker(`127.0.0.1:${port}`);
+const [producerPort, workerPort, version, diamonds] = process.argv.slice(2);
+const producer = new Disque(`127.0.0.1:${producerPort}`);
+const worker = new Worker(`127.0.0.1:${workerPort}`);
 
 function taxRate(order) {
   if (version === 'broken') throw new RangeError(`no tax rate for order ${order}`);
@@ -20,7 +21,8 @@ const [fetch, price, stock, merge, publish] = ['fetch', 'price', 'stock', 'merge
     console.log(`ran ${name} ${order}`);
     if (name === 'price') taxRate(order);
   };
-  return worker.task(name, run, { maxAttempts: 1 });
+  worker.task(name, run, { maxAttempts: 1 });
+  return producer.task(name, { maxAttempts: 1 });
 });
 
 async function main() {

@@ -65,9 +65,9 @@ export function startApplication(script, ...args) {
   return startProgram(process.execPath, [path(script), ...args], (output) => output.includes('ready'), env);
 }
 
-/** Starts a scenario of `shop.cjs`. Its `ids` are those of the jobs that it has named. */
+/** Starts a scenario of `shop.cjs`, whose worker is at the next node. Its `ids` are those of the jobs that it has named. */
 export async function startShop(node, scenario) {
-  const shop = await startApplication('shop.cjs', node.port, scenario);
+  const shop = await startApplication('shop.cjs', node.port, (node.next ?? node).port, scenario);
   return { ...shop, ids: JSON.parse(shop.output().match(/^ready (.*)$/m)[1]) };
 }
 
@@ -89,11 +89,12 @@ export async function startNode(...options) {
   return { port, url, run: connect(port), connect: () => connect(port), stop, freeze, start };
 }
 
-/** Starts three nodes, and waits until each reaches the others. */
+/** Starts three nodes, and waits until each reaches the others. `next` is the node for the workers of a node's producers. */
 export async function startCluster(...options) {
   const nodes = await Promise.all([startNode(...options), startNode(...options), startNode(...options)]);
   for (const [at, { run }] of nodes.entries()) await run('CLUSTER MEET 127.0.0.1', nodes.at(at - 1).port);
   for (const { run } of nodes) await eventually(() => run('INFO')).toContain('cluster_reachable_nodes:2');
+  for (const [at, node] of nodes.entries()) node.next = nodes[(at + 1) % nodes.length];
   return nodes;
 }
 

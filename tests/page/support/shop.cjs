@@ -1,15 +1,23 @@
 // An application whose tasks end in every way.
 //
-//     node shop.cjs PORT SCENARIO
+//     node shop.cjs PRODUCER-PORT WORKER-PORT SCENARIO
 //
 // It enqueues the jobs of a scenario, prints the IDs that the scenario returns, and runs the tasks.
 
 'use strict';
 
-const { Snooze, Worker } = require('../../../clients/node/src/index.js');
+const { Disque, Snooze, Worker } = require('../../../clients/node/src/index.js');
 
-const [port, scenario] = process.argv.slice(2);
-const worker = new Worker(`127.0.0.1:${port}`, { renewInterval: 500 });
+const [producerPort, workerPort, scenario] = process.argv.slice(2);
+const producer = new Disque(`127.0.0.1:${producerPort}`);
+const worker = new Worker(`127.0.0.1:${workerPort}`, { renewInterval: 500 });
+const served = {};
+
+/** Declares a task at the worker, and returns the producer's side of it. */
+function task(name, run, options) {
+  served[name] = worker.task(name, run, options);
+  return producer.task(name, options);
+}
 
 function fail({ error = 'the card was declined' }) {
   throw new RangeError(error);
@@ -20,16 +28,16 @@ function snooze() {
 }
 
 const once = { maxAttempts: 1 };
-const mail = worker.task('shop.mail', () => {});
-const render = worker.task('shop.render', () => new Promise(() => {}));
-const charge = worker.task('shop.charge', fail, once);
-const refund = worker.task('shop.refund', fail, { backoff: [3_600_000, 3_600_000] });
-const poll = worker.task('shop.poll', snooze);
-const pull = worker.task('pull', fail, { ...once, partitioned: true });
-const push = worker.task('push', () => {}, { ...once, partitioned: true });
-const sync = worker.task('sync', fail, { ...once, partitioned: true });
+const mail = task('shop.mail', () => {});
+const render = task('shop.render', () => new Promise(() => {}));
+const charge = task('shop.charge', fail, once);
+const refund = task('shop.refund', fail, { backoff: [3_600_000, 3_600_000] });
+const poll = task('shop.poll', snooze);
+const pull = task('pull', fail, { ...once, partitioned: true });
+const push = task('push', () => {}, { ...once, partitioned: true });
+const sync = task('sync', fail, { ...once, partitioned: true });
 /** No worker runs this task. */
-const archive = worker.disque.task('shop.archive');
+const archive = producer.task('shop.archive');
 
 const after = (member) => ({ after: [member], onlyIfSucceeded: true });
 
@@ -71,7 +79,7 @@ const scenarios = {
     for (const name of ['oslo', 'bern', 'riga', 'kyiv'])
       await charge.enqueue({ error: `user ann has no account in ${name}` });
   },
-  periodic: async () => void worker.schedule(render, { name: 'berlin', cron: '@yearly', data: {} }),
+  periodic: async () => void worker.schedule(served['shop.render'], { name: 'berlin', cron: '@yearly', data: {} }),
 };
 
 async function main() {

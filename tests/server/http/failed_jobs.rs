@@ -278,19 +278,16 @@ fn a_batch_counts_its_members_by_outcome() {
         .map(|options| text(&client.run(&format!("ADDJOB q x 0 REPLICATE 1 {options}"))));
     client.run(&format!("ACKJOB {} {}", members[0], members[2]));
     fail(&mut client, "q", &["DEAD"], "no");
-    let body = json!({ "$after": members.each_ref().map(|id| json!(["q", id])), "$body": {} });
-    let callback = query(&text(&client.run(&format!("ADDJOB report {body} 0"))));
-    let expected = json!({ "silent": 0, "unfinished": 1, "succeeded": 1, "failed": 1, "unknown": 1 });
-    let wait_for_counts = |id: &str, expected| wait_for(&node, &format!("/api/batch?id={id}"), "", expected);
-    wait_for_counts(&callback, expected);
-    let open = text(&client.run("ADDJOB other x 0 REPLICATE 1"));
-    let waiting = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 2 {} {open}", members[0]))));
-    let expected = json!({ "silent": 0, "unfinished": 1, "succeeded": 1, "failed": 0, "unknown": 0 });
-    wait_for_counts(&waiting, expected);
+    let callback = query(&text(&client.run(&format!("ADDJOB report x 0 AFTER 4 {}", members.join(" ")))));
+    let counts = json!({ "open": 1, "succeeded": 1, "failed": 1, "cancelled": 0, "unknown": 1 });
+    let expected = json!({ "members": counts, "descendants": counts, "silent": 0 });
+    wait_for(&node, &format!("/api/job?id={callback}"), "/job/batch", expected);
+    let open = json!({ "members": [{ "id": members[3], "queue": "q" }], "next": null });
+    wait_for(&node, &format!("/api/members?id={callback}&state=open"), "", open);
     client.run("ADDJOBS imports 0 GROUP run-7 BODIES a b");
     client.run("ADDJOB imports c 0 GROUP run-8");
     let barrier = query(&text(&client.run("ADDJOB imports finish 0 GROUP run-7 BARRIER")));
-    wait_for(&node, &format!("/api/batch?id={barrier}"), "", json!({ "group": "run-7", "unfinished": 2 }));
+    wait_for(&node, &format!("/api/barrier?id={barrier}"), "", json!({ "group": "run-7", "unfinished": 2 }));
 }
 
 #[test]

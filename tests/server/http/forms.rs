@@ -22,6 +22,8 @@ fn a_schedule_that_is_saved_unchanged_keeps_all_its_options() {
         ("EVERY 10h", "MAXDELIVERIES 3 BACKOFF 1s..1m PRIORITY -2 GROUP \"g' ATTR TZ é ATTR ttl \u{1}\\"),
         ("@daily", "DEDUP key WINDOW 2d REPLACE"),
         ("@daily", "PREPARED 5m"),
+        ("@daily", "ATTR a b DEFAULT RETRY 1m DEFAULT KEEP 1h COST 7"),
+        ("@daily", "DEFAULT MAXDELIVERIES 3 DEFAULT BACKOFF 1s..1m TASKFORMAT 1 RETRY 5"),
     ] {
         let head = ["CRON", "SET", "nightly", when, "QUEUE", "q", "BODY", "two\r\nlines"];
         client.send(&head.into_iter().chain(options.split(' ')).collect::<Vec<_>>());
@@ -32,6 +34,16 @@ fn a_schedule_that_is_saved_unchanged_keeps_all_its_options() {
         form.as_object_mut().expect("a row").retain(|name, _| names.contains(&name.as_str()));
         assert_eq!(submit(&http, "/api/set-schedule", "", &form).json(), json!({}));
         assert_eq!(client.run("CRON GET nightly"), before, "{form}");
+    }
+}
+
+#[test]
+fn only_an_authenticated_caller_may_send_a_large_form() {
+    let http = Http::start(&["--http-page", "yes", "--requirepass", "secret"]);
+    let form = json!({ "queue": "q", "body": "\"".repeat(13_000) });
+    for (password, code) in [("wrong", 413), ("secret", 200)] {
+        let user = format!("Authorization: Bearer {password}\r\n");
+        assert_eq!(submit(&http, "/api/add-job", &user, &form).code, code);
     }
 }
 

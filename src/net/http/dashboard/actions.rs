@@ -109,6 +109,7 @@ pub(super) async fn run_all(commands: &[Words], caller: &Caller, app: &App) -> R
     // The next view must show the effect of the action.
     app.queue_cache.invalidate().await;
     app.failure_cache.invalidate().await;
+    app.policy_cache.invalidate().await;
     app.step_caches.invalidate().await;
     replies.map_err(failed)
 }

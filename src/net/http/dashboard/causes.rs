@@ -12,12 +12,16 @@ use super::consequences::Consequences;
 use super::failures::{self, Failures, Group};
 use super::steps::{Scope, Steps};
 use super::{json, partitions};
+use crate::engine::JobStates;
 use crate::net::http::App;
-use crate::net::http::caller::Caller;
+use crate::net::http::caller::{Caller, source_queue_of};
 use crate::net::http::request::Request;
 use crate::net::http::response::Response;
+use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
+use crate::types::failure::LastFailure;
+use crate::types::search::Search;
 use crate::types::text_search::Needle;
-use crate::types::{QueueFigures, callback, failure};
+use crate::types::{FoundJob, QueueFigures, callback, failure};
 
 /// The default and the largest number of groups in a response.
 const GROUPS_SHOWN: usize = 100;
@@ -28,10 +32,14 @@ const FAILING_SHOWN: usize = 6;
 const LATER_QUEUES_SHOWN: usize = 4;
 /// Bounds the work for one response, which visits the members of a step once for each group that the step waits for.
 const MAX_VISITED_MEMBERS: usize = 500_000;
+/// A search looks at the errors of so many dead letters that have its text anywhere, and of as many retrying jobs.
+const MAX_SEARCHED_JOBS: u64 = 5000;
 
 struct Row<'a> {
     group: Group<'a>,
     later: Later,
+    /// The error of one of its jobs that has the text of the search.
+    matching_error: Option<Vec<u8>>,
 }
 
 /// The steps that wait for the jobs of a group.
@@ -63,6 +71,19 @@ impl Row<'_> {
         texts.any(|text| needle.is_in(text)) || self.queues().any(|queue| partitions::has_text(queue, needle))
     }
 
+    /// Returns the first of the errors that is of this group.
+    fn first_of(&self, errors: &Errors) -> Option<Vec<u8>> {
+        let Group { scope, pattern, .. } = self.group;
+        let start = scope.queue.strip_suffix(b"*").unwrap_or(&scope.queue).to_vec();
+        let from = errors.range((failures::Scope { is_dead: scope.is_dead, queue: start }, Vec::new())..);
+        let mut own = from.take_while(|((it, _), _)| {
+            it.is_dead == scope.is_dead && partitions::covers(&scope.queue, &it.queue)
+        });
+        // The empty pattern stands for the rest of a queue with too many causes.
+        own.find(|((_, it), _)| pattern.is_empty() || failure::covers(pattern, it))
+            .map(|(_, line)| line.clone())
+    }
+
     fn to_json(&self, failures: &Failures, caller: &Caller) -> Value {
         let (Group { scope, pattern, cause, count }, later) = (&self.group, &self.later);
         let mut queues = Vec::from_iter(&later.steps);
@@ -74,6 +95,7 @@ impl Row<'_> {
         let mut row = failures::row(scope, pattern, &cause.group);
         (row["count"], row["stranded"]) = ((*count).into(), later.stranded.into());
         row["names"] = cause.names.iter().map(|name| json::bytes(name)).collect();
+        row["matching_error"] = self.matching_error.as_deref().map(String::from_utf8_lossy).into();
         row["may"] = caller.actions_on(&scope.queue);
         row["is_sum"] = failures.is_sum(&scope.queue).into();
         row["blames_member"] = self.blames_member().into();
@@ -98,7 +120,8 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     let find = request.parameter("find").unwrap_or_default();
     let failures = fold(&app.cluster_failures().await?, queue.as_deref(), &find, caller);
     let groups = failures.groups(|name| caller.user.may_read(name)).into_iter();
-    let mut rows = Vec::from_iter(groups.map(|group| Row { group, later: Later::default() }));
+    let mut rows =
+        Vec::from_iter(groups.map(|group| Row { group, later: Later::default(), matching_error: None }));
     let failing = failing_without_steps(&rows, caller, app).await?;
     let needs_steps = request.parameter("brief").is_none() && rows.iter().any(|row| row.group.scope.is_dead);
     let steps = if needs_steps { app.cluster_steps(Scope::Dead).await? } else { Default::default() };
@@ -108,10 +131,18 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
     if let Some(error) = request.parameter("error").map(|line| failure::pattern(&line)) {
         rows.retain(|row| failure::covers(row.group.pattern, &error));
     }
+    let mut has_all_errors = true;
     if !find.is_empty() {
         // A pasted error finds its group, whatever its values are.
         let (needle, pasted) = (needle_of(&find), failure::pattern(&find));
-        rows.retain(|row| row.has_text(&needle) || failure::covers(row.group.pattern, &pasted));
+        let is_found = |row: &Row<'_>| row.has_text(&needle) || failure::covers(row.group.pattern, &pasted);
+        let may_hide_it = rows.iter().any(|row| !row.group.cause.group.is_uniform && !is_found(row));
+        if may_hide_it && request.parameter("brief").is_none() {
+            let errors;
+            (errors, has_all_errors) = errors_with(&find, queue.as_deref(), caller, app).await?;
+            rows.iter_mut().for_each(|row| row.matching_error = row.first_of(&errors));
+        }
+        rows.retain(|row| row.matching_error.is_some() || is_found(row));
     }
     rows.sort_by_cached_key(|row| {
         (row.blames_member(), Reverse(row.group.count + row.later.steps.values().sum::<u64>()))
@@ -125,7 +156,45 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
         "lacks_older_nodes": app.has_older_member().await?,
         "failing": failing,
         "truncated": !is_complete,
+        "may_lack_matches": !has_all_errors,
     }))
+}
+
+/// An error that has the text of a search, for each state, queue and pattern.
+type Errors = BTreeMap<(failures::Scope, Vec<u8>), Vec<u8>>;
+
+/// Searches the errors of the failed jobs, since a group has only its latest. Also returns whether it has seen all matches.
+async fn errors_with(
+    find: &[u8],
+    queue: Option<&[u8]>,
+    caller: &Caller,
+    app: &App,
+) -> Result<(Errors, bool), Response> {
+    let (needle, mut errors, mut is_complete) = (Needle::new(find), Errors::new(), true);
+    let criteria = Criteria::containing(&find[..find.len().min(MAX_SEARCH_TEXT)]);
+    let mut retrying = JobStates::default();
+    retrying.insert(b"retrying");
+    let _permit = app.searches.begin(caller).await;
+    for (dead, states) in [(true, 0), (false, retrying.bits())] {
+        let search = Search {
+            queue: queue.map(Vec::from),
+            dead,
+            states,
+            criteria: criteria.clone(),
+            ..Search::default()
+        };
+        let mut seen = 0..MAX_SEARCHED_JOBS;
+        let take = |found: &FoundJob<'_>| {
+            if let Some(last) = LastFailure::of(&found.job.extras).filter(|last| needle.is_in(last.line)) {
+                let scope = failures::Scope { is_dead: dead, queue: source_queue_of(found).to_vec() };
+                errors.entry((scope, failure::pattern(last.line))).or_insert_with(|| last.line.to_vec());
+            }
+            seen.next().is_some()
+        };
+        is_complete &= app.scan_matches(search, take).await?.0 <= MAX_SEARCHED_JOBS;
+    }
+    errors.retain(|(scope, _), _| caller.user.may_read(&scope.queue));
+    Ok((errors, is_complete))
 }
 
 /// A search for `sync/*` finds the names that have `sync/`.

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::json::state;
+use super::pauses;
 use crate::acl::User;
 use crate::engine::{MAX_JOBS_PER_PAGE, PAGE_TIMEOUT};
 use crate::net::http::App;
@@ -189,13 +190,18 @@ impl App {
 
     /// Scans every node for the statistics of its queues.
     async fn scan_queues(&self) -> Result<(Queues, Sources), Unavailable> {
-        let mut queues = BTreeMap::new();
-        let take = |_, _: &_, page, _: &mut _| {
-            if let Page::Queues(rows) = page {
-                rows.into_iter().for_each(|row| add_row(&mut queues, row));
+        let (mut queues, mut holders) = (BTreeMap::new(), BTreeMap::new());
+        let take = |_, request: &PageRequest, page, _: &mut _| {
+            let Page::Queues(rows) = page else { return };
+            for row in rows {
+                if matches!(request, PageRequest::Queues { .. }) {
+                    *holders.entry(row.name.clone()).or_default() += 1;
+                }
+                add_row(&mut queues, row);
             }
         };
         let (sources, now) = self.scan_nodes(PageRequest::Tallies { slot: 0 }, take).await?;
+        pauses::count_nodes_without_queue(&mut queues, &holders, sources.nodes, self).await?;
         let totals = totals_of(queues.values());
         let (dead_letter_queues, rows) = queues.into_values().partition(holds_only_dead_letters);
         Ok((Queues { rows, dead_letter_queues, totals, sources, now }, sources))

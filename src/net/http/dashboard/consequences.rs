@@ -109,7 +109,8 @@ impl<'a> Consequences<'a> {
         self.steps[at].members.iter().all(|&member| {
             let step = &self.steps[member];
             self.is_dead(member)
-                || self.may_read[step.kind] && !matches!(step.status, Status::Failed | Status::Unknown)
+                || self.may_read[step.kind]
+                    && !matches!(step.status, Status::Failed | Status::Cancelled | Status::Unknown)
         })
     }
 }

@@ -60,7 +60,7 @@ pub(super) fn options_of(schedule: &Schedule) -> String {
     for (field, kind, value) in
         schedule.fields().chain(of_jobs.map(|(row, value)| (row.name, row.kind, value)))
     {
-        let option = field.replace('-', "").to_uppercase();
+        let option = field.replace("default-", "default ").replace('-', "").to_uppercase();
         let number = || value.try_into().map_or(0, i64::from_le_bytes);
         match (field, kind) {
             ("schedule" | "tz" | "queue" | "body", _) => {}

@@ -3,14 +3,14 @@
 use serde_json::{Value, json};
 
 use super::cluster::{Jobs, Replicas};
-use super::json;
+use super::queries::{self, field};
+use super::{batches, json, waits};
 use crate::command::NULL_IN_FILTER;
 use crate::engine::JobStates;
 use crate::net::http::App;
 use crate::net::http::caller::Caller;
 use crate::net::http::request::Request;
 use crate::net::http::response::Response;
-use crate::net::http::session::Session;
 use crate::resp::Reply;
 use crate::types::criteria::{Criteria, MAX_SEARCH_TEXT};
 use crate::types::search::{Mode, Search};
@@ -56,6 +56,9 @@ pub(super) async fn list(request: &Request, caller: &Caller, app: &App) -> Resul
             row["at"] = row["created"].clone();
         }
     }
+    if let Some(rows) = answer["jobs"].as_array_mut() {
+        batches::add_progress(rows, caller, app).await;
+    }
     Ok(answer)
 }
 
@@ -75,9 +78,9 @@ pub(super) async fn search_of(request: &Request, app: &App) -> Result<Search, Re
 fn states_of(request: &Request) -> Result<(JobStates, bool), Response> {
     let mut states = JobStates::default();
     let state = request.parameter("state").unwrap_or_default();
-    let dead = state == b"dead";
-    if !state.is_empty() && !dead && !states.insert(&state) {
-        let text = "state=… is waiting, delayed, retrying, working, dead, done or copying\n";
+    let dead = state == b"dead" || state == b"failed";
+    if !state.is_empty() && !dead && (!states.insert(&state) || states.bits() == 0) {
+        let text = "state=… is waiting, delayed, running, retrying, failed, done or copying\n";
         return Err(Response::text(400, text));
     }
     Ok((states, dead))
@@ -117,10 +120,12 @@ async fn criteria(request: &Request, states: JobStates, app: &App) -> Result<Cri
 
 /// Returns a job, or the dead letter or redriven job that it has become, with its state on each node.
 pub(super) async fn one(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
-    let Latest { job, replicas, is_confirmed } = latest(id_of(request)?, caller, app).await?;
+    let Latest { job, replicas, shown } = latest(id_of(request)?, caller, app).await?;
     let found = job.ok_or_else(unknown_job)?;
     let mut job = json::job(&found);
     job["may"] = caller.actions_on_job(&found);
+    (job["wait"], job["batch"]) = (waits::reason_in(&shown), batches::progress_in(&shown));
+    let is_confirmed = field(&shown, "silent") == Some(&Reply::Integer(0));
     let nodes: Value =
         replicas.jobs.iter().map(|(node, found)| json!([node.to_string(), json::state(found).0])).collect();
     Ok(json!({ "now": replicas.now.0, "job": job, "nodes": nodes, "is_confirmed": is_confirmed }))
@@ -137,31 +142,24 @@ pub(super) fn unknown_job() -> Response {
 
 /// Runs SHOW as the caller.
 pub(super) async fn show(arguments: &[&[u8]], caller: &Caller, app: &App) -> Reply {
-    let words = [&[&b"SHOW"[..]][..], arguments].concat();
-    let reply = async { Session::open(caller, app).await?.ask(&words, app).await };
-    reply.await.unwrap_or_else(|(_, why)| Reply::Error(why.into_bytes()))
-}
-
-/// Returns a field of the reply to SHOW.
-pub(super) fn field<'a>(shown: &'a Reply, name: &str) -> Option<&'a Reply> {
-    shown.pairs()?.into_iter().find(|(key, _)| key.bytes() == Some(name.as_bytes())).map(|(_, value)| value)
+    queries::ask(&[&[&b"SHOW"[..]][..], arguments].concat(), caller, app).await
 }
 
 /// What has become of a job.
 struct Latest {
     job: Option<FoundJob<'static>>,
     replicas: Replicas,
-    /// Whether every node that might know better has answered.
-    is_confirmed: bool,
+    /// The reply to SHOW.
+    shown: Reply,
 }
 
 /// Asks SHOW for the job's latest ID and its status, and then the nodes for the details that SHOW lacks.
 async fn latest(id: JobId, caller: &Caller, app: &App) -> Result<Latest, Response> {
-    let mut shown = show(&[&id.text(), b"GLOBAL", b"FOLLOW"], caller, app).await;
+    let mut shown = show(&[&id.text(), b"GLOBAL", b"FOLLOW", b"BRIEF"], caller, app).await;
     // SHOW does not follow a move, such as the redrive of a job that is itself a dead letter.
     if shown.is_nil() || field(&shown, "ended").and_then(Reply::bytes) == Some(b"moved") {
-        let moved =
-            show(&[&id.derive(Derivation::Move, b"").text(), b"GLOBAL", b"FOLLOW"], caller, app).await;
+        let moved_id = id.derive(Derivation::Move, b"").text();
+        let moved = show(&[&moved_id, b"GLOBAL", b"FOLLOW", b"BRIEF"], caller, app).await;
         shown = if field(&moved, "id").is_some() { moved } else { shown };
     }
     let named = field(field(&shown, "letter").unwrap_or(&shown), "id").and_then(Reply::bytes);
@@ -189,6 +187,5 @@ async fn latest(id: JobId, caller: &Caller, app: &App) -> Result<Latest, Respons
             job.at = Ctime::at(replicas.now + Millis(left.unsigned_abs()));
         }
     }
-    let is_confirmed = field(&shown, "silent") == Some(&Reply::Integer(0));
-    Ok(Latest { job, replicas, is_confirmed })
+    Ok(Latest { job, replicas, shown })
 }

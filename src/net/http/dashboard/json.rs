@@ -25,6 +25,7 @@ use crate::types::extras::{
     ORIGINAL_RETRY, Pairs, RETAINED, RUN_TIME,
 };
 use crate::types::failure::{self, LastFailure};
+use crate::types::job_view::JobStatus;
 use crate::types::ttl::is_unlimited;
 use crate::types::{
     FoundJob, JobId, Place, QueueFigures, RetainedJob, UnixMillis, after, callback, error_text,
@@ -112,15 +113,8 @@ fn queue(queue: &QueueFigures) -> Value {
         "paused_in": queue.paused_in,
         "paused_out": queue.paused_out,
         "groups": queue.holdups.groups,
-        "behind_groups": queue.holdups.behind_groups,
-        "over_limits": queue.holdups.over_limits,
         "ended": ended,
     })
-}
-
-/// Describes the limit that holds a queue back.
-pub(super) fn limit(name: &[u8], field: &str, level: i64) -> Value {
-    json!({ "name": bytes(name), "field": field, "level": level })
 }
 
 /// Describes the result of a job search. `after` is the cursor for the next page.
@@ -192,6 +186,7 @@ pub(super) fn job(found: &FoundJob<'_>) -> Value {
         "queue": (!job.queue.is_empty() || job.ctime.0 > 0).then(|| bytes(&job.queue)),
         "ended_in": job.extras.get(ENDED).and(queue_of(found)).map(bytes),
         "state": state(found).0,
+        "end_status": job.extras.get(ENDED).map(|reason| JobStatus::after_end(reason).word()),
         "at": found.at.millis().0,
         "created": job.ctime.millis().0,
         "expires": (!is_unlimited(job.expires_at.since(job.ctime.millis()))).then_some(job.expires_at.0),

@@ -32,6 +32,7 @@ pub(super) enum Status {
     Retrying,
     Pending,
     Succeeded,
+    Cancelled,
     Unknown,
 }
 
@@ -39,6 +40,7 @@ impl Status {
     pub(super) fn of(found: &FoundJob<'_>) -> Status {
         match (found.job.extras.get(ENDED).map(EndReason::from_name), json::state(found).0) {
             (Some(Some(EndReason::Acknowledged | EndReason::Distributed)), _) => Status::Succeeded,
+            (Some(Some(EndReason::Cancelled)), _) => Status::Cancelled,
             (Some(_), _) => Status::Failed,
             (None, "done") => Status::Unknown,
             (None, _) if found.job.extras.get(DEAD_LETTER).is_some() => Status::Failed,

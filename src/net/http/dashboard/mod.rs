@@ -6,13 +6,13 @@
 //!
 //! A node is *silent* if it does not send all its pages, and so is missing from a result.
 //!
-//! * Views: `jobs`, `failures` with `failure_groups`, `policy`, `schedules` and `partitions`. `json` converts their
-//!   data.
+//! * Views: `jobs`, `failures` with `failure_groups`, `policy`, `pauses`, `limits`, `waits`, `schedules` and
+//!   `partitions`. `json` converts their data.
 //! * Actions: `actions`, with `bulk` and `edits`.
 //! * Workflows: `members` and `steps` find their jobs, and `consequences` relates their failures. `batches`, `workflow`
 //!   and `causes` are the views.
 //! * Data sources: `cluster` and `reports` ask all nodes, and `traffic` and `history` follow the counters over time.
-//!   `searches` limits and cancels job searches.
+//!   `queries` runs commands as the caller. `searches` limits and cancels job searches.
 
 mod actions;
 mod batches;
@@ -26,15 +26,19 @@ pub(super) mod failures;
 pub(super) mod history;
 mod jobs;
 pub(super) mod json;
+mod limits;
 mod members;
 mod partitions;
+mod pauses;
 pub(super) mod policy;
+mod queries;
 mod reports;
 mod sampler;
 mod schedules;
 pub(super) mod searches;
 pub(super) mod steps;
 mod traffic;
+mod waits;
 mod workflow;
 
 use std::cmp::Reverse;
@@ -49,10 +53,10 @@ use super::request::{Method, Request};
 use super::response::Response;
 use super::routes::only;
 use crate::acl::Right;
-use crate::engine::{self, PauseState, QueueRequest, is_derived_queue_hidden_from};
+use crate::engine::is_derived_queue_hidden_from;
 use crate::types::pages::Report;
 use crate::types::text_search::Needle;
-use crate::types::{EndReason, QueueFigures, UnixMillis};
+use crate::types::{EndReason, QueueFigures};
 use actions::parse;
 use cluster::Queues;
 use partitions::Sum;
@@ -83,6 +87,8 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("forms.js"),
     script!("jobs.js"),
     script!("json.js"),
+    script!("late.js"),
+    script!("limits.js"),
     script!("nodes.js"),
     script!("notices.js"),
     script!("orders.js"),
@@ -96,8 +102,10 @@ const FILES: &[(&str, &str, &str)] = &[
     script!("search.js"),
     script!("selection.js"),
     script!("slow.js"),
+    script!("states.js"),
     script!("tables.js"),
     script!("traces.js"),
+    script!("waits.js"),
     script!("words.js"),
     script!("workers.js"),
     script!("workflow.js"),
@@ -109,7 +117,9 @@ fn command_of_view(path: &str) -> Option<&'static str> {
         "/api/overview" | "/api/nodes" => "info",
         "/api/queues" | "/api/queue" | "/api/plots" => "qstat",
         "/api/jobs" | "/api/job-ids" | "/api/causes" | "/api/resume" => "jscan",
-        "/api/job" | "/api/batch" | "/api/workflow" | "/api/workers" => "show",
+        "/api/job" | "/api/barrier" | "/api/workflow" | "/api/workers" => "show",
+        "/api/members" => "members",
+        "/api/limit" => "limit",
         "/api/policy" => "qconf|get",
         "/api/topics" => "qbindings",
         "/api/schedules" => "cron|list",
@@ -146,7 +156,10 @@ pub(super) async fn respond(
         "/api/jobs" => jobs::list(request, caller, app).await?,
         "/api/job-ids" => bulk::matching_ids(request, caller, app).await?,
         "/api/job" => jobs::one(request, caller, app).await?,
-        "/api/batch" => batches::progress(request, caller, app).await?,
+        "/api/limit" => limits::usage(&queue_name(request, caller)?, caller, app).await?,
+        "/api/barrier" => batches::barrier(request, caller, app).await?,
+        "/api/members" => batches::members(request, caller, app).await?,
+        "/api/cancel-batch" => batches::cancel(request, caller, app).await?,
         "/api/causes" => causes::list(request, caller, app).await?,
         "/api/resume" => bulk::ids_to_resume(request, caller, app).await?,
         "/api/workflow" => workflow::around_job(request, caller, app).await?,
@@ -174,6 +187,7 @@ async fn overview(caller: &Caller, app: &App) -> Result<Value, Response> {
         "on_all_queues": caller.actions_on(b"*"),
         "failures": may_view("/api/causes"),
         "policy": may_view("/api/policy"),
+        "limit": may_view("/api/limit"),
         "topics": may_view("/api/topics"),
         "workers": may_view("/api/workers"),
         "schedules": may_view("/api/schedules"),
@@ -233,11 +247,23 @@ fn select<'a>(all: &'a Queues, find: &[u8], caller: &Caller) -> (Vec<&'a QueueFi
     (rows, Vec::from_iter(prefix.map(|prefix| Sum::of(prefix, &all.rows)).filter(|sum| sum.queues > 0)))
 }
 
-/// The queues that match the search, in the requested order.
+/// The queues and the shared limits that match the search.
 async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, Response> {
     let all = app.cluster_queues().await?.seen_by(&caller.user);
     let find = request.parameter("find").unwrap_or_default();
-    let (rows, sums) = select(&all, &find, caller);
+    let mut answer = queue_list(request, &all, &find, caller, app);
+    // Each answer would take a second beside a silent node.
+    if let Some(rows) = answer["queues"].as_array_mut().filter(|_| all.sources.silent == 0) {
+        let explained = rows.len().min(QUEUES_SHOWN);
+        waits::explain(&mut rows[..explained], caller, app).await;
+    }
+    answer["limits"] = limits::matching(&find, &*app.policy_outline().await?, &all, caller);
+    Ok(answer)
+}
+
+/// The queues that match the search, in the requested order.
+fn queue_list(request: &Request, all: &Queues, find: &[u8], caller: &Caller, app: &App) -> Value {
+    let (rows, sums) = select(all, find, caller);
     let sort = request.parameter("sort").unwrap_or_default();
     let history = app.history.borrow();
     let interval = history.traffic();
@@ -253,9 +279,9 @@ async fn queues(request: &Request, caller: &Caller, app: &App) -> Result<Value, 
     });
     let totals =
         json::queue_with_rates(&all.totals, interval.total(|name| caller.user.may_read(name)), interval);
-    let mut answer = json::queues(&all, shown.collect(), totals, lines.len());
+    let mut answer = json::queues(all, shown.collect(), totals, lines.len());
     answer["failing"] = causes::failing_queues(&partitions::failing(&all.rows, caller), |_| 0);
-    Ok(answer)
+    answer
 }
 
 /// Returns a queue's sort key for the column `sort`. Numbers sort in descending order, and rates use the latest
@@ -291,34 +317,20 @@ async fn queue(name: &[u8], caller: &Caller, app: &App) -> Result<Value, Respons
     let prefix = name.strip_suffix(b"*").filter(|_| all.get(name).is_none());
     let sum = prefix.map(|prefix| Sum::of(prefix, &all.clone().seen_by(&caller.user).rows));
     let row = all.get(name).or_else(|| all.dead_letter_queues.iter().find(|row| *row.name == *name));
-    let (asked, user) = (name.to_vec(), caller.user.clone());
-    let held_by = sum.as_ref().map(|sum| &sum.figures).or(row).and_then(|queue| queue.holdups.limit);
-    let read = app.event_loop.read(move |engine, _| {
-        let resume = QueueRequest::Pause { queue: &asked, change: Some(PauseState::NONE), broadcast: true };
-        let is_foreign = |queue: &[u8]| !user.has_right(queue, Right::Both);
-        let policies = engine.policies();
-        let paused_limit = policies.paused_limit(&asked).map(|name| json::limit(&name, "pause", 0));
-        let limit = held_by.and_then(|limit| {
-            Some(json::limit(&policies.budget_name(&asked, limit)?, limit.meter.word(), limit.level()))
-        });
-        let holds_foreign_queue = policies.weakens_hold(&engine::Request::Queue(resume), is_foreign);
-        (policies.pause_of(&asked), holds_foreign_queue, paused_limit.or(limit))
-    });
-    let ((pause, ends, topic), holds_foreign_queue, limit) = read.await?;
-    let history = app.history.borrow();
-    let interval = history.traffic();
-    let of_queue = || Line::of_queue(row.unwrap_or(&unknown), interval);
-    let mut queue =
-        sum.as_ref().map_or_else(of_queue, |sum| Line::of_sum(sum, interval, caller)).to_json(interval);
-    let until = |is_paused: bool, end: Option<UnixMillis>| {
-        is_paused.then(|| serde_json::json!({ "end": end.map(|end| end.0) }))
+    let mut queue = {
+        let history = app.history.borrow();
+        let interval = history.traffic();
+        let of_queue = || Line::of_queue(row.unwrap_or(&unknown), interval);
+        sum.as_ref().map_or_else(of_queue, |sum| Line::of_sum(sum, interval, caller)).to_json(interval)
     };
-    let topic = topic.as_deref().map(json::bytes);
-    queue["pause"] = serde_json::json!({ "in": until(pause.input, ends[0]), "out": until(pause.output, ends[1]), "topic": topic });
-    queue["limit"] = limit.into();
+    waits::explain(std::slice::from_mut(&mut queue), caller, app).await;
+    let outline = app.policy_outline().await?;
+    let is_shared = !name.ends_with(b"*") && outline.tasks_of(name).next().is_some();
+    queue["pause"] = pauses::of(name, &outline, caller, app).await?;
+    queue["is_shared_limit"] = is_shared.into();
+    queue["has_limit"] = (is_shared || (outline.limited.contains(name) && !name.ends_with(b"*"))).into();
     queue["exists"] = (row.is_some() || sum.is_some_and(|sum| sum.queues > 0)).into();
     queue["may"] = caller.actions_on(name);
-    queue["may_resume"] = (!holds_foreign_queue).into();
     queue["may_add"] =
         (caller.check_command("addjob").is_ok() && caller.user.has_right(name, Right::Write)).into();
     Ok(

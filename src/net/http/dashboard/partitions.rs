@@ -63,9 +63,20 @@ pub(super) fn pattern(prefix: &[u8]) -> Vec<u8> {
     [prefix, b"*"].concat()
 }
 
-/// Returns whether a queue's name has the text, as it is or with the key of a partition percent-decoded.
+/// Returns whether a queue's name has the text: as it is, with the key of a partition percent-decoded, or as the
+/// dashboard shows it.
 pub(super) fn has_text(queue: &[u8], needle: &Needle) -> bool {
-    needle.is_in(queue) || needle.is_in(&Cow::from(percent_decode(queue)))
+    let (task, key) = queue.split_at(prefix_of(queue).map_or(0, <[u8]>::len));
+    let is_quoted = |[open, close]: [&str; 2]| {
+        needle.is_in(&[task, open.as_bytes(), &Cow::from(percent_decode(key)), close.as_bytes()].concat())
+    };
+    let is_decoded = || {
+        needle.is_in(&Cow::from(percent_decode(queue)))
+            || [["“", "”"], ["\"", "\""]].into_iter().any(is_quoted)
+    };
+    needle.is_in(queue)
+        || (queue.contains(&b'%') && is_decoded())
+        || (str::from_utf8(queue).is_err() && needle.is_in(queue.escape_ascii().to_string().as_bytes()))
 }
 
 /// The statistics of all queues under a prefix.

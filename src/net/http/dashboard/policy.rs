@@ -3,10 +3,11 @@
 //! The data comes from the engine requests behind QCONF and QBINDINGS, whose replies are rows of three words.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use serde_json::{Value, json};
 
-use super::cluster::Queues;
+use super::cluster::{QUEUE_CACHE_FACTOR, Queues, Sources};
 use super::json;
 use super::partitions::{covers, overlap};
 use crate::engine::{Binder, PolicyField, QConf, QueueRequest, Reply, Request, TopicRequest};
@@ -53,6 +54,43 @@ impl Table {
     }
 }
 
+/// What the dashboard needs to know about the policies of all names.
+#[derive(Default)]
+pub(in crate::net::http) struct Outline {
+    /// Each shared limit, with each name whose `limit` it is.
+    pub(super) limit_users: Vec<(Vec<u8>, Vec<u8>)>,
+    /// The names whose `pause` is `none`, so that the pause of a prefix does not reach them.
+    pub(super) exempt: Vec<Vec<u8>>,
+    /// The names that have a `rate`, a `cost-rate` or an `in-flight`.
+    pub(super) limited: BTreeSet<Vec<u8>>,
+}
+
+impl Outline {
+    /// Returns the names that draw on a shared limit, which `name` is or is a customer of.
+    pub(super) fn tasks_of<'a>(&'a self, name: &'a [u8]) -> impl Iterator<Item = &'a [u8]> {
+        let root = name.split(|byte| *byte == b'/').next().unwrap_or(name);
+        self.limit_users.iter().filter(move |(limit, _)| limit == root).map(|(_, task)| &task[..])
+    }
+}
+
+impl App {
+    pub(super) async fn policy_outline(&self) -> Result<Rc<Outline>, Unavailable> {
+        let scan = async {
+            let mut outline = Outline::default();
+            for [name, field, value] in self.event_loop.call(|to| Call::Table(Table::Policies, to)).await? {
+                match (&field[..], &value[..]) {
+                    (b"pause", b"none") => outline.exempt.push(name),
+                    (b"limit", limit) if limit != b"none" => outline.limit_users.push((value, name)),
+                    (b"rate" | b"cost-rate" | b"in-flight", _) => _ = outline.limited.insert(name),
+                    _ => {}
+                }
+            }
+            Ok((outline, Sources::default()))
+        };
+        self.policy_cache.get_or_scan(QUEUE_CACHE_FACTOR, scan).await
+    }
+}
+
 struct Binding {
     topic: Vec<u8>,
     queue: Vec<u8>,
@@ -79,7 +117,7 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
             "ignored": is_topic && known.is_some_and(|field| !field.acts_on_topic()),
         })
     });
-    let mut bindings = bindings(caller, app).await?;
+    let (mut bindings, hidden) = bindings(caller, app).await?;
     bindings.retain(|binding| covers(&name, &binding.queue) || overlap(&binding.topic, &name));
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let bindings = bindings.iter().map(|Binding { topic, queue, filter }| {
@@ -87,7 +125,12 @@ pub(super) async fn of_queue(name: Vec<u8>, caller: &Caller, app: &App) -> Resul
         let is_paused = !covers(&name, queue) && queues.get(queue).is_some_and(|queue| queue.paused_out > 0);
         json!({ "topic": json::bytes(topic), "queue": json::bytes(queue), "filter": json::bytes(filter), "paused": is_paused })
     });
-    Ok(json!({ "fields": fields.collect::<Value>(), "bindings": bindings.collect::<Value>() }))
+    let is_hidden = |it: &Binding| covers(&name, &it.queue) || overlap(&it.topic, &name);
+    Ok(json!({
+        "fields": fields.collect::<Value>(),
+        "bindings": bindings.collect::<Value>(),
+        "hides_bindings": hidden.iter().any(is_hidden) || caller.check_command("qbindings").is_err(),
+    }))
 }
 
 /// Describes the values that a field takes.
@@ -115,11 +158,12 @@ fn unit(field: PolicyField) -> &'static str {
     }
 }
 
-/// Each topic with the rate of jobs published to it, and its bound queues.
+/// Each topic that the caller may read, with the rate of jobs published to it. It has no bindings if the caller may not list them.
 pub(super) async fn topics(caller: &Caller, app: &App) -> Result<Value, Response> {
     let queues = app.cluster_queues().await?.seen_by(&caller.user);
     let mut topics: BTreeMap<Vec<u8>, Vec<Value>> = BTreeMap::new();
-    let bindings = bindings(caller, app).await?;
+    let (bindings, hidden) = bindings(caller, app).await?;
+    topics.extend(hidden.into_iter().map(|binding| (binding.topic, Vec::new())));
     let history = app.history.borrow();
     let interval = history.traffic();
     for Binding { topic, queue, filter } in bindings {
@@ -151,19 +195,17 @@ fn covered_by<'a>(topic: &'a [u8], queues: &'a Queues) -> impl Iterator<Item = &
     rows.take_while(|row| covers(topic, &row.name))
 }
 
-/// The bindings that QBINDINGS would show the caller.
-async fn bindings(caller: &Caller, app: &App) -> Result<Vec<Binding>, Response> {
+/// The bindings that QBINDINGS would show the caller, and the other bindings of the topics that the caller may read.
+async fn bindings(caller: &Caller, app: &App) -> Result<(Vec<Binding>, Vec<Binding>), Response> {
     if caller.check_command("qbindings").is_err() {
-        return Ok(Vec::new());
+        return Ok(Default::default());
     }
     let rows = app.event_loop.call(|to| Call::Table(Table::Bindings, to)).await?.into_iter();
-    let rows = rows.filter(|[topic, ..]| {
-        caller.may(&Request::Queue(QueueRequest::Topic(
-            TopicRequest::List { topic: Some(topic) },
-            Binder::Owner,
-        )))
-    });
-    Ok(rows.map(|[topic, queue, filter]| Binding { topic, queue, filter }).collect())
+    let readable = rows.filter(|[topic, ..]| caller.user.may_read(topic));
+    Ok(readable.map(|[topic, queue, filter]| Binding { topic, queue, filter }).partition(|binding| {
+        let list = TopicRequest::List { topic: Some(&binding.topic) };
+        caller.may(&Request::Queue(QueueRequest::Topic(list, Binder::Owner)))
+    }))
 }
 
 /// The queues that policies name as `dead-queue`.

@@ -167,9 +167,9 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
             if queues.iter().any(|name| is_wanted(name)) || (sees_all && queue.is_none()) {
                 let mut worker = worker.clone();
                 (worker["node"], worker["queues"]) = (report["id"].clone(), json!(queues));
-                // Hide a job of a queue that the caller may not read.
-                if !is_readable(&worker["job"]["queue"]) {
-                    (worker["job"], worker["jobs"]) = (Value::Null, 0.into());
+                let running = worker["running"].take();
+                if !sees_all {
+                    (worker["job"], worker["jobs"]) = visible_jobs(&running, &worker["job"], is_readable);
                 }
                 workers.push(worker);
             } else {
@@ -179,7 +179,22 @@ pub(super) async fn workers(queue: Option<&[u8]>, caller: &Caller, app: &App) ->
     }
     let truncated = workers.len() > MAX_WORKERS;
     workers.truncate(MAX_WORKERS);
-    Ok(json!({ "workers": workers, "truncated": truncated, "silent": silent, "has_unknown": has_unknown }))
+    Ok(json!({
+        "workers": workers,
+        "truncated": truncated,
+        "silent": silent,
+        "has_unknown": has_unknown,
+        "sees_all": sees_all,
+    }))
+}
+
+/// Returns a worker's oldest job in the readable queues, and how many it has in them. A node of 0.13.0 reports only its
+/// `oldest` job of all.
+fn visible_jobs(running: &Value, oldest: &Value, is_readable: impl Fn(&Value) -> bool) -> (Value, Value) {
+    let by_queue = running.as_array().map_or(std::slice::from_ref(oldest), Vec::as_slice);
+    let visible = Vec::from_iter(by_queue.iter().filter(|job| is_readable(&job["queue"])));
+    let jobs: u64 = visible.iter().map(|job| job["jobs"].as_u64().unwrap_or(1)).sum();
+    (visible.first().map_or(Value::Null, |job| Value::clone(job)), jobs.into())
 }
 
 /// Returns the running jobs whose deliveries no connection remembers, as after a restart, each with the slot of a
@@ -210,15 +225,23 @@ fn worker(
     if !is_waiting && latest.is_none() && leases.is_empty() && client.fetched_queues().is_empty() {
         return None;
     }
-    // Show the job that the worker has had longest.
-    let job = leases.iter().rev().find_map(|(handed, at)| {
-        let queue = engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN)?;
-        Some((handed.id, queue, *at))
-    });
+    // For each queue the job that the worker has had longest, and the number of its jobs. The oldest comes first.
+    let mut running: Vec<(&[u8], JobId, Option<UnixMillis>, u64)> = Vec::new();
+    for (handed, at) in leases.iter().rev() {
+        let Some(queue) = engine.queue_of(&handed.id).filter(|queue| queue.len() <= MAX_NAME_LEN) else {
+            continue;
+        };
+        match running.iter_mut().find(|(known, ..)| *known == queue) {
+            Some((.., jobs)) => *jobs += 1,
+            None => running.push((queue, handed.id, *at, 1)),
+        }
+    }
     // Add the queues of its jobs, because a worker stops asking for a task that is at its concurrency limit.
-    let leased_from = leases.iter().filter_map(|(handed, _)| engine.queue_of(&handed.id));
-    let leased_from = leased_from.filter(|queue| queue.len() <= MAX_NAME_LEN);
-    let queues: BTreeSet<&[u8]> = client.fetched_queues().iter().chain(leased_from).collect();
+    let queues: BTreeSet<&[u8]> =
+        client.fetched_queues().iter().chain(running.iter().map(|it| it.0)).collect();
+    let running = Vec::from_iter(running.into_iter().map(|(queue, id, at, jobs)| {
+        json!({ "id": id.to_string(), "queue": json::bytes(queue), "for": at.map(|at| now.since(at).0), "jobs": jobs })
+    }));
     Some(json!({
         "address": client.peer(),
         "name": String::from_utf8_lossy(&client.name()[..client.name().len().min(MAX_NAME_LEN)]),
@@ -229,10 +252,7 @@ fn worker(
         "has_all_queues": client.fetched_queues().is_complete() || !is_waiting && latest.is_none(),
         "last_delivery": latest.map(|(_, at)| now.since(at).0),
         "jobs": leases.len(),
-        "job": job.as_ref().map(|(id, queue, at)| json!({
-            "id": String::from_utf8_lossy(&id.text()),
-            "queue": json::bytes(queue),
-            "for": at.map(|at| now.since(at).0),
-        })),
+        "job": running.first(),
+        "running": running,
     }))
 }

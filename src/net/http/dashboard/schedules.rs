@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::members::{self, Member};
-use super::{actions, edits, jobs, json as shown};
+use super::{actions, edits, jobs, json as shown, queries};
 use crate::engine::ScheduleDetails;
 use crate::net::http::App;
 use crate::net::http::caller::Caller;
@@ -79,7 +79,7 @@ pub(super) async fn act(request: &Request, caller: &Caller, app: &App) -> Result
     if reply == Reply::Integer(0) {
         return Err(Response::text(400, "there is no such schedule any more\n"));
     }
-    let is_known = jobs::field(&earlier, "id").is_some_and(|id| id.bytes() == reply.bytes());
+    let is_known = queries::field(&earlier, "id").is_some_and(|id| id.bytes() == reply.bytes());
     Ok(json!({ "id": reply.bytes().map(shown::bytes), "known": is_known }))
 }
 

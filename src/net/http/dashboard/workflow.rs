@@ -137,6 +137,10 @@ impl Graph<'_> {
             let may_grow = levels > 0 && self.nodes.len() < MAX_NODES;
             let (nodes, added) =
                 self.add_neighbours(members.into_iter().map(neighbour).collect(), may_grow).await?;
+            // A fold leads to the list of these members.
+            for from in &nodes {
+                self.nodes[*from]["member_of"] = id.to_string().into();
+            }
             self.edges.extend(nodes.into_iter().map(|from| (from, to)));
             open.extend(added.into_iter().map(|id| (id, levels - 1)));
         }
@@ -196,6 +200,7 @@ fn fold(jobs: &[Neighbour]) -> Value {
         Status::Retrying => "retrying",
         Status::Pending => "unfinished",
         Status::Succeeded => "acknowledged",
+        Status::Cancelled => "cancelled",
         Status::Unknown => "unknown",
     };
     let has_failed = first.status == Status::Failed;

@@ -5,6 +5,7 @@ import { patch } from './patch.js';
 import { heldSteps, resumeButton, stepsWait, strandedSteps } from './resume.js';
 import { addressOfList, jobIdIn, onTyped, text, view } from './search.js';
 import { slowView } from './slow.js';
+import { stateName } from './states.js';
 import { cell, covers, fill, queueLink, queueName, setText } from './tables.js';
 import { ask, clock, coded, count, counted, decoded, el, make, shown, span } from './words.js';
 
@@ -16,6 +17,7 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  * @property {'dead' | 'retrying'} state
  * @property {Name | null} error The pattern; null for the rest of a queue that has too many.
  * @property {string} example
+ * @property {string | null} matching_error One that has the text of the search, if the example has not.
  * @property {Name[]} names Some of those that `<name>` in the pattern stands for.
  * @property {boolean} uniform Whether all jobs have exactly the example's error.
  * @property {number} count
@@ -34,6 +36,7 @@ import { ask, clock, coded, count, counted, decoded, el, make, shown, span } fro
  * @property {Group[]} groups
  * @property {boolean} lacks_older_nodes
  * @property {boolean} truncated
+ * @property {boolean} may_lack_matches
  * @property {boolean} [isBrief] Whether the later steps are still in their own groups.
  */
 /** @typedef {{ total: number, later?: number, queues: { name: Name, dead: number, retrying: number }[] }} Failing */
@@ -49,10 +52,10 @@ export function show() {
 
 /** @param {() => void} changed Updates the address and the list. */
 export function begin(changed) {
-  onTyped(searchField(), () => {
+  onTyped(searchField(), (typed) => {
     // Enter opens the job of an ID.
-    if (jobIdIn(searchField().value) !== undefined) return;
-    view.conditions.find = searchField().value.trim();
+    if (jobIdIn(typed) !== undefined) return;
+    view.conditions.find = typed;
     changed();
   });
 }
@@ -178,7 +181,7 @@ function laterSteps({ count: jobs, later: { waiting, held, queues } }) {
 function row(group, now, refresh) {
   const { queue, state, error, example, names, uniform } = group;
   const notes = [
-    !uniform && `Latest: ${example}`,
+    !uniform && (group.matching_error === null ? `Latest: ${example}` : `Includes: ${group.matching_error}`),
     names.length > 0 && `Names include: ${names.map(shown).join(', ')}`,
     group.stranded > 0 && `${strandedSteps(group.stranded)}.`,
   ];
@@ -195,7 +198,7 @@ function row(group, now, refresh) {
       ...laterSteps(group),
     ),
     cell('queue', 'wrap', queueLink(queue)),
-    cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${state}`),
+    cell('', `number ${state === 'dead' ? 'bad' : 'warn'}`, `${count(group.count)} ${stateName(state)}`),
     cell('first', 'number', ago(group.first, now)),
     cell('last', 'number', ago(group.last, now)),
     cell('', 'buttons', ...redriveButton(group, '', refresh)),
@@ -206,13 +209,13 @@ function row(group, now, refresh) {
  * @param {List} list
  * @param {() => void} refresh
  */
-export function draw({ now, total, silent, groups, lacks_older_nodes, truncated, isBrief }, refresh) {
+export function draw({ now, total, silent, groups, lacks_older_nodes, truncated, may_lack_matches, isBrief }, refresh) {
   const [{ queue }, find] = [view, text()];
   setText('failures-title', queue === null ? 'Failures by cause' : `Failures of ${queueName(decoded(queue))}`);
   const emptyText =
     silent > 0
       ? 'The nodes that answered have no failed job. The others may have some.'
-      : 'No job is dead or waiting for a retry.';
+      : 'No job has failed or is waiting for a retry.';
   fill(
     'failures',
     groups.map((group) => row(group, now, refresh)),
@@ -225,6 +228,7 @@ export function draw({ now, total, silent, groups, lacks_older_nodes, truncated,
     'A * or <name> stands for a value that differs.',
     lacks_older_nodes && 'Jobs on nodes of an older release are missing.',
     isBrief && groups.some((group) => group.blames_member) && 'Looking for the causes of later steps…',
+    may_lack_matches && 'Too many jobs have this text to look at all their errors.',
     truncated && 'There are too many later steps to count them all under their causes.',
   ];
   const inJobs = make(
@@ -242,7 +246,7 @@ export function draw({ now, total, silent, groups, lacks_older_nodes, truncated,
  */
 export function drawFailingQueues({ total, queues, later = 0 }, mayList) {
   const links = queues.map(({ name, dead, retrying }) => {
-    const counts = [dead > 0 && `${count(dead)} dead`, retrying > 0 && `${count(retrying)} retrying`]
+    const counts = [dead > 0 && `${count(dead)} failed`, retrying > 0 && `${count(retrying)} retrying`]
       .filter(Boolean)
       .join(', ');
     const link = make(

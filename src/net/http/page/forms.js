@@ -2,7 +2,7 @@
 
 import { post, tell } from './orders.js';
 import { queueName, queueShownAs } from './tables.js';
-import { ask, coded, counted, fault, make, shown } from './words.js';
+import { ask, coded, count, counted, fault, length, make, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 /**
@@ -12,7 +12,7 @@ import { ask, coded, counted, fault, make, shown } from './words.js';
  * @property {Name} [value]
  * @property {string} [example]
  * @property {string[]} [help] Paragraphs below the field.
- * @property {'required' | 'fixed' | 'lines'} [kind]
+ * @property {'required' | 'name' | 'queue' | 'fixed' | 'lines'} [kind] A name or a queue is required too.
  * @property {Record<string, string>} [choices] The values of a menu, with their texts.
  */
 /** @typedef {{ name: Name, schedule: Name, tz: Name, queue: Name, body: Name, options: string }} Schedule */
@@ -24,11 +24,35 @@ import { ask, coded, counted, fault, make, shown } from './words.js';
  */
 export const isOfTask = (name) => shown(name).startsWith('disque-task:');
 
+const START_AGAIN = 'Go back, and edit it again.';
+/** The most bytes of a field. The server's limit for a form leaves room for JSON to escape each of them. */
+const MAX_BYTES = 128 * 1024;
+
+/**
+ * Returns the value that a typed text stands for, or throws. All forms read their fields with this.
+ * @param {Field} field
+ * @param {string} typed
+ * @returns {string}
+ */
+function checked({ label, kind }, typed) {
+  if (length(typed) > MAX_BYTES)
+    throw new Error(`${label} has ${count(length(typed))} bytes, and a form takes ${count(MAX_BYTES)}. Use a client.`);
+  if (kind === 'lines') return typed;
+  const text = kind === 'queue' ? queueShownAs(typed.trim()) : typed.trim();
+  if (kind !== undefined && text === '') throw new Error(`${label} is empty.`);
+  if ((kind === 'name' || kind === 'queue') && /\p{C}/u.test(text))
+    throw new Error(`${label} has an invisible character. Type it instead of pasting it.`);
+  if (kind === 'queue' && /[*/]$/.test(text))
+    throw new Error(`${text} is a prefix of many queues. Enter the whole name of one.`);
+  return text;
+}
+
 /**
  * @param {Field} field
  * @returns {{ element: Element, read: () => Name }}
  */
-function control({ name, label, value = '', example = '', help = [], kind, choices }) {
+function control(field) {
+  const { name, label, value = '', example = '', help = [], kind, choices } = field;
   if (choices) {
     const options = Object.entries(choices).map(([choice, text]) => make('option', { value: choice }, text));
     const menu = /** @type {HTMLSelectElement} */ (make('select', { name }, ...options));
@@ -37,14 +61,14 @@ function control({ name, label, value = '', example = '', help = [], kind, choic
   const attributes = { name, placeholder: example, autocomplete: 'off', spellcheck: 'false' };
   const input = /** @type {HTMLInputElement} */ (make(kind === 'lines' ? 'textarea' : 'input', attributes));
   input.value = value === '' ? '' : shown(value);
-  input.required = kind === 'required';
+  input.required = kind === 'required' || kind === 'name' || kind === 'queue';
   // Bytes that are not text are shown with escapes, which must not be stored.
   input.readOnly = kind === 'fixed' || typeof value !== 'string';
   // Browsers change line breaks, so a value that was not edited is sent as it came.
   const initial = input.value;
   return {
     element: make('label', {}, label, input, ...help.map((text) => make('small', {}, text))),
-    read: () => (input.value === initial ? value : input.value),
+    read: () => (input.value === initial ? value : checked(field, input.value)),
   };
 }
 
@@ -101,17 +125,14 @@ export function addJob(queue, hasRc1Member, refresh) {
   openForm(
     'Add a job',
     [
-      { name: 'queue', label: 'Queue', value: prefix ?? queue, help, kind: 'required' },
+      { name: 'queue', label: 'Queue', value: prefix ?? queue, help, kind: 'queue' },
       { name: 'body', label: 'Body', kind: 'lines' },
       { name: 'options', label: 'ADDJOB options', example: 'DELAY 10m ATTR user alice' },
     ],
     'Add',
-    async (typed) => {
-      const isEdited = typeof typed.queue === 'string' && typed.queue !== queue;
-      /** @type {typeof typed} */
-      const values = isEdited ? { ...typed, queue: queueShownAs(String(typed.queue).trim()) } : typed;
-      if (values.queue === prefix || shown(values.queue).endsWith('*'))
-        throw new Error(`${shown(values.queue)} is a prefix of many queues. Enter the whole name of one.`);
+    async (values) => {
+      if (values.queue === prefix)
+        throw new Error(`${prefix} is a prefix of many queues. Enter the whole name of one.`);
       const [job, name, hasOwnKey] = [
         JSON.stringify(values),
         queueName(values.queue),
@@ -135,11 +156,7 @@ export function addJob(queue, hasRc1Member, refresh) {
  * @param {Name} queue
  * @returns {Promise<boolean>}
  */
-async function dropsNewJobs(queue) {
-  /** @type {{ fields: import('./policy.js').PolicyField[] }} */
-  const { fields } = await ask(`api/policy?name=${coded(queue)}`).catch(() => ({ fields: [] }));
-  return fields.some((row) => row.field === 'overflow' && row.value === 'drop-newest');
-}
+const dropsNewJobs = async (queue) => (await currentPolicy(queue, 'overflow').catch(() => {}))?.value === 'drop-newest';
 
 /**
  * Converts a field's description from the manual to plain text.
@@ -149,19 +166,34 @@ async function dropsNewJobs(queue) {
 export const withoutMarkdown = (text) => text.replace(/\[(.*?)\]\(.*?\)/g, '$1').replace(/`(.*?)`/g, '“$1”');
 
 /**
- * Sets a field, or removes it if `value` is null. Describes the value that then applies.
  * @param {Name} queue
  * @param {string} field
+ * @returns {Promise<import('./policy.js').PolicyField | undefined>}
+ */
+async function currentPolicy(queue, field) {
+  /** @type {{ fields: import('./policy.js').PolicyField[] }} */
+  const { fields } = await ask(`api/policy?name=${coded(queue)}`);
+  return fields.find((row) => row.field === field);
+}
+
+/**
+ * Sets a field, or removes it if `value` is null, unless it is no longer as the page has shown it. Describes the value that
+ * then applies.
+ * @param {Name} queue
+ * @param {import('./policy.js').PolicyField} original
  * @param {Name | null} value
  * @param {() => void} refresh
  * @returns {Promise<string>}
  */
-export async function setPolicy(queue, field, value, refresh) {
+export async function setPolicy(queue, { field, ...original }, value, refresh) {
+  const current = (await currentPolicy(queue, field).finally(refresh)) ?? original;
+  if (coded(current.value) !== coded(original.value) || coded(current.source) !== coded(original.source))
+    throw new Error(
+      `Nothing was saved: ${field} has been changed to ${shown(current.value)} meanwhile. ${START_AGAIN}`,
+    );
   await post('api/set-policy', { queue, field, value });
   refresh();
-  /** @type {{ fields: import('./policy.js').PolicyField[] }} */
-  const { fields } = await ask(`api/policy?name=${coded(queue)}`);
-  return `The ${field} of ${queueName(queue)} is now ${shown(fields.find((row) => row.field === field)?.value ?? '')}.`;
+  return `The ${field} of ${queueName(queue)} is now ${shown((await currentPolicy(queue, field))?.value ?? '')}.`;
 }
 
 /**
@@ -179,12 +211,20 @@ export function editPolicy(queue, row, refresh) {
     help.unshift('This pause is timed, or applies to one node. Another value has no end, and applies to all.');
   openForm(
     `Policy of ${queueName(queue)}, on all nodes`,
-    [{ name: 'value', label: field, value, help, kind: 'required' }],
+    [
+      {
+        name: 'value',
+        label: field,
+        value,
+        help,
+        kind: ['dead-queue', 'limit'].includes(field) ? 'queue' : 'required',
+      },
+    ],
     'Save',
     async (values) =>
-      isOtherPause && shown(values.value).trim().toLowerCase() === value
+      isOtherPause && shown(values.value).toLowerCase() === value
         ? 'Nothing was changed.'
-        : setPolicy(queue, field, values.value, refresh),
+        : setPolicy(queue, row, values.value, refresh),
   );
 }
 
@@ -205,7 +245,7 @@ async function checkUnchanged(name, original) {
   } else if (current === undefined) {
     throw new Error('Nothing was saved: this schedule has been deleted meanwhile.');
   } else if (definition(current) !== definition(original)) {
-    throw new Error('Nothing was saved: this schedule has been changed meanwhile. Go back, and edit it again.');
+    throw new Error(`Nothing was saved: this schedule has been changed meanwhile. ${START_AGAIN}`);
   }
 }
 
@@ -221,7 +261,7 @@ export function editSchedule(schedule, refresh) {
         name: 'name',
         label: 'Name',
         value: schedule?.name,
-        kind: schedule ? 'fixed' : 'required',
+        kind: schedule ? 'fixed' : 'name',
         help:
           schedule && isOfTask(schedule.name)
             ? ['A task declares this schedule. A running worker undoes changes within seconds, so change the code.']
@@ -235,7 +275,7 @@ export function editSchedule(schedule, refresh) {
         kind: 'required',
       },
       { name: 'tz', label: 'Time zone', value: schedule?.tz, example: 'UTC' },
-      { name: 'queue', label: 'Queue', value: schedule?.queue, kind: 'required' },
+      { name: 'queue', label: 'Queue', value: schedule?.queue, kind: 'queue' },
       { name: 'body', label: 'Body', value: schedule?.body, kind: 'lines' },
       { name: 'options', label: 'CRON SET options', value: schedule?.options, example: 'MISSED skip TTL 1h' },
     ],

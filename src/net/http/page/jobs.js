@@ -1,11 +1,12 @@
 // Jobs of all nodes: lists of those in one state, and one job with all that is known of it.
 
 import { firstFailure, historySection } from './attempts.js';
-import { batchSection } from './batches.js';
+import { barrierSection, batchSection, cancelButton, membersSection, progressLine } from './batches.js';
 import { bodyText, resultText } from './bodies.js';
 import { alikeSection, loadLaterSteps } from './failures.js';
 import { fieldRows, moment, withLocalTime } from './fields.js';
 import { prettyPrint } from './json.js';
+import { warnIfLate } from './late.js';
 import { knownJobs, listedJobs, matchingJobs, orderButtons } from './orders.js';
 import { patch, pointerReleased } from './patch.js';
 import { pauseButtons, pauseFacts } from './pauses.js';
@@ -13,26 +14,24 @@ import { cards, healthCards } from './queues.js';
 import { resumeButton } from './resume.js';
 import * as search from './search.js';
 import * as selection from './selection.js';
+import { listNamed, stateHeading, stateName } from './states.js';
 import { queueName, setText } from './tables.js';
 import { beginsWithLine, errorSection, errorText } from './traces.js';
+import { waitSection } from './waits.js';
 import { ask, coded, count, counted, decoded, el, fault, length, make, shown, size, span } from './words.js';
 import { blamesMember, graphSection, loadWorkflow, recoverySection, showCurrentStep } from './workflow.js';
 
 const { view } = search;
 
-/** The states in the order of the tabs: word, heading, and the field of a queue that counts them. */
-export const STATES = [
-  ['waiting', 'Waiting', 'waiting'],
-  ['working', 'Working', 'working'],
-  ['retrying', 'Retrying', 'retrying'],
-  ['delayed', 'Delayed', 'delayed'],
-  ['dead', 'Dead', 'dead'],
-  ['done', 'Done', null],
-];
-
 const extra = (job, wanted) => job.extras.find(([name]) => name === wanted)?.[1];
 
 const isPrepared = (job) => extra(job, 'prepared') !== undefined;
+
+/** The status of an ended job, with the reason if the status has several. */
+function endOf(job) {
+  const reason = { dead: 'dead-lettered', acknowledged: 'succeeded', distributed: 'published' }[extra(job, 'ended')] ?? extra(job, 'ended');
+  return job.end_status === null ? 'ended' : reason === job.end_status ? reason : `${job.end_status} (${reason})`;
+}
 
 /** What a job waits for, or what became of it. */
 function when(job, now) {
@@ -46,7 +45,7 @@ function when(job, now) {
       if (job.retry === 0) return `running for ${job.run_time === null ? 'at most ' : ''}${span(job.run_time ?? past)}`;
       return `${job.run_time === null ? '' : `running for ${span(job.run_time)}, `}lease ${left > 0 ? `ends in ${span(left)}` : 'expired'}`;
     }
-    case 'done': return `${extra(job, 'ended') === 'dead' ? 'dead-lettered' : extra(job, 'ended') ?? 'ended'} ${span(past)} ago`;
+    case 'done': return `${endOf(job)} ${span(past)} ago`;
     default: return `${letterOf(job) === undefined ? '' : 'dead-lettered '}${span(past)} ago`;
   }
 }
@@ -94,7 +93,7 @@ function buttonsForAll() {
   const queue = view.queue === null ? null : decoded(view.queue);
   // A search could read such a name as a pattern.
   if (view.conditions.group || (queue !== null && shown(queue).endsWith('*') && !isSum)) return [];
-  const [kind, scope] = [`${view.state} job`, `${queue === null ? 'all queues' : queueName(queue)}${search.described()}`];
+  const [kind, scope] = [`${stateName(view.state)} job`, `${queue === null ? 'all queues' : queueName(queue)}${search.described()}`];
   const describe = (number) => `${counted(number, kind)} of ${scope}`;
   const suffix = `all ${count(matches)}`;
   const target = matches === jobs.length
@@ -117,14 +116,13 @@ export async function load() {
 }
 
 const NO_JOBS = {
-  done: 'No completed jobs are recorded. KEEP retains the outcome of a job.',
-  doneInQueue: 'No completed job is recorded with this queue. Records that name no queue are listed under Done of all queues.',
-  doneMatching: 'A completed job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
+  done: 'No ended jobs are recorded. KEEP retains the outcome of a job.',
+  doneInQueue: 'No ended job is recorded with this queue. Records that name no queue are listed under Ended of all queues.',
+  doneMatching: 'An ended job is listed only for its KEEP time. The search finds its ID and result, but its body or arguments only if its queue has the policy keep-body.',
 };
 
 export function draw({ now, matches, jobs, after, refusal, later, silent }, { queue = null, nodes, now: countedAt, silent: lacking }, lines, overview) {
-  const [, heading] = STATES.find(([state]) => state === view.state);
-  setText('jobs-title', view.queue === null ? `${heading} jobs` : queueName(decoded(view.queue)));
+  setText('jobs-title', view.queue === null ? `${stateHeading(view.state)} jobs` : queueName(decoded(view.queue)));
   drawQueue(queue, nodes, lines, now ?? countedAt, lacking > 0);
   el('jobs-order').options[0].text = view.state === 'waiting' && view.queue !== null ? 'by priority, then earliest' : 'earliest first';
   const rows = jobs.map((job) => row(job, now));
@@ -132,9 +130,9 @@ export function draw({ now, matches, jobs, after, refusal, later, silent }, { qu
   if (refusal !== undefined) {
     rows.push(fault(refusal));
   } else if (rows.length === 0) {
-    const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${view.state} jobs.`;
+    const none = view.state === 'done' ? NO_JOBS[view.queue === null ? 'done' : 'doneInQueue'] : `No ${stateName(view.state)} jobs.`;
     const why = view.state === 'done' ? ` ${NO_JOBS.doneMatching}` : '';
-    const text = view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${view.state} jobs${conditions}.${why}`;
+    const text = view.pages.length > 0 ? 'No further jobs.' : conditions === '' ? none : `No ${stateName(view.state)} jobs${conditions}.${why}`;
     rows.push(make('p', { class: 'empty soft' }, text, silent > 0 ? ' The nodes that did not answer may have some.' : ''));
     // The text may come from a list that searches the names of queues.
     if (search.text() !== '' && search.searchedId() === undefined && (queue === null || queue.sum)) {
@@ -171,7 +169,7 @@ function row(job, now) {
   if (queue !== null && (view.queue === null || coded(decoded(view.queue)) !== coded(queue))) about.push(make('span', { class: 'queue' }, queueName(queue)));
   if (extra(job, 'priority') !== undefined) about.push(make('span', {}, `priority ${extra(job, 'priority')}`));
   if (tries > 0) about.push(make('span', {}, counted(tries, 'failed attempt')));
-  about.push(...firstFailure(job.history, now));
+  about.push(...progressLine(job.batch), ...firstFailure(job.history, now));
   if (extra(job, 'progress') !== undefined) about.push(make('span', {}, shown(extra(job, 'progress')).slice(0, 200)));
   if (job.failure !== null) about.push(make('span', { class: 'bad' }, job.failure.line.slice(0, 256)));
   if (snoozeReason(job) !== undefined) about.push(make('span', {}, snoozeReason(job).slice(0, 256)));
@@ -220,7 +218,8 @@ function drawQueue(queue, nodes, lines, now, isPartial) {
   patch(el('queue-facts'),
     ...(queue.exists ? [] : [make('div', { class: 'notice warn', id: 'no-queue' }, unknown)]),
     make('p', { class: 'soft' }, ...pauseFacts(queue, nodes, now), queue.exists ? facts.join(' · ') : 'no statistics'),
-    ...(queue.may.pause ? [pauseButtons(queue, lookAgain)] : []));
+    ...(queue.may.pause ? [pauseButtons(queue, lookAgain)] : []),
+    ...(view.state === 'waiting' ? waitSection(queue.wait, queue.name) : []));
 }
 
 // ---- One job ---------------------------------------------------------------------------------------------------------
@@ -229,9 +228,9 @@ function drawQueue(queue, nodes, lines, now, isPartial) {
 let opened = null;
 
 /** Opens the details of a job, or of the dead letter or redriven job that has replaced it. */
-export async function open(codedId) {
-  const mine = opened = { codedId, isShown: false };
-  const { title, parts, loading } = await details(codedId).catch((error) => ({ title: 'Job', parts: [fault(error)], loading: [] }));
+export async function open(address) {
+  const mine = opened = { address, isShown: false };
+  const { title, parts, loading } = await details(address).catch((error) => ({ title: 'Job', parts: [fault(error)], loading: [] }));
   if (mine !== opened) return;
   mine.isShown = true;
   el('detail-title').textContent = title;
@@ -247,22 +246,25 @@ export async function refreshOpen() {
   const mine = opened;
   if (!el('detail').open || !mine.isShown) return;
   try {
-    const { title, parts, loading } = await details(mine.codedId);
+    const { title, parts, loading } = await warnIfLate(details(mine.address), () => markOutdated(mine, 'Waiting for this node'));
     await Promise.all(loading);
     await pointerReleased();
     if (mine !== opened) return;
     setText('detail-title', title);
     patch(el('detail-body'), ...parts);
   } catch (error) {
-    if (mine !== opened || el('detail-body').querySelector('.facts') === null) return;
-    const why = error.cause === 404 ? 'This job has ended without a record' : `Update failed: ${error.message}`;
-    for (const outdated of el('detail-body').querySelectorAll('.actions, #outdated')) outdated.remove();
-    el('detail-body').prepend(make('p', { class: 'notice warn', id: 'outdated' }, `${why}. Showing its last known state.`));
+    markOutdated(mine, error.cause === 404 ? 'This job has ended without a record' : `Update failed: ${error.message}`);
   }
 }
 
+function markOutdated(job, why) {
+  if (job !== opened || el('detail-body').querySelector('.facts') === null) return;
+  for (const outdated of el('detail-body').querySelectorAll('.actions, #outdated')) outdated.remove();
+  el('detail-body').prepend(make('p', { class: 'notice warn', id: 'outdated' }, `${why}. Showing its last known state.`));
+}
+
 /** Loads the details of a job. Sections that need another request are filled when the promises in `loading` resolve. */
-async function details(codedId) {
+async function details({ job: codedId, ...page }) {
   const id = search.jobIdIn(shown(decoded(codedId)));
   const { now, job, nodes, is_confirmed } = await ask(`api/job?id=${id === undefined ? codedId : encodeURIComponent(id)}`);
   const [state, parts, loading] = [stateOf(job), [], []];
@@ -278,9 +280,10 @@ async function details(codedId) {
   else if (extra(job, 'ended') === 'dead') parts.push(make('p', { class: 'notice warn', id: 'no-letter' }, 'This job has failed. Its dead letter, which had its error and its body, was deleted or moved, or has expired.'));
   const { queue } = addressed(job, state);
   const workflow = loadWorkflow(job);
+  if (state !== 'dead') parts.push(...waitSection(job.wait));
   if (job.failure !== null) {
     // The error must not suggest that the job is dead, since its state is folded below.
-    if (state !== 'dead') parts.push(make('p', { id: 'job-state' }, make('span', { class: 'badge warn' }, state), ` ${when(job, now)}`));
+    if (state !== 'dead') parts.push(make('p', { id: 'job-state' }, make('span', { class: 'badge warn' }, stateName(state)), ` ${when(job, now)}`));
     const error = errorSection(job.failure.line, snoozeReason(job) === undefined ? extra(job, 'last-error') : undefined);
     error.classList.toggle('consequence', blamesMember(job.failure.line));
     parts.push(error, make('div', { id: 'failed-body' }, ...contents(job)));
@@ -291,14 +294,18 @@ async function details(codedId) {
   if (job.failure !== null && ['dead', 'retrying'].includes(state) && !blamesMember(job.failure.line)) {
     parts.push(later('alike', alikeSection({ queue, state, error: job.failure.error }, follow)));
   }
-  if (!isPrepared(job)) parts.push(...orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may));
+  const actions = isPrepared(job) ? [] : orderButtons(state, knownJobs([addressed(job, state)], 'job', 'this job'), again, job.may);
+  if (job.is_waiting_for_jobs && job.batch !== null && job.may.end) actions[0]?.append(cancelButton(job.id, job.batch, again));
+  parts.push(...actions);
   // Most jobs are no part of a workflow, and need no note that it is missing.
   const note = (text) => (job.has_members ? [make('p', { class: 'soft' }, text)] : []);
   parts.push(later('workflow', workflow.then((found) => (found ? graphSection(found) : note('Loading the workflow…')), (error) => note(error.message))));
-  if (job.has_members || (state !== 'dead' && extra(job, 'barrier') !== undefined)) parts.push(later('batch', batchSection(job)));
+  if (job.batch !== null) parts.push(make('div', { id: 'batch' }, ...batchSection(job.id, job.batch)));
+  else if (job.queue !== null && state !== 'dead' && extra(job, 'barrier') !== undefined) parts.push(later('batch', barrierSection(job)));
+  if (job.batch !== null && page.members !== undefined) parts.push(later('members', membersSection(job.id, page)));
   parts.push(...drawOne(job, nodes, now));
   const place = queue ?? job.ended_in;
-  return { title: place === null ? 'Completed job' : `${state === 'dead' ? 'Dead letter of' : 'Job in'} ${queueName(place)}`, parts, loading };
+  return { title: place === null ? 'Ended job' : `${state === 'dead' ? 'Dead letter of' : 'Job in'} ${queueName(place)}`, parts, loading };
 }
 
 /** A dead letter counts its own redeliveries, and a zero would seem to contradict its history. */
@@ -330,8 +337,8 @@ function contents(job) {
 
 function drawOne(job, nodes, now) {
   const pairs = [
-    ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'dead' : isPrepared(job) ? when(job, now) : `${job.state}, ${when(job, now)}`],
-    ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${isPrepared(job) ? 'prepared' : state}`).join(', ')],
+    ['State', letterOf(job) !== undefined && job.state === 'waiting' ? 'failed' : isPrepared(job) || job.state === 'done' || when(job, now).startsWith('running') ? when(job, now) : `${stateName(job.state)}, ${when(job, now)}`],
+    ['Replicas', nodes.map(([node, state]) => `${node.slice(0, 8)} ${isPrepared(job) ? 'prepared' : stateName(state)}`).join(', ')],
   ];
   if (['delayed', 'retrying'].includes(job.state) && job.at > now && !isPrepared(job)) pairs.splice(1, 0, ['Due', withLocalTime(job.at)]);
   if (job.queue !== null) {
@@ -373,7 +380,7 @@ export function begin(look, changed) {
     el('bulk').hidden = true;
     changed();
   };
-  search.onTyped(el('jobs-find'), () => setCondition('find', el('jobs-find').value));
+  search.onTyped(el('jobs-find'), (typed) => setCondition('find', typed));
   // Until the new list arrives, the old one must not be acted on.
   el('jobs-find').addEventListener('input', () => { el('bulk').hidden = true; });
   // The charts are beside the list on a wide screen. Above it they would push it down, so they start folded there.
@@ -397,7 +404,7 @@ export function begin(look, changed) {
 /** Shows what an address says. */
 export function show(address) {
   const before = search.currentAddress();
-  const state = STATES.some(([word]) => word === address.state) ? address.state : 'waiting';
+  const state = listNamed(address.state);
   view.order = ['', 'latest'].includes(address.order) ? address.order : search.defaultOrder(state);
   el('jobs-order').value = view.order;
   Object.assign(view, { queue: address.queue ?? null, state, conditions: search.conditionsOf(address) });

@@ -1,6 +1,7 @@
 // What an operator can do to jobs and queues: each deed is asked about before it is done, in words that say what will happen.
 
 import { forgetAnswers } from './slow.js';
+import { stateName } from './states.js';
 import { ask, count, counted, el, fault, make } from './words.js';
 
 /** For each state its actions: operation, button, and consequence. */
@@ -118,6 +119,12 @@ function dependencyWarning(jobs) {
   return dependent > 0 && `It also skips dependencies: ${counted(dependent, 'job')} will no longer wait for other jobs.`;
 }
 
+/** Warns that deleting callbacks leaves their batches, if `jobs` has any. */
+function batchWarning(jobs) {
+  const callbacks = jobs.filter((job) => job.dependent).length;
+  return callbacks > 0 && `The jobs for which ${counted(callbacks, 'callback')} ${callbacks === 1 ? 'waits' : 'wait'} run on. To end them too, use Cancel batch on a callback's page.`;
+}
+
 /** Splits jobs into the parts that one request can name. Jobs that wait for others come first, the newest first, because
  * deleting their members in an earlier request would start them. Their dead letters come last, the oldest first, because a
  * redriven job waits only for the members that are already redriven. */
@@ -152,7 +159,7 @@ export async function apply(order, verb, state, jobs, showProgress) {
   } catch (error) {
     throw done === 0 ? error : new Error(`${error.message} (after ${counted(done, 'job')})`);
   }
-  return `${verb}: ${counted(done, 'job')}.${done < sent ? ` Skipped: ${count(sent - done)}, no longer ${state} or not eligible.` : ''}`;
+  return `${verb}: ${counted(done, 'job')}.${done < sent ? ` Skipped: ${count(sent - done)}, no longer ${stateName(state)} or not eligible.` : ''}`;
 }
 
 let isListing = false;
@@ -180,7 +187,7 @@ export function orderButtons(state, target, after, may) {
       if (jobs.length === 0) return tell(note ?? 'No such job is left.');
       const typed = destroys && jobs.length > MOST_DELETED_BY_CLICK ? jobs.length : null;
       const act = (showProgress) => apply(order, verb, state, jobs, showProgress).finally(after);
-      const sentences = [`${verb} ${subject}?`, consequence, skipsWaits && dependencyWarning(jobs), note];
+      const sentences = [`${verb} ${subject}?`, consequence, skipsWaits && dependencyWarning(jobs), destroys && state === 'delayed' && batchWarning(jobs), note];
       return question(sentences.filter(Boolean).join(' '), `${verb} ${suffix}`, act, { destroys, typed });
     };
     button.onclick = () => confirmListed(() => target.list(skipsWaits), confirm);

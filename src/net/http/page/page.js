@@ -5,6 +5,8 @@ import * as failures from './failures.js';
 import { restoreFocus } from './focus.js';
 import { addJob, editSchedule } from './forms.js';
 import * as jobs from './jobs.js';
+import { warnIfLate } from './late.js';
+import * as limits from './limits.js';
 import * as nodes from './nodes.js';
 import { drawNotices, loadLargest } from './notices.js';
 import { patch, pointerReleased } from './patch.js';
@@ -13,6 +15,7 @@ import * as policy from './policy.js';
 import * as queues from './queues.js';
 import * as schedules from './schedules.js';
 import * as search from './search.js';
+import { LISTS, stateHeading } from './states.js';
 import { setText } from './tables.js';
 import { ask, coded, count, counted, decoded, el, make, shown, timeOfDay } from './words.js';
 import * as workers from './workers.js';
@@ -28,22 +31,33 @@ let isPaused = false;
 /** The parts of the address, as they stand there: names may be bytes that are no text. */
 const parts = () => Object.fromEntries(location.hash.slice(1).split('&').map((part) => part.split(/=(.*)/s).slice(0, 2)));
 
+/** The parts that belong to the job dialog. */
+const isOfJob = (part) => /^(job|members|cursor)=/.test(part);
+
+let hasView = false;
+
 function follow() {
   const address = parts();
-  if (address.job !== undefined) {
-    jobs.open(address.job);
-    if (seen.overview !== null) return; // what is behind it stays
-    place = 'queues';
-  } else {
-    if (el('detail').open) el('detail').close();
-    const named = ['failures', 'nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy'] : [])].find((view) => view in address);
-    place = named ?? ('queue' in address || 'state' in address ? 'jobs' : 'queues');
-    jobs.show(['jobs', 'failures', 'workers', 'policy'].includes(place) ? address : { find: address.find, where: address.where });
-    if (place === 'failures') failures.show();
-    if (place === 'queues') queues.show(address);
-  }
+  // A link to a job names no view, and what is behind the dialog stays.
+  const keepsView = hasView && address.job !== undefined && location.hash.slice(1).split('&').every(isOfJob) && history.state === null;
+  if (address.job !== undefined) jobs.open(address);
+  else if (el('detail').open) el('detail').close();
+  if (keepsView) return storeAddress();
+  const named = ['failures', 'nodes', 'schedules', 'topics', 'workers', ...('queue' in address ? ['policy', 'limit'] : [])].find((view) => view in address);
+  [place, hasView] = [named ?? ('queue' in address || 'state' in address ? 'jobs' : 'queues'), true];
+  jobs.show(['jobs', 'failures', 'workers', 'policy', 'limit'].includes(place) ? address : { find: address.find, where: address.where });
+  if (place === 'failures') failures.show();
+  if (place === 'queues') queues.show(address);
   for (const view of document.querySelectorAll('main > section')) view.hidden = view.id !== `${place}-view`;
+  if (address.job !== undefined) storeAddress();
   look();
+}
+
+/** Writes the view into the address, beside the open job, so that Back and a reload restore both. */
+function storeAddress() {
+  const all = [currentAddress().slice(1), ...location.hash.slice(1).split('&').filter(isOfJob)];
+  // The state tells this address from a link to a job, also if the view is the plain list of queues.
+  history.replaceState('whole', '', `#${all.filter(Boolean).join('&')}`);
 }
 
 /** The address of the view, which may be behind the job dialog. */
@@ -51,22 +65,26 @@ const currentAddress = () => (place === 'jobs' ? search.currentAddress() : place
 
 /** Follows a change of a search or an order. The address says what is shown, for a colleague or for later. */
 function changed() {
-  if (parts().job === undefined) history.replaceState(null, '', currentAddress());
+  storeAddress();
   // A click on a tab may be what has ended the typing.
   if (seen.overview !== null) drawTabs();
   look();
 }
+
+/** Whether a name is that of a shared limit, and of no queue. */
+const isOnlyLimit = (queue) => queue?.is_shared_limit && !queue.exists;
 
 /** Counts of the queue that is shown, or of all. Each tab keeps the search, so that no action covers more than it found. */
 function drawTabs() {
   const inQueue = search.view.queue !== null;
   const figures = seen.queue === search.view.queue ? seen.counts : null;
   const tab = (href, text, number, on) => make('a', { href, 'data-key': text, ...(on && { 'aria-current': 'page' }) }, text,
-    ...(number === null ? [] : [' ', make('b', { class: text === 'Dead' && number > 0 ? 'bad' : '' }, count(number))]));
-  const states = jobs.STATES.map(([state, heading, field]) =>
-    tab(search.addressOfList(search.view.queue, state, search.view.conditions), heading, figures?.[field] ?? null, place === 'jobs' && search.view.state === state));
+    ...(number === null ? [] : [' ', make('b', { class: text === 'Failed' && number > 0 ? 'bad' : '' }, count(number))]));
+  const states = (isOnlyLimit(figures) ? [] : LISTS).map((state) =>
+    tab(search.addressOfList(search.view.queue, state, search.view.conditions), stateHeading(state), figures?.[state] ?? null, place === 'jobs' && search.view.state === state));
   const first = inQueue ? tab('#', '‹ All queues', null, false) : tab(queues.currentAddress(), 'Queues', null, place === 'queues');
-  const last = (inQueue ? ['Failures', 'Workers', 'Policy'] : ['Failures', 'Workers', 'Topics', 'Schedules', 'Nodes']).flatMap((heading) => {
+  const ofQueue = [...(isOnlyLimit(figures) ? [] : ['Failures', 'Workers']), ...(figures?.has_limit || place === 'limit' ? ['Limit'] : []), 'Policy'];
+  const last = (inQueue ? ofQueue : ['Failures', 'Workers', 'Topics', 'Schedules', 'Nodes']).flatMap((heading) => {
     const view = heading.toLowerCase();
     return seen.overview.may[view] === false ? [] : [tab(search.addressOfView(view), heading, view === 'nodes' ? seen.overview.nodes.length : null, place === view)];
   });
@@ -99,7 +117,7 @@ let latestLook = Promise.resolve();
 function look() {
   search.cancel();
   const began = Date.now();
-  const mine = load().then(() => {
+  const mine = warnIfLate(load(), () => mine === latestLook && !isPaused && showLate('Waiting for this node')).then(() => {
     if (mine !== latestLook) return;
     const isSearch = place === 'jobs' && search.described() !== '';
     restUntil = isSearch ? Date.now() + REST_AFTER_SEARCH * (Date.now() - began) : 0;
@@ -119,7 +137,7 @@ async function load() {
     const drawn = (inQueue && place === 'jobs') || place === 'queues' ? lines(inQueue ? search.view.queue : null) : null;
     const wanted = {
       schedules: schedules.path, topics: policy.topicsPath,
-      workers: workers.path(search.view.queue), policy: policy.path(search.view.queue),
+      workers: workers.path(search.view.queue), policy: policy.path(search.view.queue), limit: limits.path(search.view.queue),
     }[place];
     const listing = () => (place === 'jobs' ? jobs.load() : place === 'failures' ? failures.load() : wanted ? ask(wanted) : null);
     const [figures, list, back, reports] = overview.loading ? [null] : await Promise.all([ask(path), listing(), drawn, ask(nodes.path)]);
@@ -127,6 +145,8 @@ async function load() {
     const largest = await loadLargest(reports?.nodes);
     await pointerReleased();
     if (mine !== looking) return; // a later look is under way
+    // Every link to a name leads to its jobs first.
+    if (place === 'jobs' && isOnlyLimit(figures?.queue) && parts().job === undefined) return location.replace(search.addressOfView(overview.may.limit ? 'limit' : 'policy'));
     Object.assign(seen, { overview, address: currentAddress() });
     el('refusal').hidden = true;
     const me = overview.nodes.find((node) => node.myself);
@@ -138,15 +158,17 @@ async function load() {
       Object.assign(seen, { queue: search.view.queue, counts: inQueue ? figures.queue : figures.totals });
       drawTabs();
       if (place === 'queues') queues.draw(figures, back);
+      if (place === 'queues') limits.drawNames(overview.may.limit ? figures.limits : []);
       if (place === 'queues') failures.drawFailingQueues(failing, overview.may.failures);
       if (place === 'failures') failures.draw(list, look);
       if (place === 'schedules') schedules.draw(list, figures.now, look);
       if (place === 'jobs') jobs.draw(list, figures, back, overview);
       if (place === 'workers') workers.draw(list, search.view.queue);
+      if (place === 'limit') limits.draw(list, figures, look);
       if (place === 'topics') policy.drawTopics(list);
       if (place === 'policy') policy.draw(list, search.view.queue, look);
     }
-    el('add-job').hidden = !(figures?.queue?.may_add ?? overview.may.add_job);
+    el('add-job').hidden = isOnlyLimit(figures?.queue) || !(figures?.queue?.may_add ?? overview.may.add_job);
     el('add-schedule').hidden = !overview.may.set_schedule;
     restoreFocus();
     showAge();
@@ -156,10 +178,13 @@ async function load() {
     const why = error.name === 'TimeoutError' ? 'timed out' : error.message;
     // What is known stays only if it is of this view, and the user may still see it.
     if (seen.address !== currentAddress() || [401, 403].includes(error.cause)) return showRefusal(why, overview);
-    const known = seen.overview ? `; showing data from ${timeOfDay(seen.overview.now)}` : '';
-    el('state').textContent = `Update failed: ${why}${known}`;
-    el('state').className = 'late';
+    showLate(`Update failed: ${why}`);
   }
+}
+
+function showLate(why) {
+  el('state').textContent = `${why}${seen.overview ? `; showing data from ${timeOfDay(seen.overview.now)}` : ''}`;
+  el('state').className = 'late';
 }
 
 function showRefusal(why, overview) {

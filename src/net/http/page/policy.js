@@ -12,6 +12,8 @@ import { clock, count, counted, decoded, make, rate, shown } from './words.js';
 
 export const topicsPath = 'api/topics';
 
+const HIDDEN_BINDINGS = 'Bindings are shown only to users who may run QBINDINGS, and may also write to the topic.';
+
 /**
  * @param {string} queue Percent-encoded.
  * @returns {string}
@@ -51,6 +53,9 @@ const sourceText = ({ source }) =>
     (/** @type {string} */ _, /** @type {string} */ end) => `paused until ${clock(Number(end))}, for `,
   );
 
+/** @type {(row: PolicyField) => boolean} */
+const isLimitName = ({ field, value }) => field === 'limit' && value !== 'none';
+
 /**
  * Edit, and Reset for a value that the queue does not inherit from a prefix.
  * @param {Name} queue
@@ -63,7 +68,7 @@ function policyButtons(queue, row, refresh) {
     question(
       `Remove the ${row.field} of ${queueName(queue)} on all nodes? A prefix's value or the default then applies.`,
       'Reset',
-      () => setPolicy(queue, row.field, null, refresh),
+      () => setPolicy(queue, row, null, refresh),
     );
   const isOwn = shown(row.source) === `set for ${shown(queue)}`;
   return [
@@ -73,11 +78,11 @@ function policyButtons(queue, row, refresh) {
 }
 
 /**
- * @param {{ fields: PolicyField[], bindings: { topic: Name, queue: Name, filter: Name }[] }} policy
+ * @param {{ fields: PolicyField[], bindings: { topic: Name, queue: Name, filter: Name }[], hides_bindings: boolean }} policy
  * @param {string} queue Percent-encoded.
  * @param {() => void} refresh
  */
-export function draw({ fields, bindings }, queue, refresh) {
+export function draw({ fields, bindings, hides_bindings }, queue, refresh) {
   const name = decoded(queue);
   setText('policy-title', `Policy of ${queueName(name)}`);
   fill(
@@ -89,10 +94,10 @@ export function draw({ fields, bindings }, queue, refresh) {
           'tr',
           { 'data-key': row.field, title: withoutMarkdown(row.help) },
           cell('', 'name', row.field),
-          cell('', 'mono', valueText(row)),
+          cell('', 'mono wrap', isLimitName(row) ? queueLink(row.value) : valueText(row)),
           cell(
             '',
-            'soft',
+            'soft wrap',
             sourceText(row),
             ...(row.ignored ? [' ', make('span', { class: 'badge warn' }, 'no effect on a topic')] : []),
           ),
@@ -123,34 +128,36 @@ export function draw({ fields, bindings }, queue, refresh) {
       make(
         'tr',
         { 'data-key': JSON.stringify([binding.topic, binding.queue]) },
-        cell('topic', '', queueLink(binding.topic)),
-        cell('queue', '', queueLink(binding.queue)),
+        cell('topic', 'wrap', queueLink(binding.topic)),
+        cell('queue', 'wrap', queueLink(binding.queue)),
         filterCell(binding.filter),
       ),
     ),
-    'This queue is neither a topic nor bound to one.',
+    hides_bindings ? HIDDEN_BINDINGS : 'This queue is neither a topic nor bound to one.',
   );
 }
 
 /** @param {{ total: number, topics: Topic[] }} list */
 export function drawTopics({ total, topics }) {
-  const rows = topics.flatMap((topic) =>
-    topic.bindings.map((binding, index) => {
-      const rowspan = topic.bindings.length;
-      const head =
-        index > 0 ? [] : [cell('', 'name', queueLink(topic.name)), cell('published / s', 'number', rate(topic.rate))];
-      head.forEach((element) => element.setAttribute('rowspan', String(rowspan)));
-      return make(
+  const rows = topics.flatMap((topic) => {
+    const head = [cell('', 'name', queueLink(topic.name)), cell('published / s', 'number', rate(topic.rate))];
+    if (topic.bindings.length === 0) {
+      const note = make('td', { class: 'soft wrap', colspan: 4 }, HIDDEN_BINDINGS);
+      return [make('tr', { 'data-key': JSON.stringify([topic.name]) }, ...head, note)];
+    }
+    head.forEach((element) => element.setAttribute('rowspan', String(topic.bindings.length)));
+    return topic.bindings.map((binding, index) =>
+      make(
         'tr',
         { 'data-key': JSON.stringify([topic.name, binding.queue]) },
-        ...head,
+        ...(index > 0 ? [] : head),
         cell('queue', '', queueLink(binding.queue)),
         filterCell(binding.filter),
         cell('in / s', 'number', rate(binding.rate)),
         cell('waiting', 'number', binding.waiting === null ? '–' : count(binding.waiting)),
-      );
-    }),
-  );
+      ),
+    );
+  });
   fill('topics', rows, 'There are no topics. This creates one: ', make('code', {}, 'disque QBIND orders invoices'));
   setText(
     'topics-shown',

@@ -6,7 +6,9 @@ import { patch } from './patch.js';
 import { pauseWords } from './pauses.js';
 import { plot } from './plots.js';
 import * as search from './search.js';
+import { LISTS, stateName } from './states.js';
 import { queueName, setText } from './tables.js';
+import { waitBadge } from './waits.js';
 
 const SHOWN = 100;
 const MOST = 1000;
@@ -20,16 +22,15 @@ const COLUMNS = [
   ['Queue', 'name', '', (queue) => queueName(queue.name)],
   ['Waiting', 'waiting', 'Jobs waiting for a worker', (queue) => count(queue.waiting)],
   ['Trend', '', '', (queue) => plot(queue.line, 'Waiting jobs in the selected time range')],
-  ['Working', 'working', 'Jobs delivered and not yet acknowledged', (queue) => count(queue.working)],
+  ['Running', 'working', 'Jobs delivered and not yet acknowledged', (queue) => count(queue.working)],
   ['Retrying', 'retrying', 'Failed jobs in backoff', (queue) => count(queue.retrying)],
   ['Delayed', 'delayed', 'Jobs scheduled for later, snoozed, prepared, or waiting for other jobs', (queue) => count(queue.delayed)],
-  ['Dead', 'dead', 'Dead letters', (queue) => count(queue.dead)],
+  ['Failed', 'dead', 'Dead letters', (queue) => count(queue.dead)],
   ['In / s', 'in', 'Jobs enqueued, including retries; for a topic, jobs published', (queue) => rate(queue.rates.in)],
   ['Out / s', 'out', 'Jobs delivered to workers', (queue) => rate(queue.rates.out)],
   ['Oldest', 'age', 'Age of the oldest waiting job', (queue) => (queue.age === null ? '–' : span(queue.age))],
   ['Idle connections', 'workers', 'Connections blocked in GETJOB; a worker has one for each thread', (queue) => count(queue.workers)],
 ];
-const LINKS = { waiting: '', working: 'working', retrying: 'retrying', delayed: 'delayed', dead: 'dead' };
 
 export const path = () => `api/queues?sort=${view.sort}&limit=${view.limit}&range=${range}&find=${coded(search.view.conditions.find ?? '')}`;
 
@@ -41,7 +42,7 @@ export function show({ sort }) {
   el('find').value = search.text();
 }
 
-export const addressOf = (name, state = '') => `#queue=${coded(name)}` + (state === '' ? '' : `&state=${state}`);
+export const addressOf = (name, state = 'waiting') => search.addressOfList(coded(name), state);
 
 export function draw({ now, queues, total, found, totals, nodes, silent }, lines) {
   const find = search.text();
@@ -77,12 +78,13 @@ function row(queue, nodes) {
       if (queue.sum) cell.append(' ', partitionsButton(queue));
       const pause = pauseWords(queue, nodes);
       if (pause !== '') cell.append(' ', make('span', { class: 'badge warn' }, pause));
-      for (const words of holdupWords(queue)) cell.append(' ', make('span', { class: 'badge' }, words));
+      cell.append(...waitBadge(queue.wait));
+      for (const words of kindWords(queue)) cell.append(' ', make('span', { class: 'badge' }, words));
       return cell;
     }
     const zero = content === '0' || content === '–';
     const kind = `${heading === 'Trend' ? 'plot' : 'number'}${zero ? ' zero' : sort === 'dead' ? ' bad' : ''}`;
-    const linked = sort in LINKS && !zero ? make('a', { href: addressOf(queue.name, LINKS[sort]) }, content) : content;
+    const linked = LISTS.includes(sort) && !zero ? make('a', { href: addressOf(queue.name, sort) }, content) : content;
     return make('td', { class: kind, 'data-label': heading }, linked);
   });
   return make('tr', { 'data-key': key(queue.name) }, ...cells);
@@ -99,22 +101,21 @@ function partitionsButton({ name, sum }) {
   return button;
 }
 
-/** What else keeps waiting jobs from workers. */
-function holdupWords(queue) {
+/** Whether a queue has groups, or is a topic. */
+function kindWords(queue) {
   // Each node counts the groups of its own jobs.
   const groups = queue.groups === 1 ? '1 group' : `up to ${count(queue.groups)} groups`;
-  const behind = queue.behind_groups > 0 ? `, ${count(queue.behind_groups)} blocked by earlier jobs` : '';
-  return [queue.groups > 0 && groups + behind, queue.over_limits > 0 && 'throttled', queue.ended.distributed > 0 && 'topic'].filter(Boolean);
+  return [queue.groups > 0 && groups, queue.ended.distributed > 0 && 'topic'].filter(Boolean);
 }
 
 /** The charts of one queue, or of all. */
 export function cards(now, queue, lines) {
   const traffic = (label) => ({ label, current: rate(queue.rates[label]), values: perSecond(lines[label], lines.times) });
-  const jobs = (label, number) => ({ label, current: count(number), values: lines[label] });
+  const jobs = (line, number) => ({ label: stateName(line), current: count(number), values: lines[line] });
   return [
     chart('Jobs', now, lines, [jobs('waiting', queue.waiting), jobs('working', queue.working)]),
     chart('Throughput, jobs / s', now, lines, [traffic('in'), traffic('out')]),
-    chart('Retrying and dead', now, lines, [jobs('failing', queue.retrying + queue.dead)]),
+    chart('Retrying and failed', now, lines, [jobs('failing', queue.retrying + queue.dead)]),
   ];
 }
 
@@ -140,6 +141,6 @@ export function begin(changed) {
   const sortBy = (sort) => { view.sort = sort; changed(); };
   for (const button of document.querySelectorAll('[data-sort]')) button.addEventListener('click', () => sortBy(button.dataset.sort));
   el('sort').addEventListener('change', () => sortBy(el('sort').value));
-  search.onTyped(el('find'), () => { search.view.conditions.find = el('find').value; view.limit = SHOWN; changed(); });
+  search.onTyped(el('find'), (typed) => { search.view.conditions.find = typed; view.limit = SHOWN; changed(); });
   el('more').addEventListener('click', () => { view.limit = Math.min(MOST, view.limit * 3); changed(); });
 }

@@ -5,6 +5,7 @@ import { jobsOf } from './failures.js';
 import { post, question } from './orders.js';
 import { addressOf } from './queues.js';
 import { addressOfList } from './search.js';
+import { stateName } from './states.js';
 import { fill, queueName } from './tables.js';
 import { coded, make, shown, span } from './words.js';
 
@@ -59,13 +60,13 @@ function row(schedule, now, after) {
   });
   if (schedule.may.edit) buttons.push(formButton('Edit', 'edit', () => editSchedule(schedule, after)));
   const refusal = schedule.error === null ? [] : [make('div', { class: 'bad' }, `Refused: ${shown(schedule.error)}`)];
-  const ended = schedule.outcome === null ? '' : { dead: 'dead-lettered', copy: '', copying: '' }[schedule.outcome] ?? shown(schedule.outcome);
+  const ended = schedule.outcome === null ? '' : { acknowledged: 'succeeded', copy: '', copying: '' }[schedule.outcome] ?? stateName(shown(schedule.outcome));
   const last = schedule.last === null ? '–' : make('a', schedule.job === null ? {} : { href: `#job=${coded(schedule.job)}` }, `${span(Math.max(0, now - Date.parse(schedule.last)))} ago${ended ? `, ${ended}` : ''}`);
   const when = `${shown(schedule.schedule ?? '')}${schedule.tz === null || schedule.tz === undefined ? '' : ` ${shown(schedule.tz)}`}`;
   return make('tr', { 'data-key': coded(schedule.name) },
     make('td', { class: 'name wrap', title: name }, name, ...refusal, ...schedule.failures.map((group) => failureLine(schedule, group, now))),
-    cell('schedule', make('span', { class: 'mono' }, when)),
-    cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, queueName(schedule.queue))),
+    cell('schedule', make('span', { class: 'mono' }, when), 'wrap'),
+    cell('queue', schedule.queue === null ? '–' : make('a', { href: addressOf(schedule.queue) }, queueName(schedule.queue)), 'wrap'),
     cell('next', nextRun(schedule, now), 'number'),
     cell('last', last, ['dead', 'retrying', 'expired'].includes(schedule.outcome) ? 'number failed' : 'number'),
     make('td', { class: 'buttons' }, ...buttons));

@@ -1,5 +1,6 @@
 // What the lists show: queue, state, conditions and page. The address holds all but the page, so it can be shared.
 
+import { stateName } from './states.js';
 import { ask, coded, decoded, shown } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
@@ -54,7 +55,7 @@ const parameters = (conditions) =>
  */
 export function addressOfList(queue, state, conditions = {}) {
   const parts = queue === null ? [] : [`queue=${queue}`];
-  if (state !== 'waiting' || queue === null) parts.push(`state=${state}`);
+  if (state !== 'waiting' || queue === null) parts.push(`state=${stateName(state)}`);
   return `#${[...parts, ...parameters(conditions)].join('&')}`;
 }
 
@@ -110,9 +111,10 @@ export function cancel() {
 }
 
 /**
- * Calls `apply` when the user pauses while typing into a field, or presses Enter.
+ * Calls `apply` when the user pauses while typing into a field, or presses Enter. A copied text often has spaces around it,
+ * which `apply` does not get.
  * @param {HTMLInputElement} field
- * @param {() => void} apply
+ * @param {(text: string) => void} apply
  */
 export function onTyped(field, apply) {
   /** @type {{ text: string, timer: ReturnType<typeof setTimeout> } | undefined} */
@@ -120,7 +122,7 @@ export function onTyped(field, apply) {
   const flush = () => {
     clearTimeout(pending?.timer);
     // A link may have replaced the text meanwhile.
-    if (pending?.text === field.value) apply();
+    if (pending?.text === field.value) apply(field.value.trim());
     pending = undefined;
   };
   field.addEventListener('input', () => {

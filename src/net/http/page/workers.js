@@ -54,9 +54,10 @@ function byName(connections) {
 
 /**
  * @param {Connection[]} connections Those of one worker.
+ * @param {boolean} seesAll Whether the user may read all queues. If not, the worker may be busy with other jobs.
  * @returns {Element}
  */
-function row(connections) {
+function row(connections, seesAll) {
   const [{ name, address, user }] = connections;
   const [job] = connections
     .flatMap((connection) => connection.job ?? [])
@@ -69,7 +70,9 @@ function row(connections) {
         ? 'busy'
         : connections.some(({ waiting }) => waiting)
           ? 'waiting'
-          : 'idle';
+          : seesAll
+            ? 'idle'
+            : 'none of your jobs';
   const names = new Map(connections.flatMap(({ queues }) => queues.map((queue) => [coded(queue), queue])));
   const all = Array.from(names.values());
   const queues = all
@@ -111,17 +114,21 @@ function row(connections) {
 }
 
 /**
- * @param {{ workers: Connection[], truncated: boolean, silent: number, has_unknown: boolean }} list
+ * @param {{ workers: Connection[], truncated: boolean, silent: number, has_unknown: boolean, sees_all: boolean }} list
  * @param {string | null} queue Percent-encoded.
  */
-export function draw({ workers: connections, truncated, silent, has_unknown: hasUnknown }, queue) {
+export function draw({ workers: connections, truncated, silent, has_unknown: hasUnknown, sees_all: seesAll }, queue) {
   setText('workers-title', queue === null ? 'Workers' : `Workers of ${queueName(decoded(queue))}`);
   const workers = byName(connections);
   const none =
     hasUnknown || silent > 0
       ? 'No worker is known, but there may be some.'
       : 'No worker is connected. A connection is listed once it has sent GETJOB.';
-  fill('workers', workers.map(row), none);
+  fill(
+    'workers',
+    workers.map((worker) => row(worker, seesAll)),
+    none,
+  );
   const busy = workers.filter((worker) => worker.some(({ job }) => job !== null)).length;
   const summary = `${truncated ? 'The first ' : ''}${counted(workers.length, 'worker')}, ${count(busy)} busy, with ${counted(connections.length, 'connection')}`;
   const gaps = [

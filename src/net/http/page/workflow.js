@@ -3,9 +3,10 @@
 // Each column divides its height evenly among its slots. The lines between two columns are therefore drawn in fractions of
 // that height, and nothing has to be measured.
 
+import { addressOfMembers } from './batches.js';
 import { heldSteps, resumeButton, stepsWait, strandedSteps } from './resume.js';
-import { addressOfList } from './search.js';
 import { slowView } from './slow.js';
+import { stateName } from './states.js';
 import { queueName } from './tables.js';
 import { coded, count, counted, make } from './words.js';
 
@@ -15,6 +16,7 @@ import { coded, count, counted, make } from './words.js';
  * @typedef {object} Step
  * @property {string} [id]
  * @property {number} [count]
+ * @property {string} [member_of] The ID of the callback that waits for it.
  * @property {Name | null} queue
  * @property {string} state
  * @property {string | null} [error]
@@ -38,8 +40,8 @@ import { coded, count, counted, make } from './words.js';
 
 /** @type {Record<string, string>} */
 const STATE_WORDS = { acknowledged: 'succeeded', distributed: 'published', unknown: 'no longer known' };
-/** The list that has the jobs of a count. @type {Record<string, string>} */
-const LISTS = { failed: 'dead', retrying: 'retrying', acknowledged: 'done' };
+/** The state under which MEMBERS lists the jobs of a count. @type {Record<string, string>} */
+const MEMBER_STATES = { retrying: 'open', unfinished: 'open', acknowledged: 'succeeded' };
 /** @type {Record<string, string>} */
 const COLOURS = { acknowledged: 'good', distributed: 'good', retrying: 'warn', working: 'active' };
 
@@ -52,7 +54,7 @@ const slowWorkflow = slowView();
 export const loadWorkflow = ({ id }) => slowWorkflow(`api/workflow?id=${coded(id)}`);
 
 /**
- * Returns whether the packages gave a callback up with this error, because a member had failed.
+ * Returns whether a callback was dead-lettered with this error, because a member had failed.
  * @param {string | null | undefined} error
  * @returns {boolean}
  */
@@ -115,14 +117,13 @@ function layOut(workflow) {
 }
 
 /**
+ * A count of later steps has no address, because no list has only those jobs.
  * @param {Step} step
- * @param {boolean} hasMembers
  * @returns {string | undefined}
  */
-function addressOf({ id, queue, state }, hasMembers) {
-  if (state === 'unknown') return undefined;
-  if (id !== undefined) return `#job=${coded(id)}`;
-  return addressOfList(queue === null ? null : coded(queue), LISTS[state] ?? (hasMembers ? 'delayed' : 'waiting'));
+function addressOf({ id, state, member_of }) {
+  if (id !== undefined) return state === 'unknown' ? undefined : `#job=${coded(id)}`;
+  return member_of && addressOfMembers(member_of, MEMBER_STATES[state] ?? state);
 }
 
 /**
@@ -130,17 +131,17 @@ function addressOf({ id, queue, state }, hasMembers) {
  * @param {Slot} slot
  * @returns {Element}
  */
-function drawStep(step, { node, before }) {
+function drawStep(step, { node }) {
   const { id, count: jobs, queue, state, error, has_failed, is_waiting_for_jobs } = step;
   const isConsequence = state === 'dead' && blamesMember(error);
   const name = queue !== null ? queueName(queue) : jobs === undefined ? 'job' : 'other jobs';
   const words = isConsequence
-    ? 'dead, did not run'
+    ? 'failed, did not run'
     : is_waiting_for_jobs
       ? 'waits for others'
-      : (STATE_WORDS[state] ?? state);
+      : (STATE_WORDS[state] ?? stateName(state));
   const colour = isConsequence ? 'blocked' : has_failed ? 'bad' : (COLOURS[state] ?? 'soft');
-  const href = addressOf(step, before.length > 0);
+  const href = addressOf(step);
   return make(
     href === undefined ? 'div' : 'a',
     {
