@@ -70,7 +70,7 @@ fn explain(&Backlog { jobs, oldest }: &Backlog, answer: Option<&Reply>, address:
         b"no-worker" => (0, None),
         b"limit" => (BRIEF, Some(("See", vec![&b"LIMIT"[..], b"GET", holder]))),
         b"group" => (BRIEF, Some(("See", vec![&b"SHOW"[..], holder, b"GLOBAL"]))),
-        b"" | b"jobs-ahead" => (LONG, None),
+        b"" | b"jobs-ahead" | b"delivery" => (LONG, None),
         _ => (BRIEF, None),
     };
     let sentence = match readable_line(bytes(answer, "wait-text")) {

@@ -4,7 +4,7 @@ import { clock, shown, span } from './words.js';
 
 /** @typedef {import('./tables.js').Name} Name */
 
-const DURATIONS = ['keep', 'window'];
+const DURATIONS = ['keep', 'window', 'max-wait'];
 
 /**
  * A point in time with its distance from now.
@@ -57,6 +57,7 @@ export function fieldRows(name, value, now) {
   }
   if (typeof value !== 'number') return [[label, shown(value)]];
   if (name === 'prepared') return [['Status check', `after ${span(value)} without a commit`]];
+  if (name === 'if-succeeded') return [['Runs', 'only if all members have succeeded']];
   if (name === 'barrier' || name === 'redriven') return [[label, 'yes']];
   if (name === 'ended-at') return [[label, moment(value, now)]];
   return [[label, DURATIONS.includes(name) ? span(value) : String(value)]];

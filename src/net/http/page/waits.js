@@ -7,7 +7,7 @@ import { clock, coded, make, shown } from './words.js';
 /** @typedef {import('./tables.js').Name} Name */
 /** @typedef {{ reason: string, on: Name | null, until: number | null, text: Name } | null | undefined} Wait */
 
-/** A list shows a pause anyway, and `jobs-ahead` is no trouble. @type {Record<string, string>} */
+/** A list shows a pause anyway, and `jobs-ahead` and `delivery` are no trouble. @type {Record<string, string>} */
 const BADGES = {
   limit: 'throttled',
   group: 'behind its groups',
