@@ -59,7 +59,7 @@ test('a callback that the server has dead-lettered is listed under its cause, wi
   const { address } = await startImport('bad', 2, 'IFSUCCEEDED');
   await work('ACKJOB', await fetchJob(work, 'bad'));
   await work('NACK', await fetchJob(work, 'bad'), 'DEAD', 'REASON', 'OSError');
-  await eventually(() => run('QLEN bad.report.dead GLOBAL')).toBe(1);
+  await eventually(async () => (await run('QLEN bad.report.dead GLOBAL'))[0]).toBe(1);
   await open(page, `${url}#failures&find=bad`);
   await shows(page, '#failures :is(td.name > a, button)', 'OSError | Resume 2 jobs');
   await go(page, address);

@@ -19,14 +19,14 @@ let url, run, ask;
 test.beforeAll(async () => {
   const nodes = await startCluster();
   [{ url, run: ask }, { run }] = nodes;
-  await run('QCONF SET llm rate 600/m cost-rate 1000/h burst 1h');
+  await run('QCONF SET llm rate 600/m cost-rate 600000/m burst 2s');
   for (const task of ['embed', 'summarize']) await run('QCONF SET', task, 'limit', 'llm');
   const worker = nodes[2];
   await eventually(() => worker.run('LIMIT GET llm')).toContainEqual(['embed', 'summarize']);
   for (const [queue, cost] of [
     ['embed/acme', 30],
     ['summarize/acme', 20],
-    ['embed/gold', 4000],
+    ['embed/gold', 400_000_000],
   ]) {
     await run('ADDJOB', queue, 'x', 0, 'COST', cost);
     await fetchJob(worker.run, queue);
@@ -42,8 +42,8 @@ test('a link to a shared limit leads to its values, its use and who waits', asyn
   await open(page, `${url}#queue=embed&policy`);
   await click(page, '#policy a');
   await shows(page, '#limit-title, #tabs a', '‹ All queues | Limit | Policy | Limit llm');
-  await shows(page, '#limit td:nth-child(-n+2)', 'rate | 600/m | cost-rate | 1000/h | in-flight | unlimited');
-  await shows(page, '#limit-facts p', /^shared by embed, summarize · burst 1 h/);
+  await shows(page, '#limit td:nth-child(-n+2)', 'rate | 600/m | cost-rate | 600000/m | in-flight | unlimited');
+  await shows(page, '#limit-facts p', /^shared by embed, summarize · burst 2 s/);
   const columns = 'td:is(.name, [data-label=running], [data-label=waiting])';
   await shows(page, `#limit-tasks ${columns}`, 'embed/* | 2 | embed/gold | summarize/* | 1 | –');
   await shows(page, `#limit-customers ${columns}`, 'llm/gold | 1 | embed/gold | llm/acme | 2 | –');

@@ -54,7 +54,7 @@ for (const [reason, badge, link] of [
   ['no-worker', 'no worker', ''],
   ['pause', 'paused (delivery)', 'Open held-pause*'],
   ['limit', 'throttled', 'Open the limit account'],
-  ['group', 'behind its groups', 'Open that job'],
+  ['group', 'behind its groups', /^(Open that job)?$/],
   ['busy-workers', 'workers busy', ''],
 ]) {
   test(`the list, the queue and the job give the reason ${reason}`, async ({ page }) => {

@@ -71,8 +71,8 @@ function changed() {
   look();
 }
 
-/** Whether a name is that of a shared limit, and of no queue. */
-const isOnlyLimit = (queue) => queue?.is_shared_limit && !queue.exists;
+/** Whether a name is that of a shared limit, and of no queue in use. A pause alone creates an empty queue. */
+const isOnlyLimit = (queue) => queue?.is_shared_limit && ['in', 'workers', ...LISTS].every((figure) => !queue[figure]);
 
 /** Counts of the queue that is shown, or of all. Each tab keeps the search, so that no action covers more than it found. */
 function drawTabs() {
