@@ -81,7 +81,7 @@ test("a shared worker is shown with the tenant's jobs, and no others", async ({ 
   await worker('CLIENT SETNAME shared');
   for (const queue of ['bank', 'shop.shared', 'bank', 'shop.shared', 'bank']) {
     await run('ADDJOB', queue, 'x', 0);
-    await worker('GETJOB FROM', queue);
+    await worker('GETJOB FROM bank shop.shared');
   }
   await open(page, `${direct}#queue=shop.shared&workers`);
   await shows(page, '#workers td:nth-child(-n+4)', /^shared \| busy, 2 jobs \| shop.shared \| shop.shared, for /);

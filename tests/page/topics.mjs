@@ -19,7 +19,7 @@ test('a queue names the paused topic that holds it back', async ({ page }) => {
   const facts = page.locator('#queue-facts');
   await expect(facts).toContainText('paused (delivery) delivers nothing while its topic orders is paused');
   await expect(facts.locator('[aria-pressed=true]')).toHaveText('Active');
-  await facts.getByRole('link', { name: 'orders' }).click();
+  await facts.getByRole('link', { name: 'orders', exact: true }).click();
   await click(page, '#queue-facts [data-state=none]');
   await click(page, '#question .yes');
   await expect(facts.locator('[aria-pressed=true]')).toHaveText('Active');
