@@ -3,9 +3,12 @@
 //! A *dead letter* is a job that was moved to a dead-letter queue after failing.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime};
 
+use super::error::unless_denied;
 use super::jobs::{job_id, jobs, unexpected};
+use super::partitions::{covers, key_in};
 use super::peers::Peer;
 use super::{Client, Error, Fields, JobId, Reply, Resend, words};
 
@@ -53,19 +56,21 @@ impl DeadLetter {
 }
 
 impl Client {
-    /// Returns the newest `count` dead letters that came from `queue`, from all reachable nodes.
+    /// Returns the newest `count` dead letters that came from `queue` or its partitions, from all reachable nodes.
     pub fn dead_letters(&mut self, queue: impl AsRef<[u8]>, count: usize) -> Result<Vec<DeadLetter>, Error> {
         let queue = queue.as_ref();
         let dead_queue = match self.policy(queue)?.remove("dead-queue") {
             Some(name) if name != "default" => name.into_bytes(),
             _ => [queue, b".dead"].concat(),
         };
+        let mut dead_queues = unless_denied(self.named_dead_queues(queue))?;
+        dead_queues.insert(dead_queue);
         // Connects, which also discovers the other nodes.
         self.session()?;
         let own = self.current.as_ref().expect("`session` has connected").peer();
         let mut letters = Vec::new();
         for node in self.config.topology.nodes_from(&own) {
-            match self.dead_letters_at(&node, queue, &dead_queue, count) {
+            match self.all_dead_letters_at(&node, queue, dead_queues.clone(), count) {
                 Ok(found) => letters.extend(found),
                 // Skips another node that is temporarily unavailable.
                 Err(error) if error.is_passing() && node.id != own.id => {}
@@ -78,8 +83,52 @@ impl Client {
         Ok(letters)
     }
 
-    /// Collects the dead letters of `queue` on one node. Several queues can share a dead-letter queue, so this
-    /// peeks deeper until it has found `count` or reached the end.
+    /// Returns the dead-letter queues that the policies of a task's partitions name.
+    fn named_dead_queues(&mut self, task: &[u8]) -> Result<BTreeSet<Vec<u8>>, Error> {
+        let named = |row: &Reply| {
+            let [name, field, value, ..] = row.elements()? else { return None };
+            let is_wanted = key_in(task, name.bytes()?).is_some() && field.bytes()? == b"dead-queue";
+            Some(value.bytes().filter(|value| is_wanted && value != b"default").map(<[u8]>::to_vec))
+        };
+        let rows: Vec<_> = self.rows(&words(&[b"QCONF", b"LIST"]), named)?;
+        Ok(rows.into_iter().flatten().collect())
+    }
+
+    /// Returns the default dead-letter queues of a task's partitions that have jobs on one node.
+    fn default_dead_queues_at(&mut self, node: &Peer, task: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+        let (mut found, mut scan) =
+            (Vec::new(), words(&[b"QSCAN", b"0", b"COUNT", b"1000", b"MINLEN", b"1"]));
+        loop {
+            let reply = self.run_at(node, &scan)?;
+            let Some([cursor, names]) = reply.elements() else { return Err(unexpected(&scan, &reply)) };
+            let names = names.elements().unwrap_or_default().iter().filter_map(Reply::bytes);
+            let is_wanted = |name: &&[u8]| key_in(task, name).is_some_and(|key| key.ends_with(b".dead"));
+            found.extend(names.filter(is_wanted).map(<[u8]>::to_vec));
+            match cursor.bytes() {
+                Some(b"0") | None => return Ok(found),
+                Some(cursor) => scan[1] = cursor.to_vec(),
+            }
+        }
+    }
+
+    /// Collects the dead letters of `queue` and its partitions on one node.
+    fn all_dead_letters_at(
+        &mut self,
+        node: &Peer,
+        queue: &[u8],
+        mut dead_queues: BTreeSet<Vec<u8>>,
+        count: usize,
+    ) -> Result<Vec<DeadLetter>, Error> {
+        dead_queues.extend(unless_denied(self.default_dead_queues_at(node, queue))?);
+        let mut letters = Vec::new();
+        for dead_queue in dead_queues {
+            letters.extend(self.dead_letters_at(node, queue, &dead_queue, count)?);
+        }
+        Ok(letters)
+    }
+
+    /// Collects those in one dead-letter queue. Several queues can share it, so this peeks deeper until it has found
+    /// `count` or reached the end.
     fn dead_letters_at(
         &mut self,
         node: &Peer,
@@ -95,7 +144,7 @@ impl Client {
             let newest = jobs(&reply).ok_or_else(|| unexpected(&peek, &reply))?;
             for job in newest.iter().skip(seen) {
                 let shown = self.run_at(node, &words(&[b"SHOW", &job.id.text()]))?;
-                found.extend(DeadLetter::from_reply(&shown).filter(|letter| letter.queue == queue));
+                found.extend(DeadLetter::from_reply(&shown).filter(|letter| covers(queue, &letter.queue)));
             }
             if newest.len() < depth {
                 break;
@@ -105,11 +154,13 @@ impl Client {
         Ok(found)
     }
 
-    /// Sends the dead letters of `queue` back to it, and returns their number. `find` selects by ID, or by text in
-    /// the attributes, the last error or the start of the body.
+    /// Sends the dead letters of `queue` and its partitions back, and returns their number. `find` selects by ID, or by
+    /// text in the attributes, the last error or the start of the body.
     pub fn redrive(&mut self, queue: impl AsRef<[u8]>, find: Option<&str>) -> Result<u64, Error> {
-        let mut command = words(&[b"ENQUEUE", b"IN", queue.as_ref(), b"STATE", b"dead"]);
-        command.extend(find.into_iter().flat_map(|text| ["FIND".into(), text.into()]));
-        self.number(&command, Resend::Unsafe)
+        self.sum_with_partitions(queue.as_ref(), |client, name| {
+            let mut command = words(&[b"ENQUEUE", b"IN", name, b"STATE", b"dead"]);
+            command.extend(find.into_iter().flat_map(|text| ["FIND".into(), text.into()]));
+            client.number(&command, Resend::Unsafe)
+        })
     }
 }

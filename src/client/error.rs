@@ -182,6 +182,11 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
+/// Replaces the refusal of a user who lacks the permission with an empty answer.
+pub(super) fn unless_denied<T: Default>(outcome: Result<T, Error>) -> Result<T, Error> {
+    outcome.or_else(|error| if error.code() == Some("NOPERM") { Ok(T::default()) } else { Err(error) })
+}
+
 /// Returns advice for the error codes whose message has none.
 fn remedy(code: &str) -> Option<&'static str> {
     Some(match code {

@@ -77,6 +77,16 @@ impl Failure {
         Failure { delay: Some(delay), ..self }
     }
 
+    /// Returns the text that the job's status and its dead letter show.
+    pub fn reason(&self) -> &str {
+        &self.reason
+    }
+
+    /// Returns the delay if the handler has asked for a retry, with [`Failure::try_again_in`] or [`Failure::snooze`].
+    pub fn delay(&self) -> Option<Duration> {
+        self.delay
+    }
+
     /// Returns the NACK that reports this failure. A `token` of 0 means no fencing token.
     pub(super) fn nack(&self, id: &JobId, token: u64) -> Vec<Vec<u8>> {
         let mut command = words(&[b"NACK", &id.text()]);

@@ -333,7 +333,7 @@ impl Client {
         self.on_jobs("CANCEL", ids, Resend::Safe)
     }
 
-    /// CANCEL BATCH: cancels a job with [`AddOptions::after`] and its open members, and returns how many jobs those were.
+    /// CANCEL BATCH: cancels a job with [`AddOptions::after`] and its open descendants, and returns their number.
     pub fn cancel_batch(&mut self, id: JobId) -> Result<u64, Error> {
         const SERVER_TIMEOUT: Duration = Duration::from_secs(11);
         let words = [b"CANCEL".to_vec(), b"BATCH".to_vec(), id.text().to_vec()];
@@ -399,15 +399,17 @@ impl Client {
         self.fields(&[b"QSTAT".to_vec(), queue.as_ref().to_vec()])
     }
 
-    /// QLEN … GLOBAL: how many jobs of a queue wait in the cluster. Fails with the code `PARTIAL` while a node does not
-    /// answer.
+    /// QLEN … GLOBAL: how many jobs of a queue and its partitions wait in the cluster. Fails with the code `PARTIAL`
+    /// while a node does not answer.
     pub fn queue_len(&mut self, queue: impl AsRef<[u8]>) -> Result<u64, Error> {
-        let words = [b"QLEN".to_vec(), queue.as_ref().to_vec(), b"GLOBAL".to_vec()];
-        let reply = self.run(&words, Resend::Safe, SERVER_WAIT)?;
-        match reply.elements() {
-            Some([Reply::Integer(length), ..]) => Ok(length.unsigned_abs()),
-            _ => Err(unexpected(&words, &reply)),
-        }
+        self.sum_with_partitions(queue.as_ref(), |client, name| {
+            let words = [b"QLEN".to_vec(), name.to_vec(), b"GLOBAL".to_vec()];
+            let reply = client.run(&words, Resend::Safe, SERVER_WAIT)?;
+            match reply.elements() {
+                Some([Reply::Integer(length), ..]) => Ok(length.unsigned_abs()),
+                _ => Err(unexpected(&words, &reply)),
+            }
+        })
     }
 
     /// QPEEK: the oldest jobs of a queue, or with a negative count the newest, without taking them.
@@ -499,19 +501,26 @@ pub(super) fn stored_result(reply: &Reply) -> Option<Vec<u8>> {
     reply.bytes().filter(|result| !result.starts_with(NO_RESULT.as_bytes())).map(<[u8]>::to_vec)
 }
 
-/// Parses one job: its queue, ID and body, followed by pairs of names and values.
-fn job(reply: &Reply) -> Option<Job> {
-    let [queue, id, body, fields @ ..] = reply.elements()? else { return None };
-    let field = |name: &str| {
-        let pair = fields.as_chunks::<2>().0.iter().find(|pair| pair[0].bytes() == Some(name.as_bytes()));
-        pair.map(|pair| &pair[1])
-    };
-    let counter = |name| match field(name) {
+/// Returns a named field of one job in a reply to GETJOB.
+pub(super) fn field_of<'a>(job: &'a Reply, name: &str) -> Option<&'a Reply> {
+    let mut pairs = job.elements()?.get(3..)?.as_chunks::<2>().0.iter();
+    pairs.find(|pair| pair[0].bytes() == Some(name.as_bytes())).map(|pair| &pair[1])
+}
+
+/// Like [`field_of`], for a number. It is 0 if the job lacks the field.
+pub(super) fn counter_of(job: &Reply, name: &str) -> u64 {
+    match field_of(job, name) {
         Some(Reply::Integer(number)) => number.unsigned_abs(),
         _ => 0,
-    };
+    }
+}
+
+/// Parses one job: its queue, ID and body, followed by pairs of names and values.
+fn job(reply: &Reply) -> Option<Job> {
+    let [queue, id, body, ..] = reply.elements()? else { return None };
+    let counter = |name| counter_of(reply, name);
     let attributes =
-        field("attributes").and_then(Reply::elements).unwrap_or_default().as_chunks::<2>().0.iter();
+        field_of(reply, "attributes").and_then(Reply::elements).unwrap_or_default().as_chunks::<2>().0.iter();
     Some(Job {
         queue: queue.bytes()?.to_vec(),
         id: job_id(id)?,

@@ -44,6 +44,7 @@ mod limits;
 mod nodes;
 mod options;
 mod panics;
+mod partitions;
 mod peers;
 mod policy;
 mod pool;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use crate::types::JobId;
 
 /// Options of ADDJOB. What is not set is left to the server, and what is set twice has the later value.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AddOptions {
     pub(super) timeout: Duration,
     /// The options as arguments of the command.
@@ -100,6 +100,13 @@ impl AddOptions {
         self.flag("REPLACE")
     }
 
+    /// Bounds the debouncing of [`replace`](AddOptions::replace), which it needs. The job is due no later than this long
+    /// after the first job of an unbroken series of replacements was added.
+    #[must_use]
+    pub fn max_wait(self, wait: Duration) -> AddOptions {
+        self.option("MAXWAIT", duration(wait))
+    }
+
     /// Makes a run follow this call, even if the job with this [`key`](AddOptions::key) is already running. The runs of
     /// a key are in one [`group`](AddOptions::group), which is the key unless you set one. So they overlap only if the
     /// queue's `group-in-flight` is not 1, or if a run goes on after its job was cancelled or has lost its lease.
@@ -174,7 +181,7 @@ impl AddOptions {
         self
     }
 
-    fn flag(mut self, name: &str) -> AddOptions {
+    pub(super) fn flag(mut self, name: &str) -> AddOptions {
         if !self.has(name) {
             // Insert at the front: after an attribute, the flag would be parsed as another attribute's name.
             self.words.insert(0, name.into());
@@ -222,7 +229,7 @@ impl AddOptions {
         let mut rest = &self.words[..];
         std::iter::from_fn(move || {
             let values = match &rest.first()?[..] {
-                b"ASYNC" | b"BARRIER" | b"REPLACE" | b"RERUN" => 0,
+                b"ASYNC" | b"BARRIER" | b"IFSUCCEEDED" | b"REPLACE" | b"RERUN" => 0,
                 b"ATTR" => 2,
                 b"AFTER" | b"COSTS" => 1 + str::from_utf8(rest.get(1)?).ok()?.parse::<usize>().ok()?,
                 _ => 1,

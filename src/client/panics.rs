@@ -38,3 +38,12 @@ pub(super) fn catch<T>(work: impl FnOnce() -> T) -> Result<T, Failure> {
         Failure::from(format!("the handler panicked: {}{location}", message.unwrap_or("no message")))
     })
 }
+
+/// Polls a handler's future, which ends with a failure if it panics.
+#[cfg(feature = "tasks")]
+pub(super) fn poll<T>(
+    future: std::pin::Pin<&mut (impl Future<Output = Result<T, Failure>> + ?Sized)>,
+    context: &mut std::task::Context<'_>,
+) -> std::task::Poll<Result<T, Failure>> {
+    catch(|| future.poll(context)).unwrap_or_else(|failure| Err(failure).into())
+}

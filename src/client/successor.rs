@@ -27,18 +27,23 @@ impl Client {
         body: impl AsRef<[u8]>,
         options: &AddOptions,
     ) -> Result<JobId, Error> {
-        self.ack_then(id, None, &Successor::new(queue.as_ref(), body.as_ref(), options))
+        self.ack_then(id, 0, None, &Successor::new(queue.as_ref(), body.as_ref(), options))
     }
 
-    /// Like `chain`, and also stores the result of the acknowledged job, if there is one.
+    /// Like `chain`, and also stores the result of the acknowledged job, if there is one. A `token` of 0 means no
+    /// fencing token.
     pub(super) fn ack_then(
         &mut self,
         id: &JobId,
+        token: u64,
         result: Option<&[u8]>,
         next: &Successor,
     ) -> Result<JobId, Error> {
         rerun::refuse(&next.options)?;
         let mut command = words(&[b"ACKJOB", &id.text()]);
+        if token > 0 {
+            command.extend(words(&[b"TOKEN", token.to_string().as_bytes()]));
+        }
         command.extend(result.into_iter().flat_map(|result| words(&[b"RESULT", result])));
         let timeout = super::options::millis(next.options.timeout).to_string();
         command.extend(words(&[b"THEN", b"ADDJOB", &next.queue, &next.body, timeout.as_bytes()]));

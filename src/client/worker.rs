@@ -294,7 +294,7 @@ impl Run<'_> {
         while let Some(Done { id, result, successor }) = self.unacknowledged.front() {
             if let Some((successor, lease)) = successor {
                 let lease = lease.clone();
-                let outcome = self.client.ack_then(id, result.as_deref(), successor);
+                let outcome = self.client.ack_then(id, 0, result.as_deref(), successor);
                 outcome.map(drop).or_else(|error| self.chain_failed(lease, error))?;
                 self.unacknowledged.pop_front();
                 continue;

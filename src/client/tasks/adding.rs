@@ -40,16 +40,6 @@ struct Key {
     window: Duration,
 }
 
-pub(super) fn add(
-    client: &mut Client,
-    caller: &Caller,
-    queue: &str,
-    body: &str,
-    stated: AddOptions,
-) -> Result<JobId, Error> {
-    add_all(client, vec![Adding::new(caller, queue, body, stated)]).remove(0)
-}
-
 /// Adds jobs in one pipeline, and returns the outcome of each. The client is connected.
 pub(super) fn add_all(client: &mut Client, mut jobs: Vec<Adding<'_>>) -> Vec<Result<JobId, Error>> {
     let node = client.node();

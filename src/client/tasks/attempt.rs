@@ -4,11 +4,10 @@ use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::Poll;
 use std::time::Instant;
 
 use super::run::{Ending, Run};
-use super::{Job, callbacks, json, lock, misfits, settling};
+use super::{Job, around, json, legacy, lock, misfits, settling};
 use crate::client::peers::Peer;
 use crate::client::{Aborted, Client, Failure, panics};
 
@@ -65,17 +64,17 @@ impl Attempt {
         let (mut future, is_polled) = (pin!(self.run(input)), &self.job.0.execution.is_polled);
         let outcome = poll_fn(|context| {
             is_polled.store(true, Ordering::Relaxed);
-            let polled = panics::catch(|| future.as_mut().poll(context));
+            let polled = panics::poll(future.as_mut(), context);
             is_polled.store(false, Ordering::Relaxed);
-            polled.unwrap_or_else(|failure| Poll::Ready(Err(failure)))
+            polled
         });
         outcome.await.unwrap_or_else(Ending::Failed)
     }
 
     async fn run(&self, Input { task, data, node }: Input) -> Result<Ending, Failure> {
         let (served, job) = (&self.run.tasks[task], &self.job);
-        if !job.0.batch.members.is_empty() {
-            self.ask(callbacks::check).await??;
+        if legacy::has_unchecked_batch(job) {
+            self.ask(legacy::check_batch).await??;
         }
         let misfit = |why| format!("the body does not fit the task {}: {why}", served.queue);
         let decoded = match (served.decoder)(&data, job.for_handler()) {
@@ -96,7 +95,7 @@ impl Attempt {
             return Ok(Ending::Misfit(misfit(format!("unknown field `{field}`"))));
         }
         job.0.execution.started.get_or_init(Instant::now);
-        decoded.value.await.map(Ending::Succeeded)
+        around::run(&self.run.around, job, decoded.value).await.map(Ending::Succeeded)
     }
 
     /// Runs blocking work for this job in one of the worker's threads.

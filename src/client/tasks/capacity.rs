@@ -8,16 +8,22 @@
 //! comes back full, the next one leaves out the tasks that have limited it. That one does not block, so they miss only
 //! one turn.
 //!
+//! A rate saves up only its burst, so a partition cannot make up for time that it has lost behind long jobs. In a worker
+//! with a partitioned task, a tenth of the slots is therefore kept for the recently active tasks that have fewer.
+//!
 //! docs/internals/workers.md has the rules for the order of the tasks, which all packages follow.
 
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::lock;
+use super::options::Declared;
 
 /// After a job that took longer than this, its task comes last for as long again, up to `LONGEST_REST`.
 const LONG_JOB: Duration = Duration::from_millis(100);
 const LONGEST_REST: Duration = Duration::from_secs(5);
+/// How long after its turn slots are kept for a task.
+const ACTIVE_FOR: Duration = Duration::from_secs(5);
 
 /// The slot that a job has taken.
 #[derive(Clone, Copy)]
@@ -39,6 +45,8 @@ struct State {
     last_served: Vec<usize>,
     /// A task that probably has more jobs than the last GETJOB could ask for.
     backlog: Option<usize>,
+    /// How many of the kept slots open GETJOBs have reserved.
+    kept_reserved: usize,
     is_paused: bool,
     is_closed: bool,
 }
@@ -48,6 +56,8 @@ struct TaskSlots {
     /// How many open GETJOBs name the task.
     fetches: usize,
     running: usize,
+    /// How many slots are kept for it while it is active.
+    share: usize,
     /// When its last job has begun, or its rest ends.
     turn_at: Option<Instant>,
 }
@@ -59,14 +69,18 @@ pub(super) struct Reservation {
     pub(super) count: usize,
     /// False if a task with a free slot is left out.
     pub(super) may_block: bool,
+    /// Whether its slots are among the kept ones.
+    is_kept: bool,
 }
 
 impl Capacity {
-    pub(super) fn new(total: usize, limits: impl Iterator<Item = Option<usize>>) -> Capacity {
-        let tasks = limits.map(|limit| TaskSlots {
-            free: limit.unwrap_or(total),
+    pub(super) fn new(total: usize, tasks: &[Declared]) -> Capacity {
+        let share = if tasks.iter().any(|task| task.is_partitioned) { total / 10 } else { 0 };
+        let tasks = tasks.iter().map(|task| TaskSlots {
+            free: task.concurrency.unwrap_or(total),
             fetches: 0,
             running: 0,
+            share: share.min(task.concurrency.unwrap_or(total)),
             turn_at: None,
         });
         let state = State {
@@ -74,6 +88,7 @@ impl Capacity {
             tasks: tasks.collect(),
             last_served: Vec::new(),
             backlog: None,
+            kept_reserved: 0,
             is_paused: false,
             is_closed: false,
         };
@@ -88,24 +103,29 @@ impl Capacity {
         if state.is_closed {
             return None;
         }
-        let mut tasks: Vec<_> = (0..state.tasks.len()).filter(|task| state.tasks[*task].free > 0).collect();
+        let (offered, is_kept) = state.offer();
+        let mut tasks: Vec<_> =
+            (0..state.tasks.len()).filter(|task| state.tasks[*task].may_take(is_kept)).collect();
         tasks.sort_by_key(|task| (state.tasks[*task].running, state.tasks[*task].turn_at));
-        let wanted = if state.is_uneven() { 1 } else { state.free };
+        let wanted = if state.is_uneven() { 1 } else { offered };
         let common = tasks.iter().map(|task| state.tasks[*task].free).fold(wanted, usize::min);
-        let count = state.backlog.take().map_or(common, |task| state.tasks[task].free.clamp(common, wanted));
+        let backlog = state.backlog.take().filter(|task| tasks.contains(task));
+        let count = backlog.map_or(common, |task| state.tasks[task].free.clamp(common, wanted));
         tasks.retain(|task| state.tasks[*task].free >= count);
         state.free -= count;
+        state.kept_reserved += if is_kept { count } else { 0 };
         for task in &tasks {
             state.tasks[*task].free -= count;
             state.tasks[*task].fetches += 1;
         }
-        Some(Reservation { tasks, count, may_block: count == common })
+        Some(Reservation { tasks, count, may_block: count == common, is_kept })
     }
 
     /// Ends a reservation, and takes a slot for each job that its GETJOB has returned.
     pub(super) fn exchange(&self, reservation: Reservation, fetched: impl Iterator<Item = usize>) {
         self.change(|state| {
             state.free += reservation.count;
+            state.kept_reserved -= if reservation.is_kept { reservation.count } else { 0 };
             for task in reservation.tasks {
                 state.tasks[task].free += reservation.count;
                 state.tasks[task].fetches -= 1;
@@ -172,7 +192,29 @@ impl State {
         most.is_some_and(|most| self.tasks.iter().any(|task| task.running >= most))
     }
 
+    /// Returns how many slots the next GETJOB may reserve, and whether those are kept ones.
+    fn offer(&self) -> (usize, bool) {
+        let is_active = |task: &&TaskSlots| task.turn_at.is_some_and(|at| at.elapsed() < ACTIVE_FOR);
+        let lacking = self.tasks.iter().filter(|task| task.lack() > 0).filter(is_active);
+        let kept = lacking.map(TaskSlots::lack).max().unwrap_or(0).saturating_sub(self.kept_reserved);
+        if self.free > kept { (self.free - kept, false) } else { (self.free, true) }
+    }
+
     fn needs_fetch(&self) -> bool {
-        !self.is_paused && self.free > 0 && self.tasks.iter().any(|task| task.free > 0 && task.fetches == 0)
+        let (offered, is_kept) = self.offer();
+        !self.is_paused
+            && offered > 0
+            && self.tasks.iter().any(|task| task.may_take(is_kept) && task.fetches == 0)
+    }
+}
+
+impl TaskSlots {
+    /// Returns how many more slots the task needs to have its share.
+    fn lack(&self) -> usize {
+        self.share.saturating_sub(self.running)
+    }
+
+    fn may_take(&self, is_kept: bool) -> bool {
+        self.free > 0 && (!is_kept || self.lack() > 0)
     }
 }

@@ -1,9 +1,11 @@
 //! The jobs that [`Disque::capture`](super::Disque::capture) records instead of sending them.
 
+use std::collections::HashSet;
 use std::sync::Mutex;
 
-use super::{BatchProgress, State, lock};
+use super::{BatchMember, BatchProgress, MemberState, State, lock};
 use crate::client::JobId;
+use crate::client::partitions::covers;
 use crate::types::Millis;
 
 #[derive(Default)]
@@ -45,37 +47,52 @@ impl Capture {
         id
     }
 
-    /// Returns the members of a callback that has not ended.
-    fn members_of(&self, id: JobId) -> Vec<JobId> {
-        let jobs = lock(&self.0);
-        jobs.iter()
-            .find(|job| job.id == id && !job.state.has_ended())
-            .map_or(Vec::new(), |job| job.members.clone())
+    /// Returns the members of a callback, each once.
+    pub(super) fn members(&self, id: JobId) -> Vec<BatchMember> {
+        let (jobs, mut seen) = (lock(&self.0), HashSet::new());
+        let find = |id| jobs.iter().find(|job| job.id == id);
+        let member = |&id: &JobId| {
+            // No job runs here, so none succeeds or fails.
+            let state = match find(id).map(|job| job.state) {
+                Some(State::Cancelled) => MemberState::Cancelled,
+                Some(_) => MemberState::Open,
+                None => MemberState::Unknown,
+            };
+            BatchMember { id, state, latest: id, queue: find(id).map(|job| job.queue.clone()) }
+        };
+        find(id).into_iter().flat_map(|job| &job.members).filter(|id| seen.insert(**id)).map(member).collect()
+    }
+
+    /// Returns the members of a callback at all levels, each once.
+    fn descendants(&self, id: JobId) -> Vec<BatchMember> {
+        let (mut found, mut seen, mut pending) = (Vec::new(), HashSet::new(), self.members(id));
+        while let Some(member) = pending.pop() {
+            if seen.insert(member.id) {
+                pending.extend(self.members(member.id));
+                found.push(member);
+            }
+        }
+        found
     }
 
     pub(super) fn progress(&self, id: JobId) -> Option<BatchProgress> {
-        let states = Vec::from_iter(self.members_of(id).into_iter().map(|member| self.state(member)));
-        let count = |state| states.iter().filter(|known| **known == state).count() as u64;
-        // No job runs here, so none succeeds.
-        let (failed, unknown) = (count(State::Cancelled), count(State::Unknown));
-        let open = states.len() as u64 - failed - unknown;
-        (!states.is_empty()).then_some(BatchProgress {
-            open,
-            succeeded: 0,
-            failed,
-            unknown,
-            is_partial: false,
-        })
+        let counts = |jobs: &[BatchMember]| {
+            MemberState::ALL.map(|state| jobs.iter().filter(|job| job.state == state).count() as u64)
+        };
+        let members = Some(self.members(id)).filter(|members| !members.is_empty())?;
+        Some(BatchProgress::new(counts(&members), counts(&self.descendants(id)), false))
     }
 
-    pub(super) fn cancel_members(&self, id: JobId) {
-        self.members_of(id).into_iter().for_each(|member| self.set_state(member, State::Cancelled));
+    pub(super) fn cancel_descendants(&self, id: JobId) {
+        self.descendants(id).into_iter().for_each(|member| self.set_state(member.id, State::Cancelled));
     }
 
     /// Returns the data of the jobs that a worker of this queue would get, oldest first.
-    pub(super) fn waiting_in(&self, queue: &str) -> Vec<String> {
+    pub(super) fn waiting_in(&self, queue: &str, is_partitioned: bool) -> Vec<String> {
+        let is_served =
+            |name: &str| name == queue || (is_partitioned && covers(queue.as_bytes(), name.as_bytes()));
         let jobs = lock(&self.0);
-        let waiting = jobs.iter().filter(|job| job.queue == queue && job.state == State::Waiting);
+        let waiting = jobs.iter().filter(|job| is_served(&job.queue) && job.state == State::Waiting);
         waiting.map(|job| job.json.clone()).collect()
     }
 

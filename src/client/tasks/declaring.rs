@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::error::{is_outage, is_ruled_out};
 use super::periodic::Declaration;
 use super::pipeline;
-use super::run::Run;
+use super::run::{Run, Served};
 use crate::client::{Client, Config, Error, Resend, words};
 
 /// The time between two repetitions.
@@ -40,7 +40,12 @@ pub(super) fn repeat(run: &Run, config: Config, declared: &[Declaration]) {
 }
 
 fn declare_options(run: &Run, client: &mut Client) -> Vec<Error> {
-    let commands = Vec::from_iter(run.tasks.iter().map(|task| task.declared.command(&task.queue)));
+    let command = |task: &Served| {
+        let mut command = task.declared.command(&task.queue);
+        command.extend(task.final_hook.is_some().then(|| b"FAILUREHOOK".to_vec()));
+        command
+    };
+    let commands = Vec::from_iter(run.tasks.iter().map(command));
     pipeline::run(client, &commands, Resend::Safe).into_iter().filter_map(Result::err).collect()
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::hash_map::Entry;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use tracing::Instrument as _;
@@ -9,13 +10,13 @@ use tracing::Instrument as _;
 use super::capacity::Reservation;
 use super::job::{Delivery, Execution, attribute};
 use super::options::TASK_FORMAT;
-use super::run::{Ending, Leased, Run, Running};
-use super::{Job, attempt, callbacks, declaring, lock, settling};
-use crate::client::jobs::{jobs, unexpected};
+use super::run::{Ending, Leased, Run, Running, Served};
+use super::{Job, Success, attempt, callbacks, declaring, lock, partition, settling};
+use crate::client::jobs::{counter_of, field_of, jobs, unexpected};
 use crate::client::lease::Lease;
 use crate::client::peers::Peer;
 use crate::client::worker::{BACKOFF_MAX, BACKOFF_MIN, FETCH_TIMEOUT, as_names};
-use crate::client::{self, Aborted, Client, Config, Error, Reply, Resend, words};
+use crate::client::{self, Aborted, Client, Config, Error, Failure, Reply, Resend, lossy, partitions, words};
 
 /// The most jobs that one GETJOB asks for.
 const COUNT_MAX: usize = 1000;
@@ -25,6 +26,8 @@ struct Fetched {
     task: usize,
     attempt: u64,
     task_format: u64,
+    /// Why the server wants this callback to be given up.
+    batch_failure: Option<String>,
     node: Peer,
 }
 
@@ -64,17 +67,16 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     let mut command = words(&[b"GETJOB", b"TIMEOUT", timeout.as_bytes(), b"COUNT", count.as_bytes()]);
     command.extend((!reservation.may_block).then(|| b"NOHANG".to_vec()));
     command.extend(words(&[b"WITHCOUNTERS", b"WITHATTRS", b"WITHTOKEN", b"WITHATTEMPT"]));
-    command.extend(words(&[b"WITHTASKFORMAT", b"FROM"]));
-    let queues = reservation.tasks.iter().map(|task| run.tasks[*task].queue.as_bytes());
-    command.extend(as_names(queues.collect()).into_iter().map(<[u8]>::to_vec));
+    command.push(b"WITHTASKFORMAT".to_vec());
+    command.extend(sources(&Vec::from_iter(reservation.tasks.iter().map(|task| &run.tasks[*task]))));
     client.compare_nodes_if_due();
     let reply = client.run(&command, Resend::Safe, FETCH_TIMEOUT)?;
     let node = client.current.as_ref().expect("it has just answered").peer();
     let complete = |(job, row): (client::Job, &Reply)| {
-        let task = *reservation.tasks.iter().find(|task| run.tasks[**task].queue.as_bytes() == job.queue)?;
-        let [.., Reply::Integer(attempt), _, Reply::Integer(format)] = row.elements()? else { return None };
-        let (attempt, task_format) = (attempt.unsigned_abs(), format.unsigned_abs());
-        Some(Fetched { job, task, attempt, task_format, node: node.clone() })
+        let task = *reservation.tasks.iter().find(|task| run.tasks[**task].serves(&job.queue))?;
+        let (attempt, task_format) = (counter_of(row, "attempt"), counter_of(row, "task-format"));
+        let batch_failure = field_of(row, "batch-failure").and_then(Reply::bytes).map(lossy);
+        Some(Fetched { job, task, attempt, task_format, batch_failure, node: node.clone() })
     };
     let rows = reply.elements().unwrap_or_default();
     let jobs = jobs(&reply).filter(|jobs| jobs.len() <= reservation.count);
@@ -82,7 +84,25 @@ fn fetch(run: &Run, client: &mut Client, reservation: &Reservation) -> Result<Ve
     fetched.ok_or_else(|| unexpected(&command, &reply))
 }
 
-fn start(run: &Arc<Run>, fetched: Fetched) {
+/// Returns the last words of a GETJOB. FROM costs the server less, but takes no patterns beside names.
+fn sources(tasks: &[&Served]) -> Vec<Vec<u8>> {
+    if !tasks.iter().any(|task| task.declared.is_partitioned) {
+        let names = as_names(tasks.iter().map(|task| task.queue.as_bytes()).collect());
+        return [words(&[b"FROM"]), words(&names)].concat();
+    }
+    let entries = |task: &&Served| {
+        let own = words(&[b"QUEUE", task.queue.as_bytes()]);
+        if !task.declared.is_partitioned {
+            return own;
+        }
+        let pattern = vec![b"PATTERN".to_vec(), partitions::pattern(task.queue.as_bytes())];
+        if task.was_in_partition.load(Ordering::Relaxed) { [own, pattern] } else { [pattern, own] }.concat()
+    };
+    tasks.iter().flat_map(entries).collect()
+}
+
+fn start(run: &Arc<Run>, mut fetched: Fetched) {
+    let batch_failure = fetched.batch_failure.take();
     let (leased, data) = lease(run, fetched);
     let job = leased.job.clone();
     if !register(run, leased) {
@@ -94,8 +114,11 @@ fn start(run: &Arc<Run>, fetched: Fetched) {
                 format!("the job has the task format {}, which is newer than this worker", job.0.task_format);
             settling::finish(run, &job, Ending::Misfit(why));
         }
+        _ if let Some(why) = batch_failure => {
+            settling::finish(run, &job, Ending::Failed(Failure::from(why).for_good()));
+        }
         // A barrier has no function.
-        None => settling::finish(run, &job, Ending::Succeeded("null".to_owned())),
+        None => settling::finish(run, &job, Ending::Succeeded(Success::default())),
         // An at-most-once job cannot be requeued, so it runs even after a stop.
         Some(_) if run.stop.is_stopped() && job.id().is_at_least_once() => {
             settling::finish(run, &job, Ending::Aborted(Aborted::Shutdown));
@@ -108,19 +131,25 @@ fn start(run: &Arc<Run>, fetched: Fetched) {
 }
 
 fn lease(run: &Run, fetched: Fetched) -> (Leased, Option<attempt::Input>) {
-    let Fetched { job, task, attempt, task_format, node } = fetched;
+    let Fetched { job, task, attempt, task_format, node, .. } = fetched;
     let (served, lease) = (&run.tasks[task], Lease::new(&job, node));
     let traceparent = attribute(&job.attributes, "traceparent");
-    let span = tracing::info_span!("job", queue = served.queue, id = %job.id, attempt, traceparent);
+    let (queue, partition) = (lossy(&job.queue), partition::key_of(&served.queue, &job.queue));
+    served.was_in_partition.store(partition.is_some(), Ordering::Relaxed);
+    let span = tracing::info_span!("job", queue, id = %job.id, attempt, traceparent);
     let content = callbacks::unwrap(job.body);
+    let needs_data = served.final_hook.is_some() && task_format <= TASK_FORMAT;
     let job = Job::new(Delivery {
         id: job.id,
+        queue,
+        partition,
         attempt,
+        token: job.token,
         number: 1 + job.nacks + job.additional_deliveries,
         task_format,
         attributes: job.attributes,
         batch: content.batch,
-        latest_members: Default::default(),
+        data_for_hook: content.data.as_ref().filter(|_| needs_data).cloned(),
         disque: run.disque.clone(),
         reporter: run.renewal.reporter(job.id),
         span,

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use super::callbacks::Member;
 use super::error::is_outage;
 use super::lookup::{self, Latest, Standing};
-use super::{Disque, Error, State, Status, json, status, waiting};
+use super::{BatchMember, Disque, Error, MemberState, State, Status, json, members, status, waiting};
 use crate::client::global::{SERVER_WAIT, is_unanswered};
 use crate::client::options::bounded;
 use crate::client::{self, Client, End, JobId};
@@ -72,6 +72,30 @@ impl<R> Handle<R> {
         }
     }
 
+    /// Lists the members of a callback in their order, or only those in one state. It lists one level: if a member's
+    /// latest job is a callback, ask that in turn.
+    ///
+    /// Fails with [`Error::ResultExpired`] if no node remembers the callback.
+    pub async fn members(&self, state: impl Into<Option<MemberState>>) -> Result<Vec<BatchMember>, Error> {
+        let state = state.into();
+        if let Some(capture) = &self.disque.shared.capture {
+            let is_wanted = |member: &BatchMember| state.is_none_or(|state| state == member.state);
+            return Ok(capture.members(self.id()).into_iter().filter(is_wanted).collect());
+        }
+        self.check_task().await?;
+        let latest = self.call(lookup::latest).await?.id;
+        let (mut listed, mut cursor) = (Vec::new(), members::START.to_vec());
+        loop {
+            let page = self.call(move |client, _| members::page(client, &latest, &cursor, state)).await?;
+            let page = page.ok_or(Error::ResultExpired(self.id()))?;
+            listed.extend(page.members);
+            if page.next_cursor == members::START {
+                return Ok(listed);
+            }
+            cursor = page.next_cursor;
+        }
+    }
+
     /// Ends the job, and returns whether it is now cancelled. If it is running, its worker aborts it within about five
     /// seconds.
     ///
@@ -85,11 +109,11 @@ impl<R> Handle<R> {
         Ok(is_cancelled(&self.call(cancel_latest).await?))
     }
 
-    /// Like [`Handle::cancel`], and also cancels the open members of a callback.
+    /// Like [`Handle::cancel`], and also cancels the open descendants of a callback.
     pub async fn cancel_batch(&self) -> Result<bool, Error> {
         let has_cancelled = match &self.disque.shared.capture {
             Some(capture) => {
-                capture.cancel_members(self.id());
+                capture.cancel_descendants(self.id());
                 false
             }
             None => self.call(|client, id| client.cancel_batch(*id)).await? > 0,
@@ -126,6 +150,11 @@ impl<R> Handle<R> {
 
     fn task_to_check(&self) -> Option<String> {
         self.is_unchecked.then(|| self.job.queue.clone())
+    }
+
+    async fn check_task(&self) -> Result<(), Error> {
+        let Some(task) = self.task_to_check() else { return Ok(()) };
+        self.call(move |client, id| lookup::check_task(client, id, &task)).await
     }
 
     async fn call<T: Send + 'static>(
@@ -188,9 +217,7 @@ impl<R> Handle<R> {
 
     /// Waits for the job's end, and looks it up after the timeout.
     async fn end_or_check(&self, timeout: Duration) -> Result<End, Error> {
-        if let Some(task) = self.task_to_check() {
-            self.call(move |client, id| lookup::check_task(client, id, &task)).await?;
-        }
+        self.check_task().await?;
         Ok(match tokio::time::timeout(timeout, self.disque.shared.waiters.wait(self.id())).await {
             Ok(Some(end)) => end,
             // The shared WAITJOB has failed. One of its own gives this call the error.

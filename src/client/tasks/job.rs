@@ -5,10 +5,11 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Instant;
 
+use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 use tracing::Span;
 
-use super::callbacks::{Batch, Member};
+use super::callbacks::Batch;
 use super::capture::made_up_id;
 use super::options::{Declared, TASK_FORMAT};
 use super::{Disque, Handle, lock};
@@ -38,15 +39,19 @@ impl std::ops::Deref for DeliveryRef {
 /// What the handler, its future and the worker's threads share.
 pub(super) struct Delivery {
     pub(super) id: JobId,
+    pub(super) queue: String,
+    pub(super) partition: Option<String>,
     pub(super) attempt: u64,
+    /// The fencing token with which the attempt has begun.
+    pub(super) token: u64,
     /// Counts every time that the job was queued, also after a snooze or a failover.
     pub(super) number: u64,
     /// The number in its marker, or 0 if it has none.
     pub(super) task_format: u64,
     pub(super) attributes: Vec<(Vec<u8>, Vec<u8>)>,
     pub(super) batch: Batch,
-    /// The members of `batch` once it has ended, with the latest job of each redriven one.
-    pub(super) latest_members: OnceLock<Vec<Member>>,
+    /// The data as JSON, if the task has a hook for its final failure.
+    pub(super) data_for_hook: Option<Vec<u8>>,
     pub(super) disque: Disque,
     pub(super) reporter: Reporter,
     pub(super) span: Span,
@@ -57,11 +62,15 @@ pub(super) struct Delivery {
 #[derive(Default)]
 pub(super) struct Execution {
     pub(super) future: OnceLock<AbortHandle>,
-    /// When the handler was called.
+    /// When the handler or its first hook was called.
     pub(super) started: OnceLock<Instant>,
     /// Whether a thread is running the future's code at this moment.
     pub(super) is_polled: AtomicBool,
     pub(super) aborted: Mutex<Option<Aborted>>,
+    /// Tells the future to drop its handler, so that the hooks around that see the abort.
+    pub(super) interruption: Notify,
+    /// Whether the job was settled without its future, which had not ended after its abort.
+    pub(super) is_hung: AtomicBool,
     /// Counts the clones of the job that the application has.
     clones: OnceLock<Weak<()>>,
     /// Whether the future has ended at its time limit or by a shutdown, and left such a clone behind.
@@ -73,12 +82,15 @@ impl Job {
     pub fn for_test(disque: &Disque) -> Job {
         Job::new(Delivery {
             id: made_up_id(0),
+            queue: String::new(),
+            partition: None,
             attempt: 1,
+            token: 1,
             number: 1,
             task_format: TASK_FORMAT,
             attributes: Vec::new(),
             batch: Batch::default(),
-            latest_members: OnceLock::new(),
+            data_for_hook: None,
             disque: disque.clone(),
             reporter: Box::new(|_| {}),
             span: Span::none(),
@@ -106,6 +118,16 @@ impl Job {
         self.0.id
     }
 
+    /// Returns the queue that the job has come from, which may be a partition.
+    pub fn queue(&self) -> &str {
+        &self.0.queue
+    }
+
+    /// Returns the key of the job's [partition](super::Task::partition), if it is in one.
+    pub fn partition(&self) -> Option<&str> {
+        self.0.partition.as_deref()
+    }
+
     /// Returns the number of this attempt, from 1.
     pub fn attempt(&self) -> u64 {
         self.0.attempt
@@ -124,8 +146,12 @@ impl Job {
     /// In a callback, returns the handles of its batch, in order. In any other job there are none.
     pub fn batch<R>(&self) -> Vec<Handle<R>> {
         let timeout = Declared::NOTHING.enqueue_timeout;
-        let members = self.0.latest_members.get().unwrap_or(&self.0.batch.members);
-        members.iter().map(|member| Handle::new(&self.0.disque, member.clone(), timeout)).collect()
+        self.0
+            .batch
+            .members
+            .iter()
+            .map(|member| Handle::new(&self.0.disque, member.clone(), timeout))
+            .collect()
     }
 
     /// Reports progress for the job's status and the dashboard, without waiting. The text is cut to 1,024 bytes.

@@ -4,6 +4,7 @@ use super::error::is_ruled_out;
 use super::{BatchProgress, State, Status, status};
 use crate::client::global::{Answer, Follow, is_unanswered};
 use crate::client::jobs::stored_result;
+use crate::client::partitions::covers;
 use crate::client::{Client, End, Error, Fields, JobId};
 
 /// What the nodes know about one job.
@@ -111,15 +112,11 @@ pub(super) fn check_task(client: &mut Client, id: &JobId, task: &str) -> Result<
 fn refuse_other_task(shown: &Fields, task: &str) -> Result<(), Error> {
     let origin = letter_of(shown).as_ref().unwrap_or(shown).get("dead-letter").and_then(Fields::from_reply);
     match origin.map_or_else(|| shown.text("queue"), |origin| origin.text("from")) {
-        Some(queue) if !format!("{queue}/").starts_with(&format!("{task}/")) => {
+        Some(queue) if !covers(task.as_bytes(), queue.as_bytes()) => {
             Err(Error::Invalid("the job belongs to another task; use the handle of that task"))
         }
         _ => Ok(()),
     }
-}
-
-pub(super) fn is_redriven(shown: &Fields) -> bool {
-    shown.get("redriven").is_some()
 }
 
 fn letter_of(shown: &Fields) -> Option<Fields> {

@@ -42,10 +42,11 @@
 mod task;
 
 mod handle;
+mod members;
+mod new_job;
 mod status;
 
 mod adding;
-mod after;
 mod capture;
 mod options;
 mod outage;
@@ -60,11 +61,13 @@ mod worker;
 mod declaring;
 mod fetching;
 mod periodic;
-mod redrives;
 mod watchdog;
 
+mod around;
 mod attempt;
 mod capacity;
+mod chaining;
+mod final_failure;
 mod job;
 mod misfits;
 mod run;
@@ -78,18 +81,23 @@ mod error;
 mod json;
 mod legacy;
 mod lookup;
+mod partition;
 mod tags;
 mod threads;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use super::{Aborted, AddOptions, Config, Failure, JobId};
+pub use around::{Next, Success};
+pub use chaining::{Step, Successor};
 pub use error::Error;
 pub use handle::Handle;
 pub use job::Job;
+pub use members::{BatchMember, BatchProgress, Descendants, MemberState};
+pub use new_job::NewJob;
 pub use periodic::Periodic;
 pub use producer::Disque;
-pub use status::{BatchProgress, State, Status};
+pub use status::{State, Status, Why};
 pub use task::Task;
 pub use worker::Worker;
 

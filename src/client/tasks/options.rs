@@ -10,7 +10,7 @@ use crate::types::parse_duration;
 pub(super) const TASK_FORMAT: u64 = 1;
 
 /// What the application has stated for all jobs of a task.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Declared {
     pub(super) max_attempts: Option<u32>,
     pub(super) backoff: Option<(Duration, Duration)>,
@@ -20,6 +20,7 @@ pub(super) struct Declared {
     pub(super) time_limit: Option<Duration>,
     pub(super) concurrency: Option<usize>,
     pub(super) enqueue_timeout: Duration,
+    pub(super) is_partitioned: bool,
 }
 
 impl Declared {
@@ -32,6 +33,7 @@ impl Declared {
         time_limit: None,
         concurrency: None,
         enqueue_timeout: Duration::from_secs(5),
+        is_partitioned: false,
     };
 
     /// Returns all that the application has stated for a job with these options of its own.
@@ -46,7 +48,8 @@ impl Declared {
             Some(Duration::ZERO) => Declared { lease: None, max_attempts: Some(1), ..*self },
             _ => *self,
         };
-        [words(&[b"DECLARE", queue.as_bytes()]), stated.fill(AddOptions::new()).words].concat()
+        let fair = Vec::from_iter(self.is_partitioned.then(|| b"FAIR".to_vec()));
+        [words(&[b"DECLARE", queue.as_bytes()]), stated.fill(AddOptions::new()).words, fair].concat()
     }
 
     /// Adds the options that both a job and a declaration can have, unless they are set.

@@ -33,7 +33,7 @@ struct Kind {
     queue: String,
     timeouts: [Duration; 2],
     values: [Option<Vec<u8>>; 3],
-    are_set: [bool; 4],
+    are_set: [bool; 5],
     replaces: bool,
 }
 
@@ -63,7 +63,7 @@ pub(super) async fn add(
         queue,
         timeouts: [caller.timeout, stated.timeout],
         values: ["REPLICATE", "RETRY", "KEEP"].map(|name| stated.value(name).map(<[u8]>::to_vec)),
-        are_set: ["DEDUP", "WINDOW", "PREPARED", "GROUP"].map(|name| stated.value(name).is_some()),
+        are_set: ["DEDUP", "WINDOW", "PREPARED", "GROUP", "AFTER"].map(|name| stated.value(name).is_some()),
         replaces: stated.replaces(),
     });
     let (outcome, receiver) = oneshot::channel();

@@ -5,7 +5,6 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use super::after::AfterSupport;
 use super::capture::Capture;
 use super::outage::{Health, SILENCE_MIN};
 use super::pipelining::Backlogs;
@@ -32,7 +31,6 @@ pub struct Disque {
 
 pub(super) struct Shared {
     pub(super) config: Config,
-    pub(super) after: Arc<AfterSupport>,
     pub(super) waiters: Waiters,
     /// Takes the place of the cluster in a test.
     pub(super) capture: Option<Capture>,
@@ -72,7 +70,6 @@ impl Disque {
             calls: Threads::for_calls(&config, THREADS_MAX),
             waiters: Waiters::new(&config),
             config,
-            after: Arc::default(),
             capture,
             backlogs: Backlogs::default(),
             health: Arc::default(),

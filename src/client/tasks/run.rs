@@ -6,27 +6,31 @@
 
 use std::collections::HashMap;
 use std::pin::Pin;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::capacity::{Capacity, Slot};
+use super::chaining::Link;
 use super::json::Decoded;
 use super::options::Declared;
 use super::settling::Ack;
 use super::threads::{Call, Threads};
-use super::{Disque, Job, lock};
+use super::{Disque, Job, Success, around, final_failure, lock};
 use crate::client::lease::Lease;
+use crate::client::partitions::covers;
 use crate::client::renewal::Renewal;
 use crate::client::{Aborted, Error, Failure, JobId, Stop};
 
-/// A call of a task's handler that has not begun. It yields the result as it is to be stored.
-pub(super) type Work = Pin<Box<dyn Future<Output = Result<String, Failure>> + Send>>;
+/// A call of a task's handler that has not begun.
+pub(super) type Work = Pin<Box<dyn Future<Output = Result<Success, Failure>> + Send>>;
 /// Reads a job's data for a task's handler.
 pub(super) type Decoder = Box<dyn Fn(&[u8], Job) -> serde_json::Result<Decoded<Work>> + Send + Sync>;
 
 pub(super) struct Run {
     pub(super) disque: Disque,
     pub(super) tasks: Vec<Served>,
+    pub(super) around: Vec<around::Hook>,
     pub(super) deploy_window: Duration,
     pub(super) runtime: tokio::runtime::Handle,
     pub(super) capacity: Capacity,
@@ -34,6 +38,7 @@ pub(super) struct Run {
     pub(super) renewal: Renewal,
     pub(super) calls: Threads<Call>,
     pub(super) acks: Threads<Ack>,
+    pub(super) links: Threads<Link>,
     pub(super) stop: Stop,
     /// Stopped when the worker has ended, so that acknowledgements are no longer repeated.
     pub(super) end: Stop,
@@ -46,6 +51,17 @@ pub(super) struct Served {
     pub(super) queue: String,
     pub(super) declared: Declared,
     pub(super) decoder: Decoder,
+    pub(super) final_hook: Option<final_failure::Hook>,
+    /// Whether its last job came from a partition. Its own queue is then asked first, so that neither starves.
+    pub(super) was_in_partition: AtomicBool,
+}
+
+impl Served {
+    /// Whether the task gets the jobs of this queue.
+    pub(super) fn serves(&self, queue: &[u8]) -> bool {
+        let own = self.queue.as_bytes();
+        if self.declared.is_partitioned { covers(own, queue) } else { own == queue }
+    }
 }
 
 /// A job that has a slot.
@@ -73,8 +89,7 @@ pub(super) struct Running {
 
 /// How an attempt has ended.
 pub(super) enum Ending {
-    /// With the result as it is to be stored.
-    Succeeded(String),
+    Succeeded(Success),
     Failed(Failure),
     /// The data does not fit the task, for this reason.
     Misfit(String),

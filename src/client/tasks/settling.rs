@@ -6,14 +6,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::around::Returned;
 use super::error::is_outage;
 use super::run::{Ending, Leased, Run};
 use super::threads::{Duty, Threads};
-use super::{Job, misfits};
+use super::{Job, Success, chaining, final_failure, misfits};
 use crate::client::{Aborted, Client, Config, Error, Failure, Reply, Resend, words};
 
 /// The wait before a command is sent again.
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+pub(super) const RETRY_DELAY: Duration = Duration::from_millis(250);
+/// The result of a job that has none of its own.
+pub(super) const NULL: &str = "null";
 
 /// A job that has succeeded.
 pub(super) struct Ack {
@@ -29,14 +32,20 @@ pub(super) fn ack_thread(config: &Config) -> Threads<Ack> {
 
 /// Hands a running job to the threads that settle it, unless that has happened before. Does not block.
 pub(super) fn finish(run: &Arc<Run>, job: &Job, ending: Ending) {
-    let Some(leased) = run.take(job) else { return };
+    let Some(leased) = run.take(job) else {
+        if let Ending::Succeeded(Success(Some(Returned::Successor(successor)))) = ending {
+            chaining::after_cancellation(run, job, successor);
+        }
+        return;
+    };
     let (slot, shared) = (leased.slot(), Arc::clone(run));
     let handed = match ending {
-        Ending::Succeeded(result) => run.acks.push(Ack { run: shared, leased, result }),
-        ending => run.calls.push(Box::new(move |client| {
-            leased.job.0.span.in_scope(|| give_back(client, &shared, &leased, ending));
-            shared.capacity.release([slot]);
-        })),
+        Ending::Succeeded(Success(returned)) => match returned {
+            Some(Returned::Result(result)) => run.acks.push(Ack { run: shared, leased, result }),
+            Some(Returned::Successor(successor)) => chaining::push(run, leased, successor),
+            None => run.acks.push(Ack { run: shared, leased, result: NULL.to_owned() }),
+        },
+        ending => run.calls.push(Box::new(move |client| fail(client, &shared, leased, ending))),
     };
     if let Err(error) = handed {
         run.capacity.release([slot]);
@@ -92,15 +101,27 @@ impl Ack {
     }
 }
 
-fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
-    let Leased { job, task, lease, .. } = leased;
+/// Settles a job that has not succeeded, and frees its slot.
+pub(super) fn fail(client: &mut Client, run: &Arc<Run>, leased: Leased, ending: Ending) {
+    match leased.job.0.span.in_scope(|| give_back(client, run, &leased, ending)) {
+        Some(failure) => final_failure::start(run, &leased, failure),
+        None => run.capacity.release([leased.slot()]),
+    }
+}
+
+/// Returns the failure if it has made the job a dead letter.
+fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) -> Option<Failure> {
+    let Leased { job, lease, .. } = leased;
     let mut failure = match ending {
         Ending::Failed(failure) => failure,
         Ending::Misfit(why) => misfits::leave_to_newer_worker(client, run, leased, &why),
         Ending::Aborted(reason @ Aborted::Shutdown) => Failure::from(reason).interrupted(),
         Ending::Aborted(reason @ Aborted::TimeLimit) => Failure::from(reason),
-        Ending::Aborted(Aborted::Cancelled) => return tracing::info!("{}", Aborted::Cancelled),
-        Ending::Aborted(Aborted::LeaseLost) | Ending::Succeeded(_) => return,
+        Ending::Aborted(Aborted::Cancelled) => {
+            tracing::info!("{}", Aborted::Cancelled);
+            return None;
+        }
+        Ending::Aborted(Aborted::LeaseLost) | Ending::Succeeded(_) => return None,
     };
     if failure.counts {
         tracing::warn!("the attempt has failed: {}", failure.reason);
@@ -111,7 +132,7 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     client.while_idle(|| run.renewal.await_renewal(&job.id()));
     // After a lost lease, the server has counted the failure itself.
     if lease.signal.reason().is_some() && !failure.for_good {
-        return;
+        return None;
     }
     // A job that cannot run again is dead-lettered however it fails, since a caller may wait for its end.
     failure.for_good |= !job.id().is_at_least_once();
@@ -119,14 +140,16 @@ fn give_back(client: &mut Client, run: &Run, leased: &Leased, ending: Ending) {
     let command = [failure.nack(&job.id(), lease.token), words(&[b"WITHSTATE"])].concat();
     match persist(run, || lease.send_to_holder(client, &command, Resend::Safe)) {
         Ok(reply) if is_dead(&reply) => {
-            let (queue, why) = (&run.tasks[*task].queue, failure.reason.lines().next().unwrap_or_default());
+            let (queue, why) = (job.queue(), failure.reason.lines().next().unwrap_or_default());
             tracing::error!("job {} of {queue} is dead-lettered: {why}", job.id());
+            return Some(failure);
         }
         Err(error) if !is_outdated(&error) => {
             tracing::warn!("the job returns only when its lease ends: {error}")
         }
         _ => {}
     }
+    None
 }
 
 /// Whether a NACK has dead-lettered its job. The NACK may have been sent twice.
@@ -147,6 +170,6 @@ fn persist<T>(run: &Run, mut send: impl FnMut() -> Result<T, Error>) -> Result<T
 }
 
 /// Whether the job is over, or with another worker.
-fn is_outdated(error: &Error) -> bool {
+pub(super) fn is_outdated(error: &Error) -> bool {
     matches!(error.code(), Some("STALE" | "CANCELLED"))
 }

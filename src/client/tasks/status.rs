@@ -1,7 +1,9 @@
 //! [`Status`], and how it is read from the reply to SHOW.
 
 use std::fmt;
+use std::time::{Duration, SystemTime};
 
+use super::BatchProgress;
 use crate::client::{Fields, Reply};
 use crate::types::extras::NO_RESULT;
 
@@ -56,47 +58,47 @@ pub struct Status {
     pub progress: Option<String>,
     /// The error of the last attempt. For a job that has succeeded, why its result could not be stored.
     pub error: Option<String>,
-    /// The progress of a callback's members, until the callback has ended and has no dead letter.
+    /// The progress of a callback's members. The final counts stay with its outcome or its dead letter.
     pub batch: Option<BatchProgress>,
+    /// Why the job waits, if it does.
+    pub why: Option<Why>,
 }
 
-/// How many members of a callback are in each state. A member has that of its latest redrive or successor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What holds a job back, according to the server. It is displayed as its `text`.
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct BatchProgress {
-    /// Those that have not ended.
-    pub open: u64,
-    /// Those that a worker has finished.
-    pub succeeded: u64,
-    /// Those that were dead-lettered or cancelled, or have expired.
-    pub failed: u64,
-    /// Those that no node remembers, or that this user may not read.
-    pub unknown: u64,
-    /// Whether a node has not answered, so that the counts may be out of date.
-    pub is_partial: bool,
+pub struct Why {
+    /// A word, such as `pause`, `limit` or `no-worker`. `docs/operations/troubleshooting.md` lists them.
+    pub reason: String,
+    /// The name of what holds the job back, such as a queue, a limit or another job.
+    pub on: Option<String>,
+    /// When that ends, if it is known.
+    pub until: Option<SystemTime>,
+    /// The same in a sentence for people.
+    pub text: String,
 }
 
-impl BatchProgress {
-    /// Returns the number of members.
-    pub fn total(&self) -> u64 {
-        self.open + self.succeeded + self.failed + self.unknown
-    }
-
-    pub(super) fn of(shown: &Fields) -> Option<BatchProgress> {
-        let count = |name| shown.number(name).map(i64::unsigned_abs);
-        Some(BatchProgress {
-            open: count("members-open")?,
-            succeeded: count("members-succeeded")?,
-            failed: count("members-failed")?,
-            unknown: count("members-unknown")?,
-            is_partial: count("silent")? > 0,
+impl Why {
+    fn of(shown: &Fields) -> Option<Why> {
+        let time = |millis: i64| SystemTime::UNIX_EPOCH + Duration::from_millis(millis.unsigned_abs());
+        Some(Why {
+            reason: shown.text("wait-reason")?,
+            on: shown.text("wait-on"),
+            until: shown.number("wait-until").map(time),
+            text: shown.text("wait-text").unwrap_or_default(),
         })
+    }
+}
+
+impl fmt::Display for Why {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&self.text)
     }
 }
 
 impl Status {
     pub(super) fn of_state(state: State) -> Status {
-        Status { state, attempt: 0, progress: None, error: None, batch: None }
+        Status { state, attempt: 0, progress: None, error: None, batch: None, why: None }
     }
 }
 
@@ -128,6 +130,7 @@ pub(super) fn of_unfinished(shown: &Fields, state: State, attempt: u64) -> Statu
         progress: shown.text("progress"),
         error: shown.text("last-error"),
         batch: BatchProgress::of(shown),
+        why: Why::of(shown),
     }
 }
 

@@ -2,17 +2,17 @@
 
 use std::fmt;
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::callbacks::{self, Batch, Member};
+use super::new_job::Draft;
 use super::options::Declared;
-use super::{Disque, Error, Handle, State, adding, json, pipelining};
-use crate::client::options::duration;
-use crate::client::{self, AddOptions, JobId, rerun};
+use super::partition::Partition;
+use super::{Disque, Error, Handle, NewJob, json};
+use crate::client::{self, AddOptions, JobId};
 
 /// A queue whose jobs have data of the type `A`, and a result of the type `R`. Declare it as a constant that producers
 /// and workers share.
@@ -24,6 +24,7 @@ use crate::client::{self, AddOptions, JobId, rerun};
 pub struct Task<A = (), R = ()> {
     pub(super) name: &'static str,
     pub(super) declared: Declared,
+    pub(super) partition: Option<Partition>,
     cost: Option<fn(&A) -> u32>,
     types: PhantomData<fn(A) -> R>,
 }
@@ -31,7 +32,7 @@ pub struct Task<A = (), R = ()> {
 impl<A, R> Task<A, R> {
     /// Declares the task of this queue.
     pub const fn new(queue: &'static str) -> Task<A, R> {
-        Task { name: queue, declared: Declared::NOTHING, cost: None, types: PhantomData }
+        Task { name: queue, declared: Declared::NOTHING, partition: None, cost: None, types: PhantomData }
     }
 
     /// Dead-letters a job after this many failed attempts. The default is 14, and zero means no limit.
@@ -100,9 +101,34 @@ impl<A, R> Task<A, R> {
         self
     }
 
-    /// Returns `options` with the cost of this data, unless they have a cost.
-    pub(super) fn with_cost(self, data: &A, options: &AddOptions) -> AddOptions {
-        options.clone().or("COST", self.cost.map(|cost| cost(data)), AddOptions::cost)
+    /// Gives the task a queue for each [partition](Task::partition), so that each customer can have limits of its own.
+    /// A worker serves them in turns, together with the task's own queue.
+    #[must_use]
+    pub const fn partitioned(mut self) -> Task<A, R> {
+        self.declared.is_partitioned = true;
+        self
+    }
+
+    /// Returns the task for enqueueing into the partition with this key, which is the queue `TASK/KEY`.
+    ///
+    /// In that name, all bytes except letters, digits, `_` and `-` are percent-encoded. Fails unless the task is
+    /// [partitioned](Task::partitioned), and the encoded key has 1 to 128 bytes.
+    pub fn partition(self, key: impl fmt::Display) -> Result<Task<A, R>, Error> {
+        if !self.declared.is_partitioned {
+            return Err(
+                client::Error::Invalid("the task has no partitions; declare it as partitioned").into()
+            );
+        }
+        Ok(Task { partition: Some(Partition::new(&key.to_string())?), ..self })
+    }
+
+    /// Returns the name of the task's queue, or of its partition's, as for a policy or a pause.
+    pub fn queue(self, disque: &Disque) -> String {
+        disque.queue_of(&self.name_with_partition())
+    }
+
+    fn name_with_partition(self) -> String {
+        self.partition.map_or_else(|| self.name.to_owned(), |key| format!("{}/{key}", self.name))
     }
 
     /// Sets the deadline of enqueueing, and of a handle's `status` and `cancel`. It covers connecting, failing over
@@ -125,11 +151,25 @@ impl<A, R> Task<A, R> {
     }
 
     fn own_handle(self, disque: &Disque, id: JobId) -> Handle<R> {
-        Handle::new(disque, Member { queue: disque.queue_of(self.name), id }, self.declared.enqueue_timeout)
+        Handle::new(disque, Member { queue: self.queue(disque), id }, self.declared.enqueue_timeout)
     }
 }
 
 impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
+    /// Describes a job without adding it: one that combines options with a batch, or a successor. It refuses the same
+    /// data as [`Task::enqueue`].
+    pub fn job(self, data: &A) -> Result<NewJob<R>, Error> {
+        Ok(NewJob::new(Draft {
+            name: self.name_with_partition(),
+            is_in_partition: self.partition.is_some(),
+            declared: self.declared,
+            json: self.encode(data)?,
+            cost: self.cost.map(|cost| cost(data)),
+            options: AddOptions::new(),
+            batch: Batch::default(),
+        }))
+    }
+
     /// Adds a job. If the reply is lost, the job is sent again with a generated key. Only a network partition or
     /// a node that freezes can then add it twice.
     ///
@@ -137,7 +177,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
     /// that would arrive as another variant; within other data, that is noticed only if the variants hold different
     /// structs or fields. If the future is dropped, the job may or may not be added.
     pub async fn enqueue(self, disque: &Disque, data: &A) -> Result<Handle<R>, Error> {
-        self.add(disque, data, &AddOptions::new(), Batch::default()).await
+        self.job(data)?.enqueue(disque).await
     }
 
     /// Adds a job with options of its own, such as a delay, a key or the attribute `traceparent`. They win over those
@@ -148,7 +188,7 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         options: &AddOptions,
     ) -> Result<Handle<R>, Error> {
-        self.add(disque, data, options, Batch::default()).await
+        self.job(data)?.with(options).enqueue(disque).await
     }
 
     /// Adds up to 10,000 jobs in one command, all or none, and returns their handles in order.
@@ -182,23 +222,18 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         let options = self
             .cost
             .map_or_else(AddOptions::new, |cost| AddOptions::new().costs(&Vec::from_iter(data.map(cost))));
-        let ids = add_many(disque, self.name, &self.declared, jsons, keys, &options).await?;
+        let ids = add_many(disque, self.queue(disque), &self.declared, jsons, keys, &options).await?;
         Ok(ids.into_iter().map(|id| self.own_handle(disque, id)).collect())
     }
 
-    /// Adds a callback: a job that runs once all jobs of `batch` have succeeded. It finds their handles in
-    /// [`Job::batch`](super::Job::batch). It is dead-lettered if one of them has not succeeded, or if its outcome is no
-    /// longer known.
-    ///
-    /// The server holds the callback until then. If it cannot, as beside a member that runs Disque 1.0-rc1, workers poll the batch.
+    /// Adds a callback: a job that runs once all jobs of `batch` have succeeded. See [`NewJob::after`].
     pub async fn enqueue_after<Other>(
         self,
         disque: &Disque,
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: true };
-        self.add(disque, data, &AddOptions::new(), batch).await
+        self.job(data)?.after(batch).enqueue(disque).await
     }
 
     /// The same as [`Task::enqueue_after`].
@@ -218,19 +253,17 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
         data: &A,
         batch: &[Handle<Other>],
     ) -> Result<Handle<R>, Error> {
-        let batch = Batch { members: members(batch), only_if_succeeded: false };
-        self.add(disque, data, &AddOptions::new(), batch).await
+        self.job(data)?.after_end(batch).enqueue(disque).await
     }
 
     /// Adds a job that waits for [`Handle::commit`] or [`Handle::cancel`], to follow a database transaction. If neither
     /// comes within `check_after`, a status check appears in `QUEUE.check`.
     pub async fn prepare(self, disque: &Disque, data: &A, check_after: Duration) -> Result<Handle<R>, Error> {
-        let options = AddOptions::new().option("PREPARED", duration(check_after));
-        self.add(disque, data, &options, Batch::default()).await
+        self.job(data)?.prepare(disque, check_after).await
     }
 
     /// Returns the data of this task's jobs that [`Disque::capture`] has recorded, oldest first. Cancelled and
-    /// uncommitted jobs are left out.
+    /// uncommitted jobs are left out. A partitioned task has those of all its partitions.
     ///
     /// # Panics
     /// If `disque` is no capture, or if a job of this queue has data of another type.
@@ -240,68 +273,28 @@ impl<A: Serialize + DeserializeOwned, R> Task<A, R> {
             Ok(decoded) => decoded.value,
             Err(error) => panic!("{json} does not fit the task {}: {error}", self.name),
         };
-        capture.waiting_in(&disque.queue_of(self.name)).into_iter().map(decode).collect()
+        capture
+            .waiting_in(&self.queue(disque), self.declared.is_partitioned)
+            .into_iter()
+            .map(decode)
+            .collect()
     }
 
-    pub(super) fn encode(self, data: &A) -> Result<String, Error> {
+    fn encode(self, data: &A) -> Result<String, Error> {
         let refuse = |why| Error::Json(format!("the data of the task {} cannot be sent: {why}", self.name));
         json::encode_data(data).map_err(refuse)
     }
-
-    async fn add(
-        self,
-        disque: &Disque,
-        data: &A,
-        options: &AddOptions,
-        batch: Batch,
-    ) -> Result<Handle<R>, Error> {
-        let (json, options) = (self.encode(data)?, self.with_cost(data, options));
-        let id = add(disque, self.name, &self.declared, json, batch, &options).await?;
-        Ok(self.own_handle(disque, id))
-    }
 }
 
-fn members<R>(batch: &[Handle<R>]) -> Vec<Member> {
-    batch.iter().map(|handle| handle.job.clone()).collect()
-}
-
-/// The part of enqueueing that is the same for all types.
-async fn add(
-    disque: &Disque,
-    task: &str,
-    declared: &Declared,
-    json: String,
-    batch: Batch,
-    options: &AddOptions,
-) -> Result<JobId, client::Error> {
-    let (queue, stated) = (disque.queue_of(task), declared.merge(options));
-    rerun::check(&stated)?;
-    if let Some(capture) = &disque.shared.capture {
-        let state = if options.value("PREPARED").is_some() { State::Prepared } else { State::Waiting };
-        return Ok(capture.add(&queue, json, state, batch.members.iter().map(|member| member.id).collect()));
-    }
-    let body = callbacks::wrap(json, &batch);
-    if batch.members.is_empty() {
-        let adding = |caller| pipelining::add(&disque.shared, caller, queue, body, stated);
-        return disque.within_deadline(declared.enqueue_timeout, adding).await;
-    }
-    let after = Arc::clone(&disque.shared.after);
-    let adding = disque.call(declared.enqueue_timeout, move |client, caller| {
-        let send = |options| adding::add(client, caller, &queue, &body, options);
-        after.add(&queue, &batch.members, stated, send)
-    });
-    adding.await
-}
-
+/// The part of enqueueing many jobs that is the same for all types.
 async fn add_many(
     disque: &Disque,
-    task: &str,
+    queue: String,
     declared: &Declared,
     jsons: Vec<String>,
     keys: Option<Vec<String>>,
     options: &AddOptions,
 ) -> Result<Vec<JobId>, client::Error> {
-    let queue = disque.queue_of(task);
     if let Some(capture) = &disque.shared.capture {
         let mut keys = keys.into_iter().flatten();
         return Ok(jsons.into_iter().map(|json| capture.add_once(&queue, json, keys.next())).collect());
@@ -335,6 +328,6 @@ impl<A, R> Copy for Task<A, R> {}
 
 impl<A, R> fmt::Debug for Task<A, R> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Task").field(&self.name).field(&self.declared).finish()
+        f.debug_tuple("Task").field(&self.name_with_partition()).field(&self.declared).finish()
     }
 }

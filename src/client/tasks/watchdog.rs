@@ -18,6 +18,8 @@ use crate::client::Aborted;
 const TICK: Duration = Duration::from_millis(50);
 /// A future that still exists this long after its abort is hung. Its job is settled without it.
 const HUNG_AFTER: Duration = Duration::from_secs(1);
+/// How long the hooks around an aborted handler may go on, before their future is aborted too.
+const HOOKS_AFTER_ABORT: Duration = Duration::from_secs(5);
 /// A runtime that runs nothing for this long gets no more jobs.
 const BLOCKED_AFTER: Duration = Duration::from_secs(1);
 /// After this time, a job without a time limit causes a warning, and a blocked runtime loses the jobs that wait for it.
@@ -160,11 +162,20 @@ impl Watchdog<'_> {
 
     /// Aborts a job's future, which then settles the job.
     fn abort(&self, job: &Job, aborted_at: Instant) {
-        job.0.execution.future.get().inspect(|future| future.abort());
+        let execution = &job.0.execution;
+        let has_hooks = !self.run.around.is_empty() && execution.started.get().is_some();
+        let for_hooks = if has_hooks { HOOKS_AFTER_ABORT } else { Duration::ZERO };
+        if aborted_at.elapsed() < for_hooks {
+            execution.interruption.notify_one();
+        } else {
+            execution.future.get().inspect(|future| future.abort());
+        }
+        let is_blocking = execution.is_polled.load(Ordering::Relaxed);
         if let Err(reason) = job.check()
-            && aborted_at.elapsed() >= HUNG_AFTER
+            && aborted_at.elapsed() >= if is_blocking { HUNG_AFTER } else { for_hooks + HUNG_AFTER }
         {
-            if job.0.execution.is_polled.load(Ordering::Relaxed) {
+            execution.is_hung.store(true, Ordering::Relaxed);
+            if is_blocking {
                 tracing::error!(parent: &job.0.span, "the handler blocks its thread, so it cannot be aborted: {reason}");
             }
             settling::finish(self.run, job, Ending::Aborted(reason));

@@ -9,13 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::oneshot;
 
+use super::around::{self, Returned};
 use super::capacity::Capacity;
 use super::json::{self, Decoded};
 use super::periodic::Declaration;
 use super::run::{Decoder, Run, Served, Work};
 use super::threads::{self, Threads};
-use super::{Disque, Error, Job, Periodic, Task, declaring, fetching, lock, settling, watchdog};
-use crate::client::AddOptions;
+use super::{Disque, Error, Job, Next, Periodic, Step, Success, Task};
+use super::{chaining, declaring, fetching, final_failure, lock, settling, watchdog};
 use crate::client::context::MAX_RESULT_BYTES;
 use crate::client::renewal::Renewal;
 use crate::client::worker::{DEFAULT_GRACE, FIRST_RENEWAL};
@@ -24,7 +25,7 @@ use crate::types::extras::NO_RESULT;
 
 /// How many jobs are given back or looked up at once.
 const CALL_THREADS_MAX: usize = 8;
-/// A worker needs one open GETJOB, and one more for each task with a `concurrency`, up to this limit.
+/// A worker needs one open GETJOB, and one more for each task with a `concurrency` or partitions, up to this limit.
 const FETCH_THREADS_MAX: usize = 8;
 /// How long a dropped worker may delay the end of its runtime.
 const EXIT_DELAY_MAX: Duration = watchdog::SHUTDOWN_HOLD.saturating_add(Duration::from_secs(5));
@@ -45,6 +46,9 @@ pub struct Worker {
     disque: Disque,
     tasks: Vec<Served>,
     schedules: Vec<Declaration>,
+    around: Vec<around::Hook>,
+    /// The hooks for final failures with the queues of their tasks, until the worker starts.
+    final_hooks: Vec<(String, final_failure::Hook)>,
     concurrency: usize,
     grace: Duration,
     deploy_window: Duration,
@@ -59,6 +63,8 @@ impl Worker {
             disque,
             tasks: Vec::new(),
             schedules: Vec::new(),
+            around: Vec::new(),
+            final_hooks: Vec::new(),
             concurrency: 10,
             grace: DEFAULT_GRACE,
             deploy_window: Duration::from_secs(3600),
@@ -88,7 +94,7 @@ impl Worker {
 
     /// Serves a task with this handler. The tasks of a worker take turns.
     pub fn task<A, R, Fault, Outcome>(
-        mut self,
+        self,
         task: Task<A, R>,
         handler: impl Fn(A, Job) -> Outcome + Send + Sync + 'static,
     ) -> Worker
@@ -98,21 +104,97 @@ impl Worker {
         Fault: Into<Failure>,
         Outcome: Future<Output = Result<R, Fault>> + Send + 'static,
     {
+        self.serve(task, handler, |result| storable(json::encode(&result)))
+    }
+
+    /// Like [`Worker::task`], for a handler that may return a successor instead of a result.
+    ///
+    /// If the server lacks the memory, disk, quota or replicas for the successor, the worker keeps trying for a minute.
+    /// The job then runs again, without having used up an attempt. Any other refusal fails the attempt.
+    pub fn step<A, R, Fault, Outcome>(
+        self,
+        task: Task<A, R>,
+        handler: impl Fn(A, Job) -> Outcome + Send + Sync + 'static,
+    ) -> Worker
+    where
+        A: DeserializeOwned + Send + 'static,
+        R: Serialize + DeserializeOwned,
+        Fault: Into<Failure>,
+        Outcome: Future<Output = Result<Step<R>, Fault>> + Send + 'static,
+    {
+        self.serve(task, handler, |step| match step {
+            Step::Done(result) => storable(json::encode(&result)),
+            Step::Then(successor) => Returned::Successor(successor),
+        })
+    }
+
+    fn serve<A, R, Value, Fault, Outcome>(
+        mut self,
+        task: Task<A, R>,
+        handler: impl Fn(A, Job) -> Outcome + Send + Sync + 'static,
+        convert: impl Fn(Value) -> Returned + Copy + Send + Sync + 'static,
+    ) -> Worker
+    where
+        A: DeserializeOwned + Send + 'static,
+        Fault: Into<Failure>,
+        Outcome: Future<Output = Result<Value, Fault>> + Send + 'static,
+    {
         let handler = Arc::new(handler);
         let decoder: Decoder = Box::new(move |data, job| {
             let (Decoded { value, unknown_field }, handler) =
                 (json::decode_data(data)?, Arc::clone(&handler));
             let work: Work = Box::pin(async move {
-                let result = handler(value, job).await.map_err(Into::into)?;
-                Ok(storable(json::encode(&result)))
+                let returned = handler(value, job).await.map_err(Into::into)?;
+                Ok(Success(Some(convert(returned))))
             });
             Ok(Decoded { value: work, unknown_field })
         });
-        let queue = self.disque.queue_of(task.name);
+        let queue = self.queue_of(task);
         if self.serves(&queue) {
             self.mistake.get_or_insert(Error::Declaration(format!("the task {queue} has two handlers")));
         }
-        self.tasks.push(Served { queue, declared: task.declared, decoder });
+        let (declared, was_in_partition) = (task.declared, false.into());
+        self.tasks.push(Served { queue, declared, decoder, final_hook: None, was_in_partition });
+        self
+    }
+
+    /// Runs every handler inside this hook, as to report errors. The hook awaits [`Next`], and returns its outcome or
+    /// another one. The first hook is the outermost.
+    ///
+    /// The hook sees a panic, a time limit, a cancellation and the end of the grace period as failures. After such an
+    /// abort it has five seconds, and cannot make the job succeed.
+    pub fn around<Outcome>(mut self, hook: impl Fn(Job, Next) -> Outcome + Send + Sync + 'static) -> Worker
+    where
+        Outcome: Future<Output = Result<Success, Failure>> + Send + 'static,
+    {
+        self.around.push(Arc::new(move |job, next| Box::pin(hook(job, next))));
+        self
+    }
+
+    /// Calls the hook after this worker has dead-lettered a job of the task, as to mark an order as failed. That
+    /// includes a callback whose batch has failed. The hook gets the job's data and its last failure.
+    ///
+    /// It runs outside [`Worker::around`], has 30 seconds, and is never repeated. Its error or panic is only logged. It
+    /// does not run if the data does not fit, or if the server dead-letters the job by itself, as after a lost machine.
+    pub fn on_final_failure<A, R, Fault, Outcome>(
+        mut self,
+        task: Task<A, R>,
+        hook: impl Fn(A, Failure, Job) -> Outcome + Send + Sync + 'static,
+    ) -> Worker
+    where
+        A: DeserializeOwned + Send + 'static,
+        Fault: Into<Failure>,
+        Outcome: Future<Output = Result<(), Fault>> + Send + 'static,
+    {
+        let (queue, hook) = (self.queue_of(task), Arc::new(hook));
+        let decoding: final_failure::Hook = Box::new(move |data, failure, job| {
+            let hook = Arc::clone(&hook);
+            Box::pin(async move {
+                let data = json::decode_data(&data)?.value;
+                hook(data, failure, job).await.map_err(Into::into)
+            })
+        });
+        self.final_hooks.push((queue, decoding));
         self
     }
 
@@ -126,12 +208,9 @@ impl Worker {
         periodic: Periodic,
         data: &A,
     ) -> Worker {
-        match task.encode(data) {
-            Ok(json) => {
-                let (queue, own) =
-                    (self.disque.queue_of(task.name), task.with_cost(data, &AddOptions::new()));
-                self.schedules.push(periodic.declare(queue, json, task.declared.merge(&own)))
-            }
+        let queue = self.queue_of(task);
+        match task.job(data).and_then(|job| Ok((job.draft.stated()?, job.draft.json))) {
+            Ok((stated, json)) => self.schedules.push(periodic.declare(queue, json, stated)),
             Err(error) => _ = self.mistake.get_or_insert(error),
         }
         self
@@ -164,6 +243,16 @@ impl Worker {
         error.map_or(Ok(()), |error| Err(error.into()))
     }
 
+    /// Returns the queue of a task that is served, scheduled or given a hook. All of these apply to the whole task.
+    fn queue_of<A, R>(&mut self, task: Task<A, R>) -> String {
+        let queue = task.queue(&self.disque);
+        if task.partition.is_some() {
+            let why = format!("{queue} is a partition; give the worker the whole task");
+            self.mistake.get_or_insert(Error::Declaration(why));
+        }
+        queue
+    }
+
     fn serves(&self, queue: &str) -> bool {
         self.tasks.iter().any(|task| task.queue == queue)
     }
@@ -180,6 +269,23 @@ impl Worker {
         if self.concurrency == 0 {
             return refuse("the concurrency must be at least 1");
         }
+        for Served { queue, .. } in &self.tasks {
+            let takes_its_jobs = |task: &&Served| task.queue != *queue && task.serves(queue.as_bytes());
+            if let Some(task) = self.tasks.iter().find(takes_its_jobs) {
+                return refuse(&format!(
+                    "{queue} is a partition of the task {}; give it another name",
+                    task.queue
+                ));
+            }
+        }
+        for (queue, hook) in self.final_hooks.drain(..) {
+            let Some(task) = self.tasks.iter_mut().find(|task| task.queue == queue) else {
+                return refuse(&format!("the task {queue} has a hook, but no handler in this worker"));
+            };
+            if task.final_hook.replace(hook).is_some() {
+                return refuse(&format!("the task {queue} has two hooks for its final failure"));
+            }
+        }
         for (at, Declaration { name, queue, .. }) in self.schedules.iter().enumerate() {
             if !self.serves(queue) {
                 return refuse(&format!("the task {queue} has a schedule, but no handler in this worker"));
@@ -193,20 +299,23 @@ impl Worker {
 
     /// Starts the threads. `ended` is closed when the worker has stopped, and stops the worker when it is closed.
     fn start(self, ended: oneshot::Sender<()>) -> Result<Arc<Run>, client::Error> {
-        let Worker { disque, tasks, schedules, concurrency, grace, deploy_window, .. } = self;
+        let Worker { disque, tasks, schedules, around, concurrency, grace, deploy_window, .. } = self;
         let config = with_unique_name(disque.shared.config.clone());
-        let limits = tasks.iter().map(|task| task.declared.concurrency);
-        let fetchers = FETCH_THREADS_MAX.min(1 + limits.clone().flatten().count());
+        let declared = Vec::from_iter(tasks.iter().map(|task| task.declared));
+        let special = declared.iter().filter(|task| task.concurrency.is_some() || task.is_partitioned);
+        let fetchers = FETCH_THREADS_MAX.min(1 + special.count());
         let run = Arc::new(Run {
-            capacity: Capacity::new(concurrency, limits),
+            capacity: Capacity::new(concurrency, &declared),
             disque,
             tasks,
+            around,
             deploy_window,
             runtime: tokio::runtime::Handle::current(),
             running: Default::default(),
             renewal: Renewal::start(config.clone(), FIRST_RENEWAL)?,
             calls: Threads::for_calls(&config, CALL_THREADS_MAX),
             acks: settling::ack_thread(&config),
+            links: chaining::threads(&config),
             stop: Stop::default(),
             end: Stop::default(),
             error: Default::default(),
@@ -254,14 +363,14 @@ impl Drop for WaitOnDrop {
 }
 
 /// Replaces a result that cannot be stored with the reason. The handler has done its work, so the job must not run again.
-fn storable(result: Result<String, String>) -> String {
+fn storable(result: Result<String, String>) -> Returned {
     let why = match result {
-        Ok(json) if json.len() <= MAX_RESULT_BYTES => return json,
+        Ok(json) if json.len() <= MAX_RESULT_BYTES => return Returned::Result(json),
         Ok(json) => format!("it has {} bytes, and the limit is {MAX_RESULT_BYTES}", json.len()),
         Err(why) => why,
     };
     tracing::error!("the job is acknowledged without its result: {why}");
-    format!("{NO_RESULT}{why:.1000}")
+    Returned::Result(format!("{NO_RESULT}{why:.1000}"))
 }
 
 /// Names the connections `HOST-RANDOM:PID`, because containers can share a host name and a process ID.
