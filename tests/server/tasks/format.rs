@@ -25,7 +25,7 @@ struct Strict {
 }
 
 /// Adds a job with these words after its body.
-fn add(client: &mut Client, queue: &str, body: &str, options: &[&str]) -> JobId {
+pub fn add(client: &mut Client, queue: &str, body: &str, options: &[&str]) -> JobId {
     let reply =
         client.command(&[&["ADDJOB", queue, body, "0", "KEEP", "600"], options].concat()).expect("ADDJOB");
     JobId::parse(reply.bytes().expect("an ID")).expect("an ID")

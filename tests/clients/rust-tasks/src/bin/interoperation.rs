@@ -19,6 +19,12 @@ const DIVIDE: Task<Division, f64> = Task::new("divide").max_attempts(2);
 const PING: Task<(), String> = Task::new("ping");
 const NOTHING: Task = Task::new("nothing");
 const REPORT: Task<Report, Vec<String>> = Task::new("report");
+const SYNC: Task<(), (Option<String>, String)> = Task::new("sync").partitioned();
+
+async fn sync((): (), job: Job) -> Result<(Option<String>, String), Error> {
+    let task = job.partition().map_or(Ok(SYNC), |key| SYNC.partition(key))?;
+    Ok((job.partition().map(str::to_owned), task.queue(job.disque())))
+}
 
 async fn divide(Division { dividend, divisor }: Division, _: Job) -> Result<f64, &'static str> {
     if divisor == 0.0 { Err("the divisor is zero") } else { Ok(dividend / divisor) }
@@ -50,7 +56,7 @@ async fn main() -> Result<(), Error> {
     let [_, role, url] = &Vec::from_iter(std::env::args())[..] else { panic!("give a role and a URL") };
     let disque = Disque::new(url)?;
     if role == "work" {
-        let worker = Worker::new(disque).task(DIVIDE, divide).task(REPORT, report);
+        let worker = Worker::new(disque).task(DIVIDE, divide).task(REPORT, report).task(SYNC, sync);
         let worker = worker.task(PING, async |(), _| Ok::<_, Failure>("pong".to_owned()));
         return worker
             .task(NOTHING, async |(), _| Ok::<_, Failure>(()))

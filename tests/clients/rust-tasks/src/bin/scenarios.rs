@@ -8,7 +8,7 @@ use std::io::Write as _;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use disque::tasks::{AddOptions, Disque, Failure, Job, Periodic, Task, Worker};
+use disque::tasks::{AddOptions, Disque, Failure, Job, Next, Periodic, Success, Task, Worker};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -56,6 +56,7 @@ impl App {
                 "concurrency" => task.concurrency(count as usize),
                 "lease" => task.lease(seconds(value)),
                 "max_attempts" => task.max_attempts(count as u32),
+                "partitioned" => task.partitioned(),
                 "time_limit" => task.time_limit(seconds(value)),
                 "ttl" => task.ttl(seconds(value)),
                 // A handler in Rust applies these itself.
@@ -119,8 +120,9 @@ impl App {
         disque: Disque,
     ) -> Outcome<()> {
         let mut terminate = signal(SignalKind::terminate())?;
-        let mut worker =
-            Worker::new(disque).concurrency(self.0["slots"].as_u64().ok_or("no slots")? as usize);
+        let mut worker = Worker::new(disque)
+            .around(report_errors)
+            .concurrency(self.0["slots"].as_u64().ok_or("no slots")? as usize);
         if let Some(grace) = self.0.get("grace") {
             worker = worker.grace(seconds(grace));
         }
@@ -128,6 +130,12 @@ impl App {
             let options = options.clone();
             worker = worker
                 .task(self.task(name), move |order: Order, job| run(json!(order), job, options.clone()));
+            if self.0["has_final_hook"] == true {
+                worker = worker.on_final_failure(self.task(name), |order: Order, _, _| {
+                    report("final", text(&json!(order)["name"]), "-");
+                    async { Ok::<_, Failure>(()) }
+                });
+            }
         }
         for schedule in self.0["schedules"].as_array().into_iter().flatten() {
             let name = text(&schedule["name"]);
@@ -145,6 +153,10 @@ impl App {
         }
         Ok(worker.run_until(terminate.recv()).await?)
     }
+}
+
+async fn report_errors(job: Job, next: Next) -> Result<Success, Failure> {
+    next.await.inspect_err(|_| report("error", &job.id().to_string(), "Failure"))
 }
 
 async fn run(order: Value, job: Job, options: Value) -> Result<(), Failure> {
