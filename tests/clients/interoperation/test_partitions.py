@@ -1,11 +1,11 @@
-"""Checks that the keys of partitions mean the same in Python, Node.js and Go."""
+"""Checks that the keys of partitions mean the same in Python, Node.js, Go and Rust."""
 
 import json
 import subprocess
 
 import disque
 import pytest
-from installations import ENVIRONMENT, GO_PROGRAMS, JAVA
+from installations import ENVIRONMENT, GO_PROGRAMS, JAVA, RUST_PROGRAMS
 from processes import PATIENCE, start_cluster
 
 KEYS = ["a", "a.dead", "*", "ü/x", 17, "100% ~!'()+", "😀"]
@@ -20,6 +20,7 @@ WORKERS = {
     "node": ["node", "--input-type=module", "--eval", WORKER],
     "go": [GO, "work"],
     "java": [*JAVA, "Interoperation", "work"],
+    "rust": [RUST_PROGRAMS / "interoperation", "work"],
 }
 
 

@@ -67,11 +67,11 @@ KINDS = {
     "rust": Kind(
         [RUST_PROGRAMS / "scenarios", "produce"],
         [RUST_PROGRAMS / "scenarios"],
-        {"schedules", "prepared", "results", "keys", "one-client", "rust", "in-place", *ALL_BUT_GO},
+        {"schedules", "prepared", "results", "keys", "one-client", "rust", "in-place", *ALL_BUT_GO}
+        | {"final-hook", "partitions"},
         {},
         {
             "supervisor": "futures are aborted in place; signals, subprocesses and health are the application's",
-            "partitions": "its worker serves no partitions",
             "gil": "Rust has no global interpreter lock",
         },
     ),

@@ -11,7 +11,7 @@ RETRIED_LATE = {"max_attempts": 3, "backoff": 600}
 
 
 def check_final(stage, worker, *jobs):
-    """Check that the worker reports the dead letter of each job once, and no other. Rust has only the log."""
+    """Check that the worker reports the dead letter of each job once, and no other."""
     wait_until(lambda: worker.log.read_text().count("is dead-lettered") >= len(jobs), "the dead letters are logged")
     has_hook = "final-hook" in stage.kind.features
     wait_until(lambda: not has_hook or len(stage.events("final")) >= len(jobs), "the hooks have run")
