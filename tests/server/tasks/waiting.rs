@@ -39,10 +39,9 @@ fn a_status_says_why_its_job_waits() -> Result<(), Error> {
 #[test]
 fn max_wait_ends_the_debouncing_of_a_key() -> Result<(), Error> {
     let (_server, disque, _) = start();
-    let options = AddOptions::new().key("k").replace().delay(HOUR);
+    let options = AddOptions::new().key("k").replace().delay(HOUR).max_wait(Duration::from_millis(50));
     block_on(SEND.enqueue_with(&disque, &mail("first"), &options))?;
-    let bounded = options.max_wait(Duration::from_millis(50));
-    let handle = block_on(SEND.enqueue_with(&disque, &mail("second"), &bounded))?;
+    let handle = block_on(SEND.enqueue_with(&disque, &mail("second"), &options))?;
     let running = Running::start(worker(&disque).task(SEND, send));
     assert_eq!(block_on(handle.result_within(PATIENCE))?, 6);
     running.stop()
