@@ -3,7 +3,6 @@
 use std::sync::{Arc, Mutex};
 
 use disque::tasks::{AddOptions, Disque, Error, Failure, Handle, Job, MemberState, State, Task};
-use disque::types::Derivation;
 
 use crate::client::basics::{config, no_wait};
 use crate::http::endpoints::Http;
@@ -210,7 +209,6 @@ fn a_diamond_is_resumed_from_the_dashboard_in_either_order() -> Result<(), Error
             },
         ));
         assert!(error_of(&bottom).contains(&sides[0].id().to_string()));
-        let resumed = bottom.id().derive(Derivation::DeadLetter, b"").derive(Derivation::Move, b"");
         for queue in order {
             let action = format!(r#"{{"order": "queue", "state": "dead", "queue": "{queue}"}}"#);
             let fields = "Content-Type: application/json\r\nX-Disque-Action: yes\r\n";
@@ -219,7 +217,7 @@ fn a_diamond_is_resumed_from_the_dashboard_in_either_order() -> Result<(), Error
                 assert_eq!(block_on(bottom.status())?.state, State::Delayed);
             }
         }
-        let result = block_on(step("bottom").handle(&disque, resumed).result())?;
+        let result = block_on(bottom.result())?;
         assert_eq!(result, "bottom(left(top())right(top()))");
         running.stop()?;
         let mut runs = runs.lock().expect("no step panics");

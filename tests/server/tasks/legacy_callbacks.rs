@@ -2,7 +2,6 @@
 
 use disque::client::Client;
 use disque::tasks::{AddOptions, Disque, Error, Failure, Handle, Job};
-use disque::types::Derivation;
 use serde_json::{Value, json};
 
 use crate::client::basics::no_wait;
@@ -11,6 +10,7 @@ use crate::tasks::callbacks::{REPORT, members, report};
 use crate::tasks::format::add;
 use crate::tasks::producer::{SEND, block_on, start};
 use crate::tasks::worker::{Running, error_of, last_error, worker};
+use crate::tools::wait_until;
 
 const ONLY_IF_SUCCEEDED: &str = " only-if-succeeded";
 const WAITS: &str = "the callback waits for its batch";
@@ -82,8 +82,7 @@ fn a_redriven_callback_waits_for_the_redrive_of_its_member() -> Result<(), Error
     assert!(error_of(&callback).contains("of mail has not succeeded: dead."));
 
     assert_eq!(client.redrive("report", None)?, 1);
-    let resumed = callback.id().derive(Derivation::DeadLetter, b"").derive(Derivation::Move, b"");
-    assert_eq!(last_error(&mut client, resumed), WAITS);
+    wait_until("it waits", || block_on(callback.status()).expect("SHOW").error.as_deref() == Some(WAITS));
     assert_eq!(client.redrive("mail", None)?, 1);
     let redriven = client.get_jobs(&["mail"], no_wait())?.remove(0);
     client.ack_with_result(&redriven.id, "5")?;
