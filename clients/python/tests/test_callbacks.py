@@ -1,9 +1,8 @@
-"""Jobs that wait for jobs: the option `after`, callbacks that the server holds, and those that workers must check."""
+"""Jobs that wait for jobs: the option `after`, and the callbacks that the server holds. test_batches.py nests them."""
 
 import asyncio
 import re
 import unittest
-from unittest import mock
 
 import disque
 from disque import asyncio as aio
@@ -53,7 +52,14 @@ class PlainJobs(ServerTest):
         for wrong in (FORGOTTEN, iter([FORGOTTEN]), [1]):
             self.assertRaisesRegex(TypeError, "list of job IDs", client.add, "q", "x", after=wrong)
         self.assertRaises(disque.BadJobId, client.add, "q", "x", after=["seven"])
-        self.assertRaisesRegex(disque.Refused, "GROUP", client.add, "q", "x", after=[FORGOTTEN], group="g")
+        self.assertRaisesRegex(ValueError, "needs the option after", client.add, "q", "x", if_succeeded=True)
+
+    def test_with_if_succeeded_a_failure_dead_letters_the_job(self):
+        client = self.client(self.server())
+        member = client.add("members", "a", keep=600)
+        id = client.add("q", "x", after=[member], if_succeeded=True, keep=600)
+        client.cancel(member)
+        self.assertEqual(client.wait(id, timeout=PATIENCE)[0].reason, "dead")
 
 
 class Callbacks(WorkerTest):
@@ -64,22 +70,13 @@ class Callbacks(WorkerTest):
         self.member = disque.Worker(self.node.address).task(queue="member")(lambda: None)
         self.report = self.worker.task(max_attempts=1)(report)
 
-    def is_held(self, handle):
-        return "after" in self.disque.show(handle.id)
-
-    def assert_polls_until_the_end(self, callback, member):
-        eventually(lambda: self.disque.show(callback.id)["additional-deliveries"] > 0, "it is put off")
-        self.assertFalse(self.is_held(callback))
-        self.assertEqual(self.disque.history(callback.id), [])
-        self.disque.ack(member.id)
-        self.assertEqual(callback.result(PATIENCE)[1], "succeeded")
-
     def test_the_server_holds_a_callback_however_it_is_enqueued(self):
         members = self.member.enqueue_many([(), ()])
         task = self.report.after(members, only_if_succeeded=False)
         callbacks = [
             task.enqueue(),
             task.using(lease=0).enqueue(),
+            task.using(group="g").enqueue(),
             *task.enqueue_many([(), ()]),
             asyncio.run(task.aenqueue()),
             *asyncio.run(task.aenqueue_many([()])),
@@ -87,20 +84,11 @@ class Callbacks(WorkerTest):
         ]
         self.start()
         self.disque.ack(members[0].id)
-        held = disque.TaskStatus("delayed", batch=disque.BatchProgress(open=1, succeeded=1, failed=0, unknown=0))
-        self.assertEqual({each.status() for each in callbacks}, {held})
+        self.assertEqual({(each.status().state, each.status().batch.open) for each in callbacks}, {("delayed", 1)})
+        self.assertEqual([self.disque.show(each.id).get("attributes") for each in callbacks], [None] * len(callbacks))
         members[1].cancel()
         for callback in callbacks:
             self.assertEqual(callback.result(PATIENCE), [1, "succeeded", "cancelled"])
-
-    def test_a_list_of_successors_fails_with_the_remedy(self):
-        def split():
-            return [self.member.successor(), self.member.successor()]
-
-        handle = self.worker.task(split).enqueue()
-        self.start()
-        eventually(lambda: handle.status().state == "failed", "it has failed")
-        self.assertIn("a job has one successor", handle.status().error)
 
     def test_a_callback_has_no_ttl_unless_it_names_one(self):
         task = self.report.after([self.member.using(delay=10 * 86_400).enqueue()])
@@ -108,38 +96,75 @@ class Callbacks(WorkerTest):
         endless, named = (round(self.disque.show(each.id)["ttl"] / 86_400) for each in callbacks)
         self.assertEqual((endless > 10_000, named), (True, 1))
 
-    def test_a_worker_waits_where_the_server_cannot(self):
-        self.enter(mock.patch.multiple("disque._client._after", MAX_MEMBERS=2, MAX_MEMBERS_PER_COMMAND=3))
-        self.enter(mock.patch("disque._tasks._batches.CHUNK", 2))
-        member, forgotten = self.member.enqueue(), self.member.handle(FORGOTTEN)
-        task = self.report.after([member, forgotten], only_if_succeeded=False)
-        at_the_limit, *callbacks = [
-            task.enqueue(),
-            task.after([self.member.handle(FORGOTTEN.replace("A", "B"))], only_if_succeeded=False).enqueue(),
-            *task.enqueue_many([(), ()]),
-            task.using(group="g", attributes={"disque-after": "server"}).enqueue(),
-            task.using(attributes={f"a{n}": "b" for n in range(16)}).enqueue(),
-            task.using(prepared=60).enqueue(),
-        ]
-        self.assertEqual([self.is_held(each) for each in (at_the_limit, *callbacks)], [True] + [False] * 6)
-        self.assertFalse(self.disque.show(callbacks[3].id).get("attributes"))
-        self.assertTrue(self.is_held(task.enqueue()))
-        self.disque.enqueue(callbacks[-1].id)
+    def test_a_callback_with_a_group_or_a_commit_is_delivered_once_and_its_worker_asks_nothing(self):
+        member = self.member.enqueue()
+        task = self.worker.task(queue="costly", cost=7)(lambda: disque.current_job().additional_deliveries)
+        self.disque.set_policy("costly", cost_rate="100/d")
+        callbacks = [task.using(**each).after([member]).enqueue() for each in ({"group": "g"}, {"prepared": 600})]
+        self.assertEqual(
+            self.disque.show(callbacks[0].id)["body"], f'{{"$after":[["member","{member.id}"]],"$body":{{}}}}'
+        )
+        self.disque.enqueue(callbacks[1].id)
         self.start()
-        self.assert_polls_until_the_end(callbacks[-1], member)
-        self.assertEqual([each.result(PATIENCE)[1:3] for each in callbacks], [["succeeded", "unknown"]] * 6)
+        self.report.enqueue().result(PATIENCE)
+        self.assertEqual([each.status().state for each in callbacks], ["delayed"] * 2)
+        before = commands(self.disque, "waitjob"), commands(self.disque, "show")
+        self.disque.ack(member.id)
+        eventually(lambda: commands(self.disque, "ackjob") == 4, "both have run")
+        self.assertEqual((commands(self.disque, "waitjob"), commands(self.disque, "show")), before)
+        self.assertEqual([each.result(PATIENCE) for each in callbacks], [0, 0])
+        self.assertEqual(self.disque.limit("costly").cost, 14)
 
-    def test_a_producer_that_may_only_write_is_refused_once(self):
-        self.disque.command("ACL", "SETUSER", "web", "on", ">secret", "%W~*", "+@all")
-        address, member = f"disque://web:secret@{self.node.address}", self.member.enqueue()
-        task = disque.Worker(address).task(report).after([member])
-        before = commands(self.disque, "addjob")
-        callbacks = [task.enqueue() for _ in range(3)]
-        self.assertEqual(commands(self.disque, "addjob") - before, 4)
-        with disque.Disque(address) as producer:
-            self.assertRaises(disque.AccessDenied, producer.add, "q", "x", after=[member.id])
+    def test_a_callback_gets_results_that_a_busy_node_would_have_evicted(self):
+        *quick, slow = members = self.member.using(keep=0.05).enqueue_many([()] * 5)
+        total = self.worker.task(queue="total")(lambda: sum(each.result() for each in disque.current_batch()))
+        callback = total.after(members).enqueue()
+        for each in quick:
+            self.disque.complete(each.id, "1")
+        self.disque.command("CONFIG", "SET", "maxmemory", "8mb")
+        self.disque.complete(first := self.disque.add("other", "x", keep=600), "1")
+
+        def has_evicted():
+            self.disque.ack(*self.disque.add_many("other", ["x"] * 2000, keep=600))
+            return not self.disque.show(first)
+
+        eventually(has_evicted, "the node evicts outcomes")
+        self.disque.complete(slow.id, "1")
         self.start()
-        self.assert_polls_until_the_end(self.report.handle(callbacks[0].id), member)
+        self.assertEqual(callback.result(PATIENCE), 5)
+
+    def test_a_batch_of_the_largest_size_is_held(self):
+        ids = [id for _ in range(10) for id in self.disque.add_many("member", ["{}"] * 10_000)]
+        task = self.report.using(enqueue_timeout=PATIENCE).after(map(self.member.handle, ids))
+        self.assertEqual(task.enqueue().status().batch.open, 100_000)
+        self.assertRaisesRegex(ValueError, "at most 100,000 members", task.after, [self.member.handle(FORGOTTEN)])
+
+    def test_a_producer_that_may_not_read_the_members_is_refused(self):
+        self.disque.command("ACL", "SETUSER", "web", "on", ">secret", "%W~*", "+@all")
+        task = disque.Worker(f"disque://web:secret@{self.node.address}").task(report)
+        self.assertRaises(disque.AccessDenied, task.after([self.member.enqueue()]).enqueue)
+        self.assertEqual(self.disque.length("report"), 0)
+
+    def test_every_kind_of_function_gives_up_a_callback_whose_batch_has_failed(self):
+        calls, hooks = [], []
+
+        def chunked(items: list[dict]):
+            calls.append(items)
+
+        self.worker.task(queue="single", on_final_failure=lambda *call: hooks.append(call))(lambda: calls.append(1))
+        self.worker.task(queue="chunked", chunk=2, on_final_failure=lambda *call: hooks.append(call))(chunked)
+        self.worker.on("handler")(calls.append)
+        self.disque.command("DECLARE", "handler", "FAILUREHOOK")
+        self.start()
+        self.report.enqueue().result(PATIENCE)
+        member, queues = self.member.enqueue(), ("single", "chunked", "handler", "report")
+        callbacks = [disque.RemoteTask(self.disque, queue).after([member]).enqueue() for queue in queues]
+        member.cancel()
+        eventually(lambda: len(hooks) == 2 and all(each.status().is_finished for each in callbacks), "all have ended")
+        # The server itself has dead-lettered the last one.
+        [(state, error)] = {(each.status().state, each.status().error) for each in callbacks}
+        self.assertEqual((state, member.id in error, calls), ("failed", True, []))
+        self.assertEqual([(type(raised), str(raised)) for _, raised in hooks], [(disque.GiveUp, error)] * 2)
 
     def test_by_default_a_callback_gives_up_and_so_do_its_dependents(self):
         good, cancelled, dead = self.member.enqueue_many([(), (), ()])
@@ -155,49 +180,16 @@ class Callbacks(WorkerTest):
         self.disque.ack(good.id)
         cancelled.cancel()
         self.assertEqual((passing.result(PATIENCE), cleanup.result(PATIENCE)), ([1, "succeeded"], [1, "failed"]))
-        for callback, error in [
-            (failing, f"the member {cancelled.id} of member has not succeeded: cancelled"),
-            (dependent, f"the member {failing.id} of report has not succeeded: dead"),
-            (unsure, f"the outcome of the member {FORGOTTEN} of member is not known; its keep time may have passed"),
-        ]:
+        for callback, member in (failing, cancelled), (dependent, failing), (unsure, forgotten):
             self.assertRaises(disque.JobFailed, callback.result, PATIENCE)
-            status = callback.status()
-            text = f"GiveUp: {error}. A callback that must run anyway needs only_if_succeeded=False"
-            self.assertEqual((status.state, status.attempt, status.error), ("failed", 1, text))
+            self.assertIn(disque._client._ids.for_server(member.id), callback.status().error)
 
 
 class AsyncioCallbacks(Callbacks):
     package = aio
     # These add nothing for a second kind of worker.
-    test_a_worker_waits_where_the_server_cannot = test_a_producer_that_may_only_write_is_refused_once = None
-
-
-class InACluster(WorkerTest):
-    def setUp(self):
-        self.nodes = self.cluster()
-        self.disque = self.client(self.nodes[0])
-        self.worker = disque.Worker(self.nodes[0].address)
-        self.report = self.worker.task(queue="report")(lambda: disque.current_job().additional_deliveries + 1)
-        self.forgotten = [self.report.handle(f"D-00000000-{n:024}-0001") for n in range(3)]
-
-    def test_forgotten_members_need_no_long_wait(self):
-        callback = self.report.after(self.forgotten, only_if_succeeded=False).enqueue()
-        with mock.patch("disque._core.Core.wait", autospec=True, side_effect=disque._core.Core.wait) as wait:
-            self.start()
-            eventually(lambda: callback.status().is_finished, "it has run")
-        timeouts = [call.args[2] for call in wait.call_args_list if call.args[1]]
-        self.assertEqual((timeouts, callback.result()), ([0.05], 1))
-
-    def test_a_callback_that_was_released_early_waits_for_a_member_on_another_node(self):
-        self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
-        elsewhere = self.client(self.nodes[1])
-        member = self.report.handle(elsewhere.add("member", "x", replicate=1))
-        callback = self.report.after([self.forgotten[0], member, self.forgotten[1]], only_if_succeeded=False).enqueue()
-        self.disque.enqueue(callback.id)
-        self.start()
-        eventually(lambda: self.disque.show(callback.id)["additional-deliveries"] > 0, "it is put off")
-        elsewhere.ack(member.id)
-        self.assertGreater(callback.result(PATIENCE), 1)
+    test_a_batch_of_the_largest_size_is_held = test_a_producer_that_may_not_read_the_members_is_refused = None
+    test_a_callback_gets_results_that_a_busy_node_would_have_evicted = None
 
 
 class Captured(unittest.TestCase):

@@ -127,7 +127,7 @@ class Workers(CeleryTest):
         self.assertEqual(client.show(unprefixed)["state"], "queued")
         self.assertIn("mingle", self.log())
         self.check_works(app, exchange="news", routing_key="log.error")
-        with self.assertLogs("disque.celery", "WARNING"):
+        with self.assertRaisesRegex(kombu.exceptions.OperationalError, "NOROUTE"):
             app.send_task("echo", [1], exchange="news", routing_key="unbound")
         self.check_pings(app)
         self.assertEqual(app.control.purge(), 0)

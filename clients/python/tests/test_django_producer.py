@@ -17,10 +17,11 @@ from django.core.exceptions import ImproperlyConfigured
 from django.db import transaction
 from django.tasks import task, task_backends
 from django.tasks.exceptions import TaskResultDoesNotExist
-from django.tasks.signals import task_enqueued
+from django.tasks.signals import task_enqueued, task_finished
 from django.test import override_settings
 from django.utils import timezone
 from servers import PATIENCE, eventually
+from test_successors import FORMS
 from workers import WorkerTest
 
 if not settings.configured:
@@ -37,6 +38,16 @@ def echo(value):
 @task
 def summarize():
     return [each.return_value for each in disque.django.current_batch()]
+
+
+@task
+def given_up():
+    raise disque.GiveUp
+
+
+@task
+def returns_successors(form):
+    return FORMS[form](lambda: disque.Then("next", "{}"))
 
 
 @task
@@ -104,12 +115,13 @@ class Transactions(BackendTest):
         self.start()
         self.assertEqual(finished(results[2]).return_value, [[1], 2])
 
-    def test_a_prepared_callback_is_checked_by_its_worker(self):
+    def test_the_server_holds_a_prepared_callback_after_its_commit(self):
         member = echo.using(run_after=timezone.now() + datetime.timedelta(hours=1)).enqueue(1)
         with transaction.atomic():
             id = disque.django.after([member], summarize, only_if_succeeded=True).enqueue().id
         self.start()
-        eventually(lambda: self.disque.show(id)["additional-deliveries"] > 0, "it is put off")
+        status = self.backend.status(id)
+        self.assertEqual((status.state, status.batch.open), ("delayed", 1))
         self.disque.enqueue(member.id)
         result = finished(summarize.get_result(id))
         self.assertEqual((result.return_value, result.attempts, result.errors), ([1], 1, []))
@@ -128,6 +140,22 @@ class Transactions(BackendTest):
             self.assertIn(text, result.errors[0].traceback)
         with capture(eager=True):
             self.assertRaises(disque.GiveUp, disque.django.after([unsent], summarize, only_if_succeeded=True).enqueue)
+
+    def test_a_callback_whose_batch_has_failed_is_announced(self):
+        announced = []
+        task_finished.connect(receiver := lambda task_result, **_: announced.append(task_result.id))
+        self.addCleanup(task_finished.disconnect, receiver)
+        callback = disque.django.after([given_up.enqueue()], summarize).enqueue()
+        self.start()
+        eventually(lambda: callback.id in announced, "task_finished is sent")
+        self.assertEqual((finished(callback).status, callback.attempts), ("FAILED", 0))
+
+    def test_a_task_that_returns_successors_fails_with_the_remedy(self):
+        results = [returns_successors.enqueue(form) for form in FORMS]
+        self.start()
+        for result in results:
+            self.assertEqual((finished(result).status, result.attempts), ("FAILED", 1), result.args)
+            self.assertIn("use disque.django.after", result.errors[0].traceback)
 
     def test_a_task_waits_for_every_database(self):
         for outer, length in ((rolled_back("other"), 0), (transaction.atomic("other"), 1)):

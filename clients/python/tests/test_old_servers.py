@@ -6,6 +6,7 @@ import disque
 from disque import asyncio as aio
 from relay import Relay
 from servers import PATIENCE, eventually
+from test_earlier_callbacks import add_earlier
 from workers import WorkerTest
 
 WARNING = "the server at {} runs version {}, but this package needs 0.14.0 or later; upgrade the server"
@@ -73,6 +74,9 @@ class BesideRc1(Relayed):
         eventually(lambda: self.disque.show(handle.id)["additional-deliveries"], "it is put off")
         self.assertEqual(self.disque.show(handle.id)["nacks"], 0)
 
+    def earlier_callback(self, members, **options):
+        return self.callback.handle(add_earlier(self.disque, "callback", [each.id for each in members], **options))
+
     def failed_member(self):
         member = self.member.enqueue()
         self.disque.nack(self.disque.fetch("member")[0].id, dead=True)
@@ -87,18 +91,17 @@ class BesideRc1(Relayed):
         self.start()
         self.assertEqual((self.end_of(handle), len(runs)), ("dead", 2))
 
-    def test_a_callback_waits_for_its_members_and_runs(self):
-        self.enter(mock.patch("disque._client._after.MAX_MEMBERS", 0))
+    def test_an_earlier_callback_waits_for_its_members_and_runs(self):
         self.enter(mock.patch("disque._client._status.UNKNOWN_AFTER", 0.05))
         members = [self.failed_member(), self.member.handle(FORGOTTEN), last := self.member.enqueue()]
-        handle = self.callback.after(members, only_if_succeeded=False).enqueue()
+        handle = self.earlier_callback(members, only_if_succeeded=False)
         self.start()
         self.assert_waits(handle)
         self.disque.ack(last.id)
         self.assertEqual(self.end_of(handle), "acknowledged")
 
-    def test_a_callback_waits_while_it_cannot_follow_a_failed_member(self):
-        handle = self.callback.after([self.failed_member()], only_if_succeeded=True).enqueue()
+    def test_an_earlier_callback_waits_while_it_cannot_follow_a_failed_member(self):
+        handle = self.earlier_callback([self.failed_member()])
         self.start()
         self.assert_waits(handle)
         self.relay.replacements = {}

@@ -2,6 +2,7 @@
 
 import asyncio
 import itertools
+import json
 import subprocess
 import sys
 import tempfile
@@ -224,8 +225,10 @@ class Enqueueing(OutboxTest):
         event.listen(self.engine, "before_cursor_execute", lambda *args: statements.append(args[2]))
         options = [{"prepared": 1}, {"asynchronous": True}, {"group": "g", "barrier": True}, {"lease": timedelta(0)}]
         options += [{"rerun": True}, {"window": 1}, {"replace": True}, {"priority": "high"}, {"priority": 1.5}]
+        options += [{"key": "k", "max_wait": 1}]
         options += [{"key": uuid.uuid4()}, {"key": b"\xff"}, {"group": "\ud800"}, {"attributes": {"a": []}}]
         tasks = [print, "ship", self.worker.task(queue="\0")(abs), *(self.ship.using(**each) for each in options)]
+        tasks += [self.ship.after([self.ship.handle("no ID")])]
         calls = [(session, task, 1) for task in tasks] + [(session, self.ship), (session, self.ship, object())]
         calls += [(other, self.ship, 1) for other in (self.engine, self.engine.pool, None, AsyncSession())]
         for call in calls:
@@ -234,6 +237,54 @@ class Enqueueing(OutboxTest):
         self.assertRaisesRegex(ValueError, "only within capture", self.outbox.flush, session)
         self.outbox.enqueue(session, self.ship.using(key=17, group=b"g", barrier=False, prepared=None), 1)
         self.assertEqual(len(statements), 1)
+
+    def stored(self):
+        with self.engine.connect() as connection:
+            return connection.execute(text("SELECT job, error FROM disque_outbox WHERE id > 0")).all()
+
+    def test_a_row_has_the_options_of_callbacks_and_of_debouncing(self):
+        member = self.ship.enqueue(0)
+        tasks = [self.ship.after([member]), self.ship.after([member], only_if_succeeded=False), self.ship.after([])]
+        for task in (*tasks, self.ship.using(key="k", replace=True, max_wait=1.5)):
+            self.commit(task, 1)
+        self.assertEqual(
+            [(job["options"], job.get("members")) for job in (json.loads(row.job) for row in self.stored())],
+            [
+                ({"if_succeeded": True}, [member.id]),
+                ({}, [member.id]),
+                ({}, []),
+                ({"key": "k", "replace": True, "max_wait": 1500}, None),
+            ],
+        )
+        self.outbox.flush()
+        member.cancel()
+        client = self.client(self.node)
+        eventually(lambda: (client.length("ship"), client.length("ship.dead")) == (3, 1), "one callback has failed")
+
+    def test_an_earlier_callback_that_the_server_cannot_hold_is_left_to_its_worker(self):
+        self.enter(mock.patch("disque._outbox._limits.MAX_MEMBERS", 1))
+        ids = [each.id for each in self.ship.using(delay=600).enqueue_many([(1,), (2,)])]
+        body = json.dumps({"$after": [["ship", id] for id in ids], "$body": {"order": 3}})
+        row = json.dumps({"version": 1, "token": "t", "body": body, "options": {}, "members": ids})
+        with self.engine.begin() as connection:
+            insert = "INSERT INTO disque_outbox (queue, job, created) VALUES ('ship', :row, CURRENT_TIMESTAMP)"
+            connection.execute(text(insert), {"row": row})
+        self.outbox.flush()
+        client = self.client(self.node)
+        shown = client.show(client.fetch("ship")[0].id)
+        self.assertEqual((shown["body"], shown.keys() & {"task-format", "after"}), (body, set()))
+
+    def test_a_callback_whose_members_the_sender_may_not_read_holds_up_no_other_row(self):
+        client = self.client(self.node)
+        self.commit(self.ship.after([self.ship.handle(client.add("secret", "x"))]), 1)
+        self.commit(self.ship, 2)
+        client.command("ACL", "SETUSER", "default", "resetkeys", "~ship")
+        for _ in range(2):
+            self.outbox.flush()
+            self.commit(self.ship, 3)
+        self.assertEqual([(row.error or "")[:6] for row in self.stored()], ["NOPERM", ""])
+        with self.engine.connect() as connection:
+            self.assertIsNotNone(connection.scalar(text("SELECT due FROM disque_outbox WHERE error IS NOT NULL")))
 
     def test_the_constructor_checks_its_arguments(self):
         for poll in (0, -1, float("nan"), "often", None):

@@ -5,6 +5,7 @@ import json
 import re
 import threading
 import urllib.request
+from unittest import mock
 
 import disque
 from disque import asyncio as aio
@@ -43,7 +44,7 @@ class Diamond(WorkerTest):
         self.assertRaises(disque.JobFailed, handle.result, PATIENCE)
 
     def assert_waits(self, handle):
-        eventually(lambda: self.disque.show(handle.id)["additional-deliveries"] > 0, "it is put off")
+        self.assertEqual(handle.status().state, "delayed")
 
     def redrive(self, handle):
         """Do what the dashboard's button does, and return the handle of the new job."""
@@ -75,6 +76,16 @@ class AsyncioEitherOrder(EitherOrder):
 
 
 class OtherCourses(Diamond):
+    def test_the_first_handle_of_a_redriven_callback_lists_and_cancels_its_batch(self):
+        left, bottom = self.fail_diamond()
+        self.disque.pause_for("left", 600)
+        self.redrive(bottom)
+        again = self.redrive(left)
+        [member] = bottom.members(state="open")
+        self.assertEqual([member.id, member.handle.id], [_ids.for_server(each.id) for each in (left, again)])
+        self.assertTrue(bottom.cancel(batch=True))
+        self.assertEqual([each.status().state for each in (left, bottom)], ["cancelled"] * 2)
+
     def test_a_callback_fails_each_time_that_its_member_fails_again(self):
         self.failures = 5
         left, bottom = self.fail_diamond()
@@ -125,7 +136,7 @@ class Handles(ServerTest):
             eventually(lambda number=number: handle.status().error == f"bug {number}", "it has failed")
             self.assertRaisesRegex(disque.JobFailed, f"bug {number}", handle.result, PATIENCE)
             self.redrive()
-            self.assertEqual(handle.status(), disque.TaskStatus("waiting"))
+            self.assertEqual(handle.status(), disque.TaskStatus("waiting", why=mock.ANY))
             self.assertRaises(TimeoutError, handle.result, 0.01)
         [job] = self.disque.fetch("q", timeout=PATIENCE)
         threading.Timer(0.05, self.disque.complete, [job.id, "42"]).start()

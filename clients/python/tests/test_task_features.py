@@ -190,7 +190,7 @@ class Cluster(WorkerTest):
 
         client, remote = self.client(nodes[1]), disque.Worker(nodes[1].address).task(queue="q")(lambda: None)
         handle = remote.handle(work.using(delay=600, replicate=1).enqueue().id)
-        self.assertEqual(handle.status(), disque.TaskStatus("delayed"))
+        self.assertEqual(handle.status(), disque.TaskStatus("delayed", why=mock.ANY))
         self.client(nodes[0]).enqueue(handle.id)
         self.assertEqual(handle.status().state, "waiting")
         self.start()
@@ -362,7 +362,6 @@ class Threads(WorkerTest):
         eventually(lambda: self.has_logged(f"job {handle.id} of q has run for"), "it is logged")
 
     def test_a_callback_runs_after_its_batch(self):
-        self.enter(mock.patch("disque._tasks._batches.CHUNK", 2))
         release = threading.Event()
         quick = self.worker.task(queue="quick", max_attempts=1)(lambda n: 1 / n)
         slow = self.worker.task(queue="slow")(lambda: release.wait())
@@ -380,15 +379,6 @@ class Threads(WorkerTest):
         release.set()
         self.assertEqual(callback.result(PATIENCE), ["done", "succeeded", "failed", "succeeded", "unknown"])
         self.assertEqual(finish.after([]).enqueue("empty").result(PATIENCE), ["empty"])
-
-    def test_a_barrier_is_refused_if_its_group_has_jobs_of_another_task(self):
-        member = self.worker.task(queue="member", group="run-7")(lambda: None)
-        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: None)
-        member.enqueue()
-        self.assertRaisesRegex(ValueError, r"in member: enqueue it with after\(", finish.enqueue)
-        barrier = member.using(barrier=True).enqueue()
-        self.start()
-        self.assertIsNone(barrier.result(PATIENCE))
 
     def test_schedules_follow_the_code(self):
         ticks = []

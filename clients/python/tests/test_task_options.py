@@ -1,4 +1,4 @@
-"""Typed tasks: precedence of options, bulk enqueues, prepared tasks and barriers."""
+"""Typed tasks: precedence of options, bulk enqueues and prepared tasks."""
 
 import asyncio
 import collections
@@ -42,14 +42,6 @@ class Threads(WorkerTest):
         self.assertEqual((handle.status().state, handle.status().is_finished), ("prepared", False))
         self.disque.enqueue(handle.id)
         self.assertEqual(handle.status().state, "waiting")
-
-    def test_a_barrier_is_refused_as_the_successor_of_another_task_of_its_group(self):
-        finish = self.worker.task(queue="finish", group="run-7", barrier=True)(lambda: None)
-        self.worker.task(queue="member", max_attempts=1)(lambda: finish.successor())
-        # Another producer, so that the worker's own knows nothing of the group.
-        member = disque.Worker(self.node.address).task(queue="member", group="run-7")(lambda: None).enqueue()
-        self.start()
-        self.assertRaisesRegex(disque.JobFailed, "would not wait", member.result, PATIENCE)
 
     def test_many_tasks_are_enqueued_at_once_or_not_at_all(self):
         @self.worker.task(priority=3)

@@ -7,22 +7,15 @@ from behaviour_table import TABLE, follow, live
 from processes import start_cluster, wait_until
 from relay import Relay
 
-HAS_NO_CALLBACKS = "unsupported"
-
 
 def add_callback(node, members):
     return node.ask("ADDJOB", "report", "x" * 100_000, 0, "KEEP", 600, "AFTER", len(members), *members).decode()
 
 
-def test_progress_and_cancellation(language, ask, cleanup):
+def test_progress_and_cancellation(ask, cleanup):
     nodes = start_cluster(cleanup, 3)
     cells, url = TABLE["members"], nodes[1].url
     callback = add_callback(nodes[0], [live(nodes, name, cell) for name, cell in cells.items()])
-    if language == "go":
-        assert [ask(url, method, "report", id=callback) for method in ("progress", "cancel_batch")] == [
-            HAS_NO_CALLBACKS
-        ] * 2
-        return
     counts = [sum(cell["counts"] == state for cell in cells.values()) for state in ("open", "succeeded", "failed")]
     wait_until(lambda: ask(url, "progress", "report", id=callback) == [len(cells), *counts, False], "the counts agree")
     nodes[2].process.send_signal(signal.SIGSTOP)
@@ -33,7 +26,8 @@ def test_progress_and_cancellation(language, ask, cleanup):
     wait_until(
         lambda: not any(node.unfinished(queue) for node in nodes for queue in [*cells, "report"]), "all have ended"
     )
-    assert ask(url, "progress", "report", id=callback) is None
+    final = [len(cells), 0, *counts[1:], False]
+    wait_until(lambda: ask(url, "progress", "report", id=callback) == final, "the outcome has the final counts")
 
 
 def test_a_status_has_neither_the_body_nor_the_members(ask, cleanup):
@@ -59,12 +53,9 @@ def test_a_batch_with_keys_adds_only_what_is_missing(losses, ask, cleanup):
     assert (again[:2], len(set(again)), node.ask("QLEN", "q"), len(relay.adds)) == (first, 3, 2, 1 + losses)
 
 
-def test_a_callback_waits_for_every_part_of_a_member(language, ask, cleanup):
+def test_a_callback_waits_for_every_part_of_a_member(ask, cleanup):
     [node] = start_cluster(cleanup, 1)
     answer = ask(node.url, "enqueue", "report", id=live([node], "parts", {}))
-    if language == "go":
-        assert answer == HAS_NO_CALLBACKS
-        return
     for _ in range(2):
         follow([node], "parts", None, ["fetch", "checkpoint"])
         assert node.ask("GETJOB", "TIMEOUT", 100, "FROM", "report") is None

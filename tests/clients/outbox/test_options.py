@@ -23,7 +23,7 @@ NAMES = [None, "", "a", " ", "é😀", "a\0b", 0, 17, "x" * 1024, "x" * 1025, "�
 #: Durations are in seconds. The options that the guide excludes from the outbox are missing, and so is a `replicate`
 #: that only this cluster is too small for.
 VALUES = {
-    **dict.fromkeys(["delay", "ttl", "keep", "window"], SPANS),
+    **dict.fromkeys(["delay", "ttl", "keep", "window", "max_wait"], SPANS),
     **dict.fromkeys(["key", "group"], NAMES),
     **dict.fromkeys(["sync", "replace", "rerun"], (None, False, True)),
     "lease": [each for each in SPANS if each != 0],
@@ -38,7 +38,7 @@ VALUES = {
     + [{"é": "é" * size} for size in (2047, 2048)]
     + [dict.fromkeys(map(str, range(count)), "x") for count in (15, 16, 17)],
 }
-PYTHON_VALUES = {"after": [None, [], [ID], [ID.replace("A", "!")], ["id"], [ID] * 10_000, [ID] * 10_001]}
+PYTHON_VALUES = {"after": [None, [], [ID], [ID.replace("A", "!")], ["id"], [ID] * 10_001, [ID] * 100_001]}
 NODE_VALUES = {"at": [*VALUES["at"], 253_402_300_800, -62_167_219_200, -62_167_219_201]}
 
 

@@ -13,7 +13,7 @@ JOBS = {
     "options": {"group": b"g", "priority": 3, "attributes": [b"region", "süd".encode()], "max-deliveries": 7}
     | {"retry": 20, "keep": 50, "repl": 1},
     "delayed": {"key": b"k", "state": b"active"},
-    "callback": {"attributes": [b"disque-after", b"server"]},
+    "callback": {"attributes": None, "task-format": 1},
 }
 
 

@@ -174,11 +174,29 @@ def test_rerun_keeps_the_first_and_the_last_job_ahead_of_their_group(shop, write
 
 
 def test_a_callback_waits_for_its_members(shop, writer, queue):
-    member = shop.disque.add(queue, "{}")
-    writer.order(call("a", queue, after=[member]))
+    member = shop.disque.add(queue, "{}", keep=600)
+    writer.order(call("a", queue, after=[member], group="g"))
+    assert json.loads(shop.rows()[0].job)["options"]["if_succeeded"] is True
     shop.flush()
     [callback] = [job for job in shop.jobs(queue) if job["id"] != member.encode()]
-    assert callback["after"] == [member.encode()] and callback["body"].endswith(b"} only-if-succeeded")
+    assert callback["after"] == [member.encode()] and json.loads(callback["body"])["$after"]
+    shop.disque.cancel(member)
+    wait_until(lambda: shop.jobs(f"{queue}.dead"), "the server has dead-lettered it")
+
+
+def test_a_callback_of_an_earlier_release_leaves_the_check_of_successes_to_its_worker(shop, queue):
+    member = shop.disque.add(f"{queue}-members", "{}", keep=600)
+    body = json.dumps({"$after": [["members", member]], "$body": {}}) + " only-if-succeeded"
+    shop.insert(queue, json.dumps({"version": 1, "token": queue, "body": body, "options": {}, "members": [member]}))
+    shop.flush()
+    assert [(job["body"], job["after"]) for job in shop.jobs(queue)] == [(body.encode(), [member.encode()])]
+
+
+def test_max_wait_bounds_the_delay_of_a_row_that_replaces_another(shop, queue):
+    for name in "ab":
+        insert_unchecked(shop, queue, name, key="k", replace=True, delay=600_000, max_wait=1500)
+    shop.flush()
+    assert shop.take(queue, 1) == ["b"]
 
 
 @pytest.mark.parametrize(("options", "code"), [({"priority": 99_999}, "ERR"), ({"replicate": 9}, "NOREPL")])

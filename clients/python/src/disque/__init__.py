@@ -34,7 +34,7 @@ from .errors import (
     Unsupported,
     WorkerStuck,
 )
-from .handles import BatchProgress, TaskHandle, TaskStatus
+from .handles import BatchCounts, BatchMember, BatchProgress, TaskHandle, TaskStatus, WaitReason
 from .jobs import End, Job
 from .records import Binding, DeadLetter, FailedAttempt, Limit, LimitQueue, PauseDirection, Policy, Schedule
 from .tasks import Task, current_batch
@@ -86,6 +86,8 @@ __all__ = [
     "Task",
     "TaskHandle",
     "TaskStatus",
+    "BatchCounts",
+    "BatchMember",
     "BatchProgress",
     "Then",
     "Tls",
@@ -93,6 +95,7 @@ __all__ = [
     "TryAgain",
     "Unreachable",
     "Unsupported",
+    "WaitReason",
     "Worker",
     "WorkerStuck",
     "current_batch",

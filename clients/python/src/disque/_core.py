@@ -14,7 +14,6 @@ from typing import Any, Literal
 
 from ._client import _captured, _partitioned, _rerun, _resending, _tracing
 from ._connection import _deadline, _reach
-from ._client._after import AfterSupport, CallbackBody
 from ._client._plan import Plan
 from ._nodes import Address, Topology
 from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, duration, milliseconds, option_words
@@ -53,7 +52,6 @@ class Core:
         self._exclusive_waits: set[object] = set()
         #: The commands that the user turned out to have no permission for.
         self.denied: set[str] = set()
-        self.after = AfterSupport()
 
     def __reduce__(self) -> tuple[object, ...]:
         """A pickled or deep-copied client has the same settings and nodes, and opens its own connections."""
@@ -117,7 +115,7 @@ class Core:
     ) -> Call[Request]:
         """Sends a command once, and returns the finished request. `command` explains the options."""
         pool, deadline, is_wait = self.pool, _deadline.current.get(), words[0] == "WAITJOB"
-        limit, blocks = pool.reply_timeout + patience, patience if is_wait or words[0] in ("SHOW", "LIMIT") else 0.0
+        limit, blocks = pool.reply_timeout + patience, patience if is_wait or words[0] in ("SHOW", "MEMBERS", "LIMIT") else 0.0
         request = Request(words, limit, deadline, is_repeatable=repeatable, blocks=blocks)
         if exclusive or node or refresh:
             yield from pool.exchange([request], node, refresh=refresh)
@@ -144,7 +142,7 @@ class Core:
     def _add(self, queue: str, body: str | bytes, timeout: float, label: str | None, options: AddOptions) -> Call[str]:
         send: Callable[[list[Word]], Call[str]]
         if options.get("rerun"):
-            _rerun.check(options, is_callback=isinstance(body, CallbackBody))
+            _rerun.check(options)
             return self._send_job(queue, body, timeout, ["RERUN", *Plan({**options, "rerun": False}).words()], has_key=True)
         if isinstance(options.get("key"), _resending.StoredKey):
             send = partial(_resending.add_stored, self.command, queue, body, timeout)
@@ -156,7 +154,7 @@ class Core:
             # Without a window, a task's job may have ended and freed its key before a resend arrives.
             is_key_held = options.get("key") is not None and (label is None or bool(options.get("window") or options.get("replace")))
             send = partial(self._send_job, queue, body, timeout, has_key=is_key_held)
-        return self.after.add(queue, [body], options, lambda all: send(Plan.of(all).words()))
+        return send(Plan.of(options).words())
 
     def _send_job(self, queue: str, body: str | bytes, timeout: float, options: list[Word], *, has_key: bool) -> Call[str]:
         # The second one with a key finds the first.
@@ -189,13 +187,9 @@ class Core:
     def chain(self, id: str, token: int, result: str | bytes | None, then: Then) -> Call[str]:
         """ACKJOB THEN. The server adds one successor however often it is sent."""
         words = [*ack_words([id], token, result), "THEN", "ADDJOB", then.queue, then.body, milliseconds(then.timeout)]
-
-        def send(options: AddOptions) -> Call[Any]:
-            return self.command([*words, *option_words(**options)], patience=then.timeout, repeatable=True)
-
         with _tracing.tracer.send(then.queue, then.options.get("attributes"), parent=then._trace) as sending:
             options: AddOptions = {**then.options, "attributes": sending.attributes}
-            successor = _text((yield from self.after.add(then.queue, [then.body], options, send)))
+            successor = _text((yield from self.command([*words, *option_words(**options)], patience=then.timeout, repeatable=True)))
             sending.id = successor
         return successor
 
@@ -335,7 +329,7 @@ def to_job(row: list[Any]) -> Job:
         int(told.get("additional-deliveries", 0)),
         dict(zip(attributes[::2], attributes[1::2], strict=True)),
         int(told.get("token", 0)),
-    )._with_cost(told.get("cost"))._with_task_format(told.get("task-format", 0))
+    )._with_cost(told.get("cost"))._with_task_format(told.get("task-format", 0))._with_batch_failure(told.get("batch-failure"))
     return job._with_failures(int(told["attempt"]) - 1) if "attempt" in told else job
 
 

@@ -7,6 +7,8 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+#: Follows the body of a callback whose worker must check that all members have succeeded.
+ONLY_IF_SUCCEEDED = b" only-if-succeeded"
 #: How the key of an unset field ends.
 _UNSET_KEY_END = b'" \t :'
 #: Stands for that white space while the `json` module has the key.
@@ -41,7 +43,7 @@ def is_barrier(body: bytes) -> bool:
 
 def is_body_of_task(body: bytes) -> bool:
     """Whether two spaces follow the data, which in a callback is within the envelope."""
-    return body.endswith((b"  }", b"  } only-if-succeeded") if body.startswith(b'{"$after":') else b"  ")
+    return body.endswith((b"  }", b"  }" + ONLY_IF_SUCCEEDED) if body.startswith(b'{"$after":') else b"  ")
 
 
 def has_key_of_task(id: str, shown: Mapping[str, Any]) -> bool:

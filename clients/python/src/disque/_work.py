@@ -97,6 +97,11 @@ def is_at_most_once(job: Job) -> bool:
     return _ids.is_at_most_once(job.id)
 
 
+def snooze_pause(job: Job) -> float:
+    """How long to put off a job that cannot start yet. It grows with each delivery."""
+    return min(0.2 * job._turn, LONGEST_PAUSE)
+
+
 def next_pause(failures: int) -> float:
     """How long to wait after so many failures in a row."""
     return min(LONGEST_PAUSE, SHORTEST_PAUSE * 2.0 ** min(failures - 1, 20)) if failures else 0.0

@@ -180,7 +180,7 @@ class Worker(Functions[Callable[[Job], Awaitable[Any]]]):
                 async with AsyncExitStack() as stack:
                     await _around.enter(stack, self._around, job)
                     try:
-                        result = await _handlers.resolve(self.by_queue[job._task_queue](job))
+                        result = self._checked_result(job, await _handlers.resolve(self.by_queue[job._task_queue](job)))
                     except BaseException as error:
                         # Hooks that catch `Exception` would miss a cancellation.
                         if self._has_unreported_time_limit(job) and isinstance(error, asyncio.CancelledError):

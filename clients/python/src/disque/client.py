@@ -60,6 +60,7 @@ class Disque:
 
         `key`: there is only one job with this key in the queue until it is over, or for `window` seconds; adding another one returns
         its ID. `replace`: take its place, or run after it if a worker has it; raises `Refused` where neither is possible.
+        `max_wait`, with `replace`: it is due at most so long after the first job of an unbroken series of replacements was added.
         `keep`: the nodes remember for so long how it ended; see `wait`.
 
         `rerun`, with a `key`: a run follows this call, even if the key's job is already running. The runs of a key do not overlap.
@@ -70,6 +71,7 @@ class Disque:
         `cost`: what each delivery takes from a `cost-rate`, such as a number of tokens; 1 by default.
 
         `after`: a list of job IDs, of any queues. The job waits until they have ended, however they end.
+        `if_succeeded`: it is dead-lettered unless all of them have succeeded.
 
         `max_deliveries` and `backoff` override the queue's policy: the job is dead-lettered after so many failed attempts, and
         waits between them for a delay that doubles within `(first, longest)`.

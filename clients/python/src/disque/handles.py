@@ -1,19 +1,20 @@
 """The handle of an enqueued task: its status, its result and its error."""
 
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable, Iterator
 from dataclasses import dataclass
 from typing import Any, cast
 
 from . import _markers
 from ._client import _status
+from ._client._members import Listing, MemberState, Row
 from ._client._options import Duration, seconds
-from ._client._status import BatchProgress, Snapshot, State
+from ._client._status import BatchCounts, BatchProgress, Snapshot, State, WaitReason
 from ._connection._lending import lending_loop
 from ._tasks import _cancelling, _capture
 from ._tasks._producer import Producer, deadline
 from .errors import JobFailed, NoResult, ResultExpired
 
-__all__ = ["BatchProgress", "TaskHandle", "TaskStatus"]
+__all__ = ["BatchCounts", "BatchMember", "BatchProgress", "TaskHandle", "TaskStatus", "WaitReason"]
 
 
 @dataclass(frozen=True)
@@ -27,12 +28,23 @@ class TaskStatus:
     attempt: int = 0
     #: Why the last attempt failed: `Type: message`, followed by the stack trace.
     error: str | None = None
-    #: The progress of a callback's members, until the callback has ended and has no dead letter.
+    #: The progress of a callback's members. The final counts stay with its outcome or its dead letter.
     batch: BatchProgress | None = None
+    #: What holds a waiting job back. Only a server knows it, so it is `None` in a capture.
+    why: WaitReason | None = None
 
     @property
     def is_finished(self) -> bool:
         return self.state not in ("prepared", "waiting", "delayed", "running", "retrying")
+
+
+@dataclass(frozen=True)
+class BatchMember:
+    #: The ID of the handle that the callback was enqueued with.
+    id: str
+    state: MemberState
+    #: The latest job that stands for it: itself, a redrive or a successor. Its result is plain JSON.
+    handle: TaskHandle[Any]
 
 
 class TaskHandle[R]:
@@ -106,12 +118,41 @@ class TaskHandle[R]:
         with deadline(self._timeout):
             return _public(await client._run(_status.look(client._core, self.id, task=self._task, with_body=False)))
 
+    def members(self, *, state: MemberState | None = None) -> Iterator[BatchMember]:
+        """Iterate over the members of a callback in order, or over those in one state. It fetches them in pages.
+
+        This lists one level, and the `handle` of a member lists the next. Iterating raises `ResultExpired` if no node
+        remembers the callback, and what `status` does.
+        """
+        listing = Listing(self.id, state, self._task)
+
+        def pages() -> Iterator[BatchMember]:
+            while listing.has_more:
+                client = self._producer.blocking()
+                with deadline(self._timeout):
+                    page = client._run(listing.next_page(client._core))
+                yield from self._members(page)
+
+        return iter(self._members(self._capture._members(self.id, state))) if self._capture else pages()
+
+    async def amembers(self, *, state: MemberState | None = None) -> AsyncIterator[BatchMember]:
+        """Like `members`, for `async for`."""
+        listing = Listing(self.id, state, self._task)
+        for member in self.members(state=state) if self._capture else ():
+            yield member
+        while listing.has_more and not self._capture:
+            client = self._producer.asyncio()
+            with deadline(self._timeout):
+                page = await client._run(listing.next_page(client._core))
+            for member in self._members(page):
+                yield member
+
     def cancel(self, *, discard: bool = False, batch: bool = False) -> bool:
         """End the job, and return whether it is now cancelled. Running code learns of it from `job.cancellation`.
 
         Returns false if the job had already succeeded, failed or expired, if it was replaced, or if no node remembers
         it. A failed job stays a dead letter, which a redrive would run. With `discard`, that is deleted, and the result
-        is true. With `batch`, the open members of a callback are cancelled too.
+        is true. With `batch`, all open descendants of a callback are cancelled too.
 
         Raises `Unreachable` or `ReplyLost` if no node answers within the task's `enqueue_timeout`.
         """
@@ -131,14 +172,29 @@ class TaskHandle[R]:
         with deadline(self._timeout):
             return await client._run(cancelling)
 
+    def _members(self, page: list[Row] | None) -> list[BatchMember]:
+        def handle_of(row: Row) -> TaskHandle[Any]:
+            handle = TaskHandle[Any](
+                self._producer, row.latest_id, is_kept=True, queue=row.queue, timeout=self._timeout
+            )
+            handle._capture = self._capture
+            return handle
+
+        if page is None:
+            raise self._forgotten()
+        return [BatchMember(row.id, row.state, handle_of(row)) for row in page]
+
+    def _forgotten(self) -> ResultExpired:
+        return ResultExpired(
+            f"no node remembers job {self.id}: the time for which its result is kept has passed, "
+            "or the nodes evicted it because they were short of memory (see maxmemory)"
+        )
+
     def _result(self, job: Snapshot) -> R:
         if not _public(job).is_finished:
             raise TimeoutError(f"job {self.id} has not ended yet; it may still run, so wait longer or cancel it")
         if job.state == "unknown":
-            raise ResultExpired(
-                f"no node remembers job {self.id}: the time for which its result is kept has passed, "
-                "or the nodes evicted it because they were short of memory (see maxmemory)"
-            )
+            raise self._forgotten()
         if job.state != "succeeded":
             raise JobFailed(self.id, job.reason or "dead", job.error)
         if job.reason == "distributed":  # The queues of a topic have their own copies, each with its own result.
@@ -155,4 +211,4 @@ class TaskHandle[R]:
 
 
 def _public(job: Snapshot) -> TaskStatus:
-    return TaskStatus(job.state, job.progress, job.attempt, job.error, job.batch)
+    return TaskStatus(job.state, job.progress, job.attempt, job.error, job.batch, job.why)

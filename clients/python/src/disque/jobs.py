@@ -88,6 +88,16 @@ class Job:
         return self
 
     @property
+    def _batch_failure(self) -> str | None:
+        """Why the worker must give up a callback without running it. The server says so only under FAILUREHOOK."""
+        return self.__dict__.get("_failure_of_batch")
+
+    def _with_batch_failure(self, text: bytes | None) -> Job:
+        if text is not None:
+            self.__dict__["_failure_of_batch"] = text.decode(errors="replace")
+        return self
+
+    @property
     def partition(self) -> str | None:
         """In a partitioned task, the key that the job was enqueued with, as text. Otherwise `None`."""
         return None if self._task_queue == self.queue else unquote(self.queue[len(self._task_queue) + 1 :])

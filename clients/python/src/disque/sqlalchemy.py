@@ -131,12 +131,12 @@ class Outbox:
             raise TypeError(f"the outbox needs a task, as @worker.task returns it, not {type(task).__name__}")
         body, plan = task._single_job(args, kwargs)
         # A row has the options as they were stated. Only a cost may be missing from those of the task.
-        options = {**plan, **task.options}
+        options: dict[str, Any] = {**task.options, "cost": plan["cost"]} if "cost" in plan else {**task.options}
         self._tasks[task._own_queue] = task
         with _tracing.tracer.send(task.queue, options.get("attributes")) as sending:
             if sending.attributes:
                 options["attributes"] = sending.attributes
-            yield {"queue": task.queue, "job": _format.encode(task.queue, body, options)}
+            yield {"queue": task.queue, "job": _format.encode(task.queue, body, options, task._batch)}
 
     def _flush(self, driver: Driver) -> Call[None]:
         if capture := _capture.active:

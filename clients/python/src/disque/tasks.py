@@ -14,7 +14,7 @@ from ._client import _rerun
 from ._client._options import JobOptions, checked_cost, refuse_rerun
 from ._client._plan import Plan
 from ._results import Then, arguments_json, check_length, exact_json
-from ._tasks import _batches, _capture, _flask, _partitions, _rules, _task_options
+from ._tasks import _batches, _capture, _flask, _partitions, _rules, _successors, _task_options
 from ._tasks._batches import Batch, Member
 from ._tasks._chunks import Chunking
 from ._tasks._conversion import Conversion, Direction, UnknownField, signature
@@ -23,7 +23,7 @@ from ._tasks._final_failure import FinalFailure, Hook
 from ._tasks._producer import Jobs, Keys, Producer, deadline
 from ._tasks._task_options import DEFAULTS, TaskOptions, UsingOptions
 from ._tasks._threads import threads
-from ._work import GiveUp, NeedsNewerWorker, _current_job, current_job, is_at_most_once, log
+from ._work import GiveUp, NeedsNewerWorker, current_job, is_at_most_once, log
 from .cancellation import Cancellation
 from .handles import TaskHandle
 from .jobs import Job
@@ -113,6 +113,9 @@ class Task(Generic[P, R_co]):  # noqa: UP046
 
         `current_batch` gives it their handles. It is dead-lettered if one of them has not succeeded, or if its outcome
         is no longer known. With `only_if_succeeded=False`, it runs however they end.
+
+        Raises `ValueError` for more than 100,000 members. Enqueueing raises `Refused` if the callback has a key whose
+        job lacks one of these members.
         """
         handles = list(batch)
         if not all(isinstance(handle, TaskHandle) for handle in handles):
@@ -120,6 +123,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         task = copy.copy(self)
         members = [Member(handle.queue, handle.id) for handle in handles]
         task._batch = _batches.extend(self._batch, members, only_if_succeeded=only_if_succeeded)
+        task._planned = None
         return task
 
     def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskHandle[R_co]:
@@ -160,7 +164,6 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     def successor(self, /, *args: P.args, **kwargs: P.kwargs) -> Then:
         """For a task or handler to return: this task is enqueued as that job is acknowledged."""
         body, options = self._body(args, kwargs), self._options_for(args, kwargs)
-        self._check_group(_running_member())
         then = Then(self.queue, _batches.wrap(self._batch, body), **options)
         then._task = self
         return then
@@ -181,7 +184,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
 
     def _add_options(self) -> Plan:
         if self._planned is None or self._planned[0] is not self.options:
-            self._planned = self.options, Plan(_task_options.for_add(self.options))
+            self._planned = self.options, Plan(_batches.hold(self._batch, _task_options.for_add(self.options)))
         return self._planned[1]
 
     def _options_for(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Plan:
@@ -202,8 +205,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         """Return the body and the options."""
         body, options = self._body(args, kwargs), self._options_for(args, kwargs)
         if options.get("rerun"):
-            _rerun.check(options, is_callback=self._batch is not None)
-        self._check_group()
+            _rerun.check(options)
         return _batches.wrap(self._batch, body), options
 
     def _bind(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Mapping[str, Any]:
@@ -238,11 +240,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             bodies.append(_batches.wrap(self._batch, self._body(args, kwargs)))
             if self._cost_of:
                 costs.append(self._cost(self._cost_of, args, kwargs))
-        self._check_group()
         return Jobs(bodies, costs or None)
-
-    def _check_group(self, predecessor: Job | None = None) -> None:
-        self._producer.check_group(self._own_queue, self.queue, self.options, predecessor)
 
     def _parse(self, job: Job) -> dict[str, Any]:
         try:
@@ -356,8 +354,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
     def _encode(self, job: Job, returned: object) -> object:
         if inspect.isgenerator(returned) or inspect.isasyncgen(returned):
             return returned  # The worker refuses it.
-        if isinstance(returned, (list, tuple, set)) and any(isinstance(each, Then) for each in returned):
-            raise GiveUp("a job has one successor: enqueue the others, or return a callback over them with after()")
+        _successors.refuse_stray(returned)
         try:
             value = returned.result if isinstance(returned, Then) else returned
             data = self._conversion.dump_result(value)
@@ -365,6 +362,7 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             if not _capture.active:
                 check_length(result)
         except Exception as error:
+            _successors.refuse_stray(returned, may_consume=True)
             # The function has done its work, so the job must not run again.
             log.error("the result of job %s of %s is discarded: %s", job.id, job.queue, error)
             result = _markers.NO_RESULT.decode() + f"{type(error).__name__}: {error}"[:1000]
@@ -373,13 +371,6 @@ class Task(Generic[P, R_co]):  # noqa: UP046
         then = copy.copy(returned)
         then.result = result
         return then
-
-
-def _running_member() -> Job | None:
-    """The job of the typed task that runs in this context, if it has a group. Only there is a token so large."""
-    job = _current_job.get(None)
-    jobs = job._jobs if job and job.cancellation in _running_tasks else []
-    return next((each for each in jobs if each.token > each._turn), None)
 
 
 def current_batch(job: Job | None = None) -> list[TaskHandle[Any]]:
@@ -392,7 +383,7 @@ def current_batch(job: Job | None = None) -> list[TaskHandle[Any]]:
         raise LookupError("this is no typed task; in a Django task, use disque.django.current_batch")
     if job is None and "_call" in vars(running):
         raise LookupError("each job of a chunk has its own batch: give current_batch one of current_jobs()")
-    return [task._member(member) for member in _batches.members_of(job or running)]
+    return [task._member(member) for member in _batches.unwrap((job or running).body)[0]]
 
 
 class TaskDecorator(Protocol):

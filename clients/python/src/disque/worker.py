@@ -190,7 +190,7 @@ class Worker(Functions[Callable[[Job], Any]]):
                     returned = self.by_queue[job._task_queue](job)
                     if inspect.isawaitable(returned):  # The event loop gives it a copy of the context.
                         returned = _flask.popping_contexts_after(_handlers.resolve(returned))
-                    result = _handlers.resolve_blocking(returned)
+                    result = self._checked_result(job, _handlers.resolve_blocking(returned))
                 finally:
                     if self._has_unreported_time_limit(job):
                         raise JobAborted("time-limit")

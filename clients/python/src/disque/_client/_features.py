@@ -57,15 +57,11 @@ def add_many(
     is_repeatable = keys is not None and ((window := options.get("window")) is None or bool(window))
     _captured.refuse_plain_job(queue)
     timeout = add_timeout(timeout)
-
-    def send(options: AddOptions) -> Call[Any]:
-        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), *each_cost, *jobs]
-        return core.command(words, patience=timeout, repeatable=is_repeatable)
-
     span = _tracing.tracer.send(queue, options.get("attributes"), count=len(bodies))
     with core.deadline_of_add(timeout), span as sending:
         options = {**options, "attributes": sending.attributes}
-        return [to_text(id) for id in (yield from core.after.add(queue, bodies, options, send))]
+        words: list[Word] = ["ADDJOBS", queue, milliseconds(timeout), *option_words(**options), *each_cost, *jobs]
+        return [to_text(id) for id in (yield from core.command(words, patience=timeout, repeatable=is_repeatable))]
 
 
 def _costs_words(bodies: Sequence[object], costs: Iterable[int], options: AddOptions) -> list[Word]:

@@ -4,7 +4,6 @@ A lookup raises `Unsupported` if it needs the answer of a node of Disque 1.0-rc1
 """
 
 import logging
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -18,9 +17,6 @@ log = logging.getLogger("disque")
 
 #: The reply to SHOW. It is empty if no node knows the job.
 Fields = dict[str, Any]
-
-#: After so many seconds, `possibly_unfinished` stops asking about single jobs. WAITJOB is quicker for the rest.
-_CHECK_SECONDS = 1.0
 
 
 class Unanswered(ReplyLost):
@@ -68,19 +64,6 @@ def check_task(core: Core, id: str, task: str | None) -> Call[None]:
 
 def is_unfinished(job: Mapping[str, Any]) -> bool:
     return bool(job) and job["state"] not in (b"done", b"acked")
-
-
-def possibly_unfinished(core: Core, ids: list[str]) -> Call[list[str]]:
-    """Return `ids` from the first job on that is not known to have ended."""
-    until = time.monotonic() + _CHECK_SECONDS
-    for at, id in enumerate(ids):
-        try:
-            job = yield from _send(core, id)
-        except Refused, Unanswered, Unsupported:
-            return ids[at:]
-        if is_unfinished(job) or time.monotonic() > until:
-            return ids[at:]
-    return []
 
 
 def history(core: Core, id: str) -> Call[list[Any] | None]:

@@ -12,6 +12,8 @@ from ._option_names import refuse_unknown
 #: How long the replication of a new job may take by default.
 ADD_TIMEOUT = 5.0
 MAX_COST = 2**32 - 1
+#: The server's limit for the IDs of AFTER.
+MAX_MEMBERS = 100_000
 
 #: Seconds, or a `timedelta`.
 Duration = float | timedelta
@@ -51,6 +53,7 @@ class CommonOptions(TypedDict, total=False):
     key: str | None
     window: Duration | None
     replace: bool
+    max_wait: Duration | None
     rerun: bool
     keep: Duration | None
     priority: int | None
@@ -67,6 +70,7 @@ class AddOptions(CommonOptions, total=False):
 
     retry: Duration | None
     cost: int | None
+    if_succeeded: bool
 
 
 class JobOptions(AddOptions, total=False):
@@ -89,6 +93,7 @@ def option_words(
     key: str | None = None,
     window: Duration | None = None,
     replace: bool = False,
+    max_wait: Duration | None = None,
     rerun: bool = False,
     keep: Duration | None = None,
     priority: int | None = None,
@@ -98,6 +103,7 @@ def option_words(
     backoff: tuple[Duration, Duration] | Duration | str | None = None,
     prepared: Duration | None = None,
     after: Collection[str] | None = None,
+    if_succeeded: bool = False,
     cost: int | None = None,
     _task_format: int | None = None,
     **unknown: object,
@@ -108,6 +114,7 @@ def option_words(
         refuse_rerun()
     words: list[Word] = ["DEDUP", key] if key is not None else []
     words += ["REPLACE"] if replace else []
+    words += ["MAXWAIT", duration(max_wait)] if max_wait is not None else []
     words += ["GROUP", group] if group is not None else []
     words += ["BARRIER"] if barrier else []
     words += ["AT", _instant(at)] if at is not None else []
@@ -128,7 +135,7 @@ def option_words(
         spans = backoff if isinstance(backoff, (tuple, list)) else [backoff]
         text = "..".join(span if isinstance(span, str) else duration(span) for span in spans)
         words += [*_name_for("BACKOFF", backoff), text]
-    words += _after_words(after) if after is not None else []
+    words += _after_words(after, if_succeeded=if_succeeded) if after is not None or if_succeeded else []
     words += ["ASYNC"] if asynchronous else []
     words += ["SYNC"] if sync else []
     return words + cost_words(cost) + attribute_words(attributes)
@@ -164,11 +171,20 @@ def refuse_rerun() -> NoReturn:
     raise ValueError("rerun is for a single job, and not for batches, successors or schedules")
 
 
-def _after_words(ids: Collection[str]) -> list[Word]:
+def _after_words(ids: Collection[str] | None, *, if_succeeded: bool) -> list[Word]:
     """An iterator is refused, because the options are read more than once."""
+    if ids is None:
+        raise ValueError("if_succeeded needs the option after")
     if isinstance(ids, str) or not isinstance(ids, Collection) or not all(isinstance(id, str) for id in ids):
         raise TypeError("after must be a list of job IDs; for the handles of tasks, use task.after(handles)")
-    return ["AFTER", len(ids), *ids] if ids else []
+    check_member_count(len(ids))
+    return ["AFTER", len(ids), *ids, *(["IFSUCCEEDED"] if if_succeeded else [])] if ids else []
+
+
+def check_member_count(count: int) -> None:
+    if count > MAX_MEMBERS:
+        remedy = "split them among several callbacks, and make those the members of this one"
+        raise ValueError(f"a batch may have at most {MAX_MEMBERS:,} members, not {count:,}: {remedy}")
 
 
 def seconds(span: Duration) -> float:

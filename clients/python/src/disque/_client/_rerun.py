@@ -10,14 +10,13 @@ SECOND_KEY_PREFIX = b"disque-rerun:1:"
 LONGEST_KEY = 1024 - len(SECOND_KEY_PREFIX)
 
 
-def check(options: Mapping[str, Any], *, is_callback: bool) -> None:
+def check(options: Mapping[str, Any]) -> None:
     if options.get("key") is None:
         raise ValueError("rerun needs a key")
     if len(key_of(options)) > LONGEST_KEY:
         raise ValueError(f"with rerun, a key may have at most {LONGEST_KEY} bytes")
     conflicts = [name for name in ("window", "prepared") if options.get(name) is not None]
     conflicts += [name for name in ("after", "barrier", "asynchronous") if options.get(name)]
-    conflicts += ["after"] if is_callback else []
     conflicts += ["a lease of 0"] if options.get("retry") is not None and not seconds(options["retry"]) else []
     if conflicts:
         raise ValueError(f"rerun cannot be combined with {conflicts[0]}")

@@ -4,12 +4,13 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Any, Literal, NamedTuple, cast
 
 from .._connection._protocol import Call, to_fields, to_text
 from .._core import Core
 from ..errors import OUTAGES, Refused, Unsupported
-from . import _ids, _lookup
+from . import _ids, _lookup, _members
 
 State = Literal[
     "prepared", "waiting", "delayed", "running", "retrying", "succeeded", "failed", "cancelled", "expired", "unknown"
@@ -29,21 +30,44 @@ _END_STATES: Mapping[str, State] = {
 
 
 @dataclass(frozen=True)
-class BatchProgress:
-    """How many members of a callback are in each state. A member has that of its latest redrive or successor."""
+class BatchCounts:
+    """How many members are in each state. A member has that of its latest redrive or successor."""
 
     open: int
     succeeded: int
-    #: Those that were dead-lettered or cancelled, or have expired.
+    #: Those that were dead-lettered, or have expired.
     failed: int
+    cancelled: int
     #: Those that no node remembers, or that this user may not read.
     unknown: int
-    #: Whether a node has not answered, so that the counts may be out of date.
-    is_partial: bool = False
 
     @property
     def total(self) -> int:
-        return self.open + self.succeeded + self.failed + self.unknown
+        return self.open + self.succeeded + self.failed + self.cancelled + self.unknown
+
+
+@dataclass(frozen=True)
+class BatchProgress(BatchCounts):
+    """The counts of a callback's own members."""
+
+    #: The counts of the members at all levels, which include its own.
+    descendants: BatchCounts
+    #: Whether a node has not answered, so that the counts may be out of date.
+    is_partial: bool = False
+
+
+@dataclass(frozen=True)
+class WaitReason:
+    """Why a job waits, as the server says it. docs/operations/troubleshooting.md lists the reasons."""
+
+    #: A word, such as `pause`, `limit`, `members` or `no-worker`.
+    reason: str
+    #: What holds the job back: a queue, a pattern, a limit or a job's ID.
+    on: str | None
+    #: When that ends, if the server knows it.
+    until: datetime | None
+    #: The same in a sentence, for people.
+    text: str
 
 
 class Snapshot(NamedTuple):
@@ -65,6 +89,7 @@ class Snapshot(NamedTuple):
     #: If the job was redriven, the ID of its latest job, which the other fields describe.
     redriven_as: str | None = None
     batch: BatchProgress | None = None
+    why: WaitReason | None = None
 
 
 class Latest(NamedTuple):
@@ -99,7 +124,7 @@ def look(
     _lookup.refuse_other_task(job, task)
     found = _lookup.id_of(job, id)
     snapshot = _of_unfinished(job) if _lookup.is_unfinished(job) else _of_ended(job)
-    return snapshot._replace(redriven_as=None if found == id else found, batch=_batch_of(job))
+    return snapshot._replace(redriven_as=None if found == id else found, batch=_batch_of(job), why=_why(job))
 
 
 def follow_redrives(core: Core, id: str) -> Call[Latest]:
@@ -187,8 +212,15 @@ def _of_ended(job: Mapping[str, Any]) -> Snapshot:
 def _batch_of(job: Mapping[str, Any]) -> BatchProgress | None:
     if "members-open" not in job:
         return None
-    counts = {name: job[f"members-{name}"] for name in ("open", "succeeded", "failed", "unknown")}
-    return BatchProgress(**counts, is_partial=job["silent"] > 0)
+    own, all_levels = ({state: job[f"{of}-{state}"] for state in _members.STATES} for of in ("members", "descendants"))
+    return BatchProgress(**own, descendants=BatchCounts(**all_levels), is_partial=job["silent"] > 0)
+
+
+def _why(job: Mapping[str, Any]) -> WaitReason | None:
+    if not (reason := _text(job, "wait-reason")):
+        return None
+    until = datetime.fromtimestamp(job["wait-until"] / 1000, UTC) if job.get("wait-until") else None
+    return WaitReason(reason, _text(job, "wait-on"), until, _text(job, "wait-text") or "")
 
 
 def _end_state(reason: str) -> State:

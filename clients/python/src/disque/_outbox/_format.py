@@ -2,13 +2,12 @@
 
 import json
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, NamedTuple, cast
 
-from .._client._after import CallbackBody
 from .._client._options import DEFAULT_TYPES, JobOptions, milliseconds, option_words, seconds
-from .._tasks import _task_options
+from .._tasks import _batches, _task_options
 from . import _limits
 
 VERSION = 1
@@ -23,13 +22,18 @@ class StoredJob(NamedTuple):
     body: str
     #: The options that the application has stated, as `Disque.add` takes them.
     options: dict[str, Any]
+    #: The IDs in the body of a callback.
+    members: Sequence[str] | None = None
 
     def add_options(self, age: float = 0.0) -> dict[str, Any]:
         """Return the options with the defaults of tasks, for a row that was inserted `age` seconds ago."""
         options = cast(JobOptions, {**_task_options.DEFAULTS, **self.options})
         if options.get("replace") and (delay := options.get("delay")):
             age = min(age, seconds(delay) - REPLACE_SECONDS)
-        return _task_options.for_add(options, max(0, age))
+        added = _task_options.for_add(options, max(0, age))
+        held = added if self.members is None else _batches.with_members(added, self.members)
+        # Earlier releases wrote callbacks that AFTER does not take. Without the marker, a worker waits for the members.
+        return held if _limits.are_members(held.get("after") or []) else added | dict.fromkeys(_task_options.MARKER)
 
 
 class _Codec(NamedTuple):
@@ -66,9 +70,9 @@ _DURATION = _Codec(
 )
 _INTEGER = _Codec(_is_integer, lambda number: _capped(int(_text(number))))
 _OPTIONS = {
-    **dict.fromkeys(["delay", "retry", "ttl", "window", "keep"], _DURATION),
+    **dict.fromkeys(["delay", "retry", "ttl", "window", "keep", "max_wait"], _DURATION),
     **dict.fromkeys(["replicate", "max_len", "priority", "max_deliveries", "cost"], _INTEGER),
-    **dict.fromkeys(["sync", "replace", "rerun"], _Codec(lambda value: isinstance(value, bool), bool)),
+    **dict.fromkeys(["sync", "replace", "rerun", "if_succeeded"], _Codec(lambda value: isinstance(value, bool), bool)),
     **dict.fromkeys(["key", "group"], _TEXT),
     "backoff": _Codec(_TEXT.is_valid, lambda backoff: option_words(backoff=backoff)[1]),
     "after": _Codec(_are_texts, list),
@@ -80,7 +84,7 @@ _OPTIONS = {
 }
 
 
-def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
+def encode(queue: str, body: str, options: Mapping[str, Any], batch: _batches.Batch | None) -> str:
     """Raises `TypeError` or `ValueError` for a job that cannot go through the outbox."""
     _check(queue, options)
     stored = {
@@ -88,11 +92,14 @@ def encode(queue: str, body: str, options: Mapping[str, Any]) -> str:
         for name, value in options.items()
         if name in _OPTIONS and not isinstance(value, DEFAULT_TYPES)
     }
-    if stored:
-        _limits.check(stored)
+    members = [member.id for member in batch.members] if batch else []
+    # A sender of 0.13.0 leaves a row with this option to a newer one, so it is written only where it matters.
+    stored |= {"if_succeeded": True} if batch and batch.only_if_succeeded and members else {}
+    if stored or members:
+        _limits.check(_batches.with_members(stored, members) if members else stored)
     job: dict[str, Any] = {"version": VERSION, "token": secrets.token_urlsafe(12), "body": body, "options": stored}
-    if isinstance(body, CallbackBody):
-        job["members"] = body.member_ids
+    if batch:
+        job["members"] = members
     return _to_json(job)
 
 
@@ -105,10 +112,8 @@ def decode(text: str) -> StoredJob:
         token, body = job["token"], job["body"]
         if not (token and _are_texts([token, body]) and _are_texts(job.get("members", []))):
             raise ValueError("its token, body or members are invalid")
-        if "members" in job:
-            body = CallbackBody(body)
-            body.member_ids = job["members"]
-        return StoredJob(token, body, {name: _read_option(name, value) for name, value in job["options"].items()})
+        options = {name: _read_option(name, value) for name, value in job["options"].items()}
+        return StoredJob(token, body, options, job.get("members"))
     except Exception as error:
         raise ValueError(f"the row is unreadable: {error}") from None
 

@@ -10,8 +10,7 @@ from collections.abc import Callable, Mapping
 from fractions import Fraction
 from typing import Any, NamedTuple
 
-from .._client._after import MAX_MEMBERS
-from .._client._ids import is_id
+from .._client._options import MAX_MEMBERS
 
 #: The server shortens longer durations to this one, in milliseconds.
 MAX_DURATION = 1000 * (2**31 - 1)
@@ -43,8 +42,6 @@ def check(stored: Mapping[str, Any]) -> None:
     for name, value in stored.items():
         if value is not None and (rule := _RULES.get(name)) and not rule.holds(value):
             raise ValueError(f"the option {name} must {rule.requirement}")
-    if stored.get("group") is not None and any(map(is_id, stored.get("after") or ())):
-        raise ValueError("the option after cannot be combined with group")
     # A TTL must outlast the delay. With `at`, or without a TTL, the server adds the two itself.
     if (stored.get("delay") or 0) >= MAX_DURATION and stored.get("at") is None and stored.get("ttl") is not None:
         raise ValueError("the option delay must be less than 68 years")
@@ -77,7 +74,7 @@ def _do_attributes_fit(pairs: Mapping[str, str]) -> bool:
     return len(pairs) <= MAX_ATTRIBUTES and len("".join([*pairs, *pairs.values()]).encode()) <= MAX_ATTRIBUTE_BYTES
 
 
-def _are_members(ids: list[str]) -> bool:
+def are_members(ids: list[str]) -> bool:
     return len(ids) <= MAX_MEMBERS and all(_ID_SHAPE.fullmatch(id.encode()) for id in ids)
 
 
@@ -93,5 +90,5 @@ _RULES = {
     "group": _NAME,
     "backoff": _Rule(_is_backoff, "be the first and the longest pause, in this order and up to 68 years"),
     "attributes": _Rule(_do_attributes_fit, f"have at most {MAX_ATTRIBUTES} entries and {MAX_ATTRIBUTE_BYTES} bytes"),
-    "after": _Rule(_are_members, f"be at most {MAX_MEMBERS} job IDs"),
+    "after": _Rule(are_members, f"be at most {MAX_MEMBERS} job IDs"),
 }

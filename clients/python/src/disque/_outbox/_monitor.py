@@ -3,7 +3,6 @@
 import time
 from typing import Literal
 
-from .._client._after import CACHED_QUEUES
 from .._connection._protocol import Call
 from .._work import log
 from .._worker._senders import Report
@@ -11,6 +10,8 @@ from ._drivers import Driver
 from ._table import OutboxTable, age_of
 
 LOG_INTERVAL = 10.0
+#: So many subjects of warnings are remembered. A task can have a queue for each of its customers.
+MAX_SUBJECTS = 1000
 #: Seconds between two looks at the oldest row.
 CHECK_INTERVAL = 2.0
 
@@ -21,7 +22,7 @@ class RateLimitedLog:
 
     def warn(self, subject: str, error: object) -> None:
         if (now := time.monotonic()) >= self._silent_until.get(subject, 0):
-            if len(self._silent_until) >= CACHED_QUEUES:
+            if len(self._silent_until) >= MAX_SUBJECTS:
                 self._silent_until.clear()
             self._silent_until[subject] = now + LOG_INTERVAL
             log.warning("disque_outbox: %s: %s", subject, error)

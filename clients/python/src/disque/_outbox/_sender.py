@@ -138,10 +138,10 @@ class Sender:
         for row in rows:
             if self._driver.stopping.is_set() or time.monotonic() >= round.sends_until:
                 return
-            options = row.job.add_options(time.monotonic() - row.created)
-            if options.get("key") is None:
-                options |= {"key": _resending.StoredKey(_resending.PREFIX + row.job.token), "window": WINDOW}
             try:
+                options = row.job.add_options(time.monotonic() - row.created)
+                if options.get("key") is None:
+                    options |= {"key": _resending.StoredKey(_resending.PREFIX + row.job.token), "window": WINDOW}
                 with deadline(None):
                     yield "call", partial(self._driver.client.add, row.queue, row.job.body, **options)
                 round.sent.append(row.id)
@@ -164,6 +164,9 @@ class Sender:
 def _concerns_only(row: _Row, error: Exception) -> bool:
     if not isinstance(error, Refused):
         return isinstance(error, ValueError)
+    # The user may lack only the permission to read the queue of a member.
+    if error.code == "NOPERM" and (row.job.members or row.job.options.get("after")):
+        return True
     return error.code == "ERR" or (error.code == "NOREPL" and row.job.options.get("replicate") is not None)
 
 

@@ -3,7 +3,7 @@
 import asyncio
 import contextvars
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -12,15 +12,18 @@ from typing import Any, Protocol
 
 from .. import _results
 from .._client import _captured, _rerun
+from .._client._members import MemberState, Row
 from .._client._options import FALLBACKS, seconds
-from .._client._status import BatchProgress, Snapshot
+from .._client._status import Snapshot
 from .._connection._lending import lending_loop
 from .._markers import TASK_FORMAT
 from .._results import Then
 from .._work import Snooze, _current_job, new_job_context
+from ..cancellation import JobAborted
 from ..errors import Refused
 from ..jobs import Job
-from . import _batches, _chunks, _handlers
+from . import _chunks, _handlers
+from ._captured_batches import Batches, members_of, refuse_new_members
 from ._failure_text import describe
 from ._final_failure import FinalFailure
 from ._task_options import MARKER
@@ -212,6 +215,7 @@ class Capture:
         if "key" in given and (holder := self._take_key(entry)):
             if given.get("replace"):
                 raise Refused(_NOT_REPLACED)
+            refuse_new_members(entry, holder)
             # A duplicate never runs, but it is listed so that a test can check the key and arguments of each call.
             entry.id, entry._snapshot = holder.id, Snapshot("cancelled")
         if entry._snapshot.state == "prepared":
@@ -243,37 +247,34 @@ class Capture:
     def _look(self, id: str) -> Snapshot:
         if not (entry := self._find(id)):
             return Snapshot("unknown")
-        if not (ids := _members(entry)) or not (entry._is_unfinished or entry._snapshot.error):
+        if not members_of(entry):
             return entry._snapshot
-        states = [self._state_of_member(id).state for id in ids]
-        open = sum(state in _UNFINISHED for state in states)
-        succeeded, unknown = states.count("succeeded"), states.count("unknown")
-        return entry._snapshot._replace(
-            batch=BatchProgress(open, succeeded, len(ids) - open - succeeded - unknown, unknown)
-        )
+        state = "delayed" if entry._snapshot.state == "waiting" and self._is_held(entry) else entry._snapshot.state
+        return entry._snapshot._replace(state=state, batch=self._batches().progress(entry))
 
-    def _last(self, id: str) -> EnqueuedTask | None:
-        """A job's last successor, or the job itself."""
-        entry = self._find(id)
-        while entry and entry._successor:
-            entry = entry._successor
-        return entry
+    def _batches(self) -> Batches[EnqueuedTask]:
+        return Batches([*self.enqueued, *self._prepared.values()])
 
-    def _state_of_member(self, id: str) -> Snapshot:
-        return last._snapshot if (last := self._last(id)) else Snapshot("unknown")
+    def _members(self, id: str, state: MemberState | None) -> list[Row] | None:
+        if not (entry := self._find(id)):
+            return None
+        return [row for row in self._batches().rows(members_of(entry), entry) if state in (None, row.state)]
 
     def _cancel(self, id: str, *, discard: bool = False, batch: bool = False) -> bool:
         if not (entry := self._find(id)):
             return False
-        if batch and self._look(id).batch:
-            for member in filter(None, map(self._last, _members(entry))):
-                self._cancel(member.id)
+        has_cancelled = batch and self._cancel_all(members_of(entry))
         if discard and entry._snapshot.error:  # The error stands for the dead letter.
             entry._snapshot = entry._snapshot._replace(error=None)
             return True
-        if entry._snapshot.state in ("prepared", "waiting"):
-            entry._snapshot = entry._snapshot._replace(state="cancelled", reason="cancelled")
-        return entry._snapshot.state == "cancelled" and entry._snapshot.reason != "replaced"
+        _cancel_if_unfinished(entry)
+        return has_cancelled or (entry._snapshot.state == "cancelled" and entry._snapshot.reason != "replaced")
+
+    def _cancel_all(self, members: Iterable[str]) -> bool:
+        """Cancel these members and their descendants, and return whether any was open."""
+        for job in (jobs := self._batches().open_jobs(members)):
+            _cancel_if_unfinished(job)
+        return bool(jobs)
 
     def _apply(self, command: str, id: str) -> bool | None:
         if not (entry := self._find(id)):
@@ -293,7 +294,7 @@ class Capture:
         while has_found:
             has_found = False
             for entry in self.enqueued:
-                is_due = entry._snapshot.state == "waiting" and self._have_members_ended(entry)
+                is_due = entry._snapshot.state == "waiting" and not self._is_held(entry)
                 is_due &= not getattr(entry._task, "_is_remote", False)
                 # An eager capture gets here from within a task or a start hook. The outer call then runs what is left.
                 if is_due and not (self._is_starting or self._follows_running_job(entry)):
@@ -315,15 +316,14 @@ class Capture:
         finally:
             self._is_starting = False
 
-    def _have_members_ended(self, entry: EnqueuedTask) -> bool:
-        return not any(self._state_of_member(id).state in _UNFINISHED for id in _members(entry))
+    def _is_held(self, entry: EnqueuedTask) -> bool:
+        return bool((members := members_of(entry)) and self._batches().open_jobs(members, entry))
 
     def _begin(self, first: EnqueuedTask) -> _Run:
         chunking, run = getattr(first._task, "_chunking", None), _Run()
         for entry in self._chunk_of(first, chunking) if chunking else [first]:
             entry._snapshot = entry._snapshot._replace(state="running", attempt=1)
-            batch = _batches.unwrap(entry._job.body)[0]
-            if failure := _batches.failure(batch, {id: self._state_of_member(id).reason for _, id in batch.members}):
+            if members_of(entry) and (failure := self._batches().failure(entry)):
                 run.left_out.append((entry, _chunks.Ending(error=failure)))
             else:
                 run.entries.append(entry)
@@ -344,6 +344,11 @@ class Capture:
         """Record how each job has ended, and return the failed ones."""
         failures = []
         for entry, (result, error, _) in [*run.left_out, *zip(run.entries, run.endings(), strict=True)]:
+            if entry._snapshot.state == "cancelled":
+                # The parts of a member that was splitting its work meet their batch only in its successor.
+                self._cancel_all(result.options.get("after") or () if isinstance(result, Then) else ())
+                failures += [(entry, error)] if error and not isinstance(error, JobAborted) else []
+                continue
             if error is None:
                 try:
                     self._succeed(entry, result)
@@ -356,6 +361,8 @@ class Capture:
 
     def _succeed(self, entry: EnqueuedTask, returned: object) -> None:
         result = _results.encode(returned.result if isinstance(returned, Then) else returned)
+        if isinstance(returned, Then) and (members := returned.options.get("after")):
+            self._batches().refuse_cycle(entry, members)
         entry._snapshot = Snapshot("succeeded", "acknowledged", result)
         if isinstance(returned, Then) and returned._task:
             entry._successor = self._find(self._add(returned._task, returned.queue, returned.body, returned.options))
@@ -380,15 +387,16 @@ def capture(*, eager: bool = False, hooks: bool = False) -> Iterator[Capture]:
         _captured.active = active = previous
 
 
-def _members(entry: EnqueuedTask) -> list[str]:
-    in_body = (member.id for member in _batches.unwrap(entry._job.body)[0].members)
-    return list(dict.fromkeys([*in_body, *entry.options.get("after", ())]))
-
-
 def _result_of(outcome: Any) -> object:
     if outcome.error is not None:
         raise outcome.error
     return outcome.result
+
+
+def _cancel_if_unfinished(entry: EnqueuedTask) -> None:
+    if entry._is_unfinished:
+        entry._snapshot = entry._snapshot._replace(state="cancelled", reason="cancelled")
+        entry._job.cancellation.set("cancelled")
 
 
 def _replace_if_waiting(entry: EnqueuedTask | None) -> bool:
@@ -406,7 +414,7 @@ def _can_follow(entry: EnqueuedTask, holder: EnqueuedTask) -> bool:
 
 def _final_failure(entry: EnqueuedTask, error: BaseException) -> FinalFailure | None:
     """A capture retries nothing, so each failure is final. A snooze or an interruption is no failure."""
-    is_failure = isinstance(error, Exception) and not isinstance(error, Snooze)
+    is_failure = isinstance(error, Exception) and not isinstance(error, Snooze) and entry._snapshot.state == "failed"
     return entry._task._final_failure(entry._job, error) if is_failure else None
 
 

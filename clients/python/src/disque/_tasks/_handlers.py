@@ -6,8 +6,9 @@ import math
 from collections.abc import Callable
 
 from ._shared_loop import visits
+from ._successors import REMEDY
 
-_GENERATOR_ERROR = "a handler must not be or return a generator, because its body would never run"
+_GENERATOR_ERROR = f"a handler must not be or return a generator, because its body would never run, and {REMEDY}"
 
 
 def check(handler: Callable[..., object]) -> None:

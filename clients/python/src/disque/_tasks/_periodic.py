@@ -63,7 +63,8 @@ class Periodic:
             options["backoff"] = FREQUENT_BACKOFF
         if not self.overlap and self.missed == "all":
             # A key would let only one of the missed ticks through. A group keeps them apart, and in order.
-            options |= {"key": None, "window": None, "replace": False, "group": options.get("group") or self.full_name}
+            options |= {"key": None, "window": None, "replace": False, "max_wait": None}
+            options["group"] = options.get("group") or self.full_name
         elif not self.overlap and options.get("key") is None:
             options["key"] = self.full_name
         return cast(AddOptions, options)

@@ -1,6 +1,5 @@
 """The clients with which tasks are enqueued: the one that their worker makes, and one of the other kind."""
 
-import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, NamedTuple
@@ -13,12 +12,9 @@ from .._client._plan import Plan
 from .._connection import _deadline
 from .._connection._protocol import Call
 from .._core import Core
-from ..jobs import Job
 from . import _capture
 from ._capture import Runnable, UntilCommit
 
-#: For so many recent groups, a producer remembers in which queues they have jobs.
-GROUPS = 1000
 #: The server's window for the keys of a batch, in seconds.
 BATCH_WINDOW = 3 * 3600
 #: They tell the server that a plain ENQUEUE is no repeated commit, and that nobody answers status checks.
@@ -61,7 +57,6 @@ class Producer:
     def __init__(self, open: Callable[[], Any]) -> None:
         self._open = open
         self._clients: dict[type | None, Any] = {}
-        self._queues_of_group: Callable[[str, str], set[str]] = functools.lru_cache(GROUPS)(lambda *_: set())
 
     def blocking(self) -> client.Disque:
         return self._client(client.Disque)
@@ -140,21 +135,6 @@ class Producer:
 
         core = blocking._core
         return Prepared(id, lambda id: run(_features.commit(core, id)), lambda id: run(core.on_jobs("CANCEL", [id])))
-
-    def check_group(self, task: str, queue: str, options: Mapping[str, Any], predecessor: Job | None) -> None:
-        """Note the group of a job. Refuse a barrier whose group is known to have jobs that it would not wait for.
-
-        `queue` is that of `task` or of one of its partitions. A group counts among partitions with the same key.
-        `predecessor` is the grouped job that returns this one. Another process may have enqueued that.
-        """
-        if (group := options.get("group")) is None or _capture.active:
-            return
-        queues = self._queues_of_group(group, queue.removeprefix(task))
-        if not options.get("barrier"):
-            queues.add(queue)
-        elif others := {*queues, predecessor.queue if predecessor else queue} - {queue}:
-            advice = "enqueue it with after(handles) instead, or give each task its own group"
-            raise ValueError(f"a barrier of {task} would not wait for the jobs of its group in {min(others)}: {advice}")
 
     def _client[C: (client.Disque, aio.Disque)](self, kind: type[C]) -> C:
         own = self._clients.get(None) or self._clients.setdefault(None, self._open())

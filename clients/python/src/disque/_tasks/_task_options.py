@@ -112,6 +112,8 @@ def for_add(options: JobOptions, age: float = 0.0) -> dict[str, Any]:
 
     `age` is the seconds that the job has waited in an outbox, which count towards its delay.
     """
+    if options.get("max_wait") is not None and not options.get("replace"):
+        raise ValueError("max_wait needs replace=True")
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
     added = _with_plain_defaults(options) | MARKER
@@ -125,14 +127,16 @@ def for_add(options: JobOptions, age: float = 0.0) -> dict[str, Any]:
     return added
 
 
-def for_declare(options: Mapping[str, Any], *, is_partitioned: bool = False) -> list[Word]:
+def for_declare(
+    options: Mapping[str, Any], *, is_partitioned: bool = False, has_failure_hook: bool = False
+) -> list[Word]:
     """The options of DECLARE for a task with these options."""
     stated = _with_plain_defaults({name: options[name] for name in ("max_deliveries", "backoff") if name in options})
     stated |= {name: options.get(name) for name in ("retry", "keep", "cost")}
     if stated["retry"] is not None and not stated["retry"]:
         # Only its producer can make a job run at most once.
         stated |= {"retry": None, "max_deliveries": 1}
-    return option_words(**stated) + (["FAIR"] if is_partitioned else [])
+    return option_words(**stated) + (["FAIR"] if is_partitioned else []) + (["FAILUREHOOK"] if has_failure_hook else [])
 
 
 def _with_plain_defaults(options: Mapping[str, Any]) -> dict[str, Any]:

@@ -18,13 +18,13 @@ from .._connection._protocol import Call, Request, to_text
 from .._core import Core, NackKind, ack_words, nack_words
 from .._markers import TASK_FORMAT
 from .._results import Then
-from .._tasks import _batches, _exception_groups, _rules
+from .._tasks import _exception_groups, _rules
 from .._tasks._failure_text import describe, describe_retry
 from .._work import LONGEST_FREEZE, POLL, GiveUp, NeedsNewerWorker, Snooze, TryAgain, is_at_most_once, log
 from ..cancellation import JobAborted
-from ..errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale, Unsupported
+from ..errors import OUTAGES, Cancelled, DisqueError, ProcessDied, Refused, ReplyLost, Stale
 from ..jobs import Job
-from . import _procfs, _tracebacks
+from . import _earlier_callbacks, _procfs, _tracebacks
 from ._job_table import Key
 from ._lease import Lease
 from ._registry import Functions
@@ -140,20 +140,17 @@ class Delivery:
         job = self.job
         if self.may_have_expired and not (yield from self._has_lease(core)):
             return Outcome(is_elsewhere=True)
+        if job._batch_failure is not None:
+            return Outcome(error=GiveUp(job._batch_failure))
         if self._rules and job._task_format > TASK_FORMAT:
             return Outcome(error=NeedsNewerWorker(f"the job has format {job._task_format}, not {TASK_FORMAT}"))
         if self._rules and _earlier_releases.is_barrier(job.body):
             return Outcome("null")
-        batch = _batches.unwrap(job.body)[0] if self._rules else None
-        try:
-            if batch and batch.members and (obstacle := (yield from _batches.check(core, job, batch))):
-                return Outcome(error=obstacle)
-            if job.additional_deliveries:
+        if self._rules and (obstacle := (yield from _earlier_callbacks.obstacle(core, job))):
+            return Outcome(error=obstacle)
+        if job.additional_deliveries:
+            with suppress(DisqueError):
                 return (yield from self._inspect_redelivery(core))
-        except DisqueError as error:
-            if batch and batch.members:
-                may_pass = isinstance(error, (*OUTAGES, Unsupported))
-                return Outcome(error=Snooze(delay=_batches.pause(job._turn)) if may_pass else error)
         return None
 
     def _has_lease(self, core: Core) -> Call[bool]:
@@ -389,7 +386,7 @@ class Delivery:
         return Nack("uncounted", text, DEFAULT_SNOOZE if delay is None and isinstance(error, Snooze) else delay or 0)
 
     def _describe(self, error: BaseException) -> str:
-        return describe(error, self.hung_at)
+        return self.job._batch_failure or describe(error, self.hung_at)
 
     def _gives_up(self, error: BaseException) -> bool:
         return isinstance(error, GiveUp) or bool(self._rules and self._rules.gives_up(self.job, error))

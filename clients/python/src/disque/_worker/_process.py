@@ -15,8 +15,8 @@ from typing import Any
 from .._connection._protocol import Call
 from .._core import Core
 from .._nodes import Node
-from .._tasks import _batches, _rules
-from .._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, _current_job, log, next_pause
+from .._tasks import _rules
+from .._work import CLEANUP, IDLE_POLL, POLL, WAIT, Snooze, _current_job, log, next_pause, snooze_pause
 from ..cancellation import JobAborted
 from ..errors import AccessDenied, DisqueError, WorkerStuck
 from ..jobs import Job
@@ -382,7 +382,7 @@ class WorkerProcess:
                 member.handed_over = key
             return Outcome(is_elsewhere=True)
         # The random delay keeps the suspects of one crash from asking at the same moment again.
-        delay = _batches.pause(job._turn) * random.uniform(0.2, 1)
+        delay = snooze_pause(job) * random.uniform(0.2, 1)
         return Outcome(error=Snooze(f"ProcessDied: {_rules.RUN_ALONE}", delay=delay))
 
     def _await_turn(self, core: Core, delivery: Delivery) -> Call[bool]:

@@ -10,7 +10,7 @@ from weakref import WeakSet
 from .._client import _partitioned
 from .._client._options import Duration, seconds
 from .._connection._protocol import Call
-from .._tasks import _chunks, _final_failure, _handlers, _partitions, _periodic
+from .._tasks import _chunks, _final_failure, _handlers, _partitions, _periodic, _successors
 from .._tasks._chunked_task import ChunkedTask, ChunkedTaskDecorator
 from .._tasks._chunks import Chunking
 from .._tasks._periodic import Periodic, Timing
@@ -178,8 +178,8 @@ class Functions[F: Callable[[Job], Any]]:
         it is enqueued, or with `chunk` one item. `Task.using` takes an integer instead.
 
         `using` can also change `enqueue_timeout`, which limits `enqueue`, `status` and `cancel` (5), and the other
-        options of `Disque.add`, such as `delay`, `at`, `priority`, `group`, `key`, `window`, `replace`, `rerun`,
-        `attributes`, `max_len`, `replicate` and `sync`.
+        options of `Disque.add`, such as `delay`, `at`, `priority`, `group`, `key`, `window`, `replace`, `max_wait`,
+        `rerun`, `attributes`, `max_len`, `replicate` and `sync`.
 
         `on_final_failure(arguments, error)` is called after this worker has dead-lettered a job, with a dict of the
         task's arguments. It is not called if the server dead-letters the job, as after a lost machine.
@@ -217,7 +217,10 @@ class Functions[F: Callable[[Job], Any]]:
             self._taking_turns.add(task.queue)
             if concurrency:
                 self._concurrency[task.queue] = concurrency
-            self._rules[task.queue] = TaskRules(for_declare(task.options, is_partitioned=partitioned), retry_rule)
+            declared = for_declare(
+                task.options, is_partitioned=partitioned, has_failure_hook=on_final_failure is not None
+            )
+            self._rules[task.queue] = TaskRules(declared, retry_rule)
             self._tasks[task.queue] = task
             task._siblings = self._tasks
             task._worker, task._on_final_failure = self, on_final_failure
@@ -318,6 +321,12 @@ class Functions[F: Callable[[Job], Any]]:
     def _invoke(self, job: Job) -> Any:
         """Run a job's function within the hooks, and return its `Outcome`."""
         raise NotImplementedError
+
+    def _checked_result(self, job: Job, result: object) -> object:
+        """Tasks check their results themselves, before they encode them."""
+        if job._task_queue not in self._rules:
+            _successors.refuse_stray(result, may_consume=True)
+        return result
 
     def _raise_in_hooks(self, job: Job, error: Exception) -> object:
         """A hook may wait for a lock that the hung job holds, so this must end after `REPORT_TIMEOUT`."""

@@ -131,7 +131,7 @@ class DisqueBackend(BaseTaskBackend):  # type: ignore[misc]
             args, kwargs = _markers.loads_plain(_markers.dumps([result.args, result.kwargs]).encode())
             _records.update(result, args=args, kwargs=kwargs)
         job = CapturedTask(task, self._runner), self._queue(task), _batches.wrap(batch, body)
-        options = self._job_options(task)
+        options = _batches.hold(batch, self._job_options(task))
 
         def announce() -> None:
             task_enqueued.send(type(self), task_result=result)

@@ -22,7 +22,7 @@ from .._connection._pool import process_name
 from .._connection._protocol import Call
 from .._core import Core
 from .._results import LONGEST_RESULT
-from .._tasks import _rules
+from .._tasks import _rules, _successors
 from .._tasks._capture import Hooked
 from .._tasks._rules import TaskRules
 from .._tasks._task_options import for_declare, warn
@@ -73,7 +73,9 @@ class Runner(TaskRules):
     def __init__(self, sender: type, alias: str, settings: Options, records: _records.Records) -> None:
         stated = {name: value for name, value in settings.job_options().items() if not isinstance(value, Default)}
         # A lease of 0 would limit the attempts of the tasks that have a lease of their own.
-        super().__init__(for_declare(stated if settings.lease else stated | {"retry": None}))
+        stated |= {} if settings.lease else {"retry": None}
+        # Only a worker can send `task_finished` for a callback whose batch has failed.
+        super().__init__(for_declare(stated, has_failure_hook=True))
         self._sender = sender
         self._alias = alias
         self._settings = settings
@@ -109,12 +111,14 @@ class Runner(TaskRules):
         task_started.send(self._sender, task_result=result)
         returned = _call(result, args, kwargs)
         try:
+            _refuse_successors(returned)
             value = normalize_json(_arguments.conversion(result.task.func).dump_result(returned))
             _records.update(result, _return_value=value, finished_at=timezone.now(), status=TaskResultStatus.SUCCESSFUL)
             data = _records.encode(result)
         except Exception:
             _records.update(result, _return_value=None)
             self._attempt(job).has_bad_result = True
+            _refuse_successors(returned, may_consume=True)
             raise
         return data if len(data) <= LONGEST_RESULT else None
 
@@ -295,6 +299,13 @@ def backend_of(job: Job) -> str:
     if (result := _attempts.get(job.cancellation, Attempt()).result) is None:
         raise LookupError("this is no Django task")
     return str(result.backend)
+
+
+def _refuse_successors(returned: object, *, may_consume: bool = False) -> None:
+    if _successors.has_successor(returned, may_consume=may_consume):
+        raise GiveUp(
+            "a Django task has no successors: enqueue them, and use disque.django.after to wait for them"
+        ) from None
 
 
 def _is_listed(error: BaseException) -> bool:

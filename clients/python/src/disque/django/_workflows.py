@@ -8,7 +8,7 @@ from django.conf import settings
 from django.tasks import Task, TaskResult, task_backends
 
 from .._tasks import _batches, _periodic
-from .._tasks._batches import Batch, Member
+from .._tasks._batches import Member
 from .._tasks._periodic import Periodic, Timing
 from .._work import current_job
 from . import _records
@@ -39,7 +39,8 @@ class Callback:
 
     def __init__(self, task: Task, batch: list[TaskResult], *, only_if_succeeded: bool) -> None:
         self._task = task
-        self._batch = Batch([Member(each.task.queue_name, each.id) for each in batch], only_if_succeeded)
+        members = [Member(each.task.queue_name, each.id) for each in batch]
+        self._batch = _batches.extend(None, members, only_if_succeeded=only_if_succeeded)
 
     def enqueue(self, /, *args: Any, **kwargs: Any) -> TaskResult:
         return self._task.get_backend()._enqueue(self._task, args, kwargs, self._batch)
@@ -65,4 +66,4 @@ def current_batch() -> list[TaskResult]:
     """In a task that was enqueued with `after`, the results of its batch, in order. In any other task, none."""
     job = current_job()
     backend = task_backends[backend_of(job)]
-    return [backend.get_result(member.id) for member in _batches.members_of(job)]
+    return [backend.get_result(member.id) for member in _batches.unwrap(job.body)[0]]
