@@ -175,6 +175,10 @@ class Rules:
         for call in (lambda: full.after([extra]), lambda: full.using(after=[extra.id]).successor("report")):
             self.assertRaisesRegex(ValueError, "at most 2 members, not 3: split them", call)
 
+    def test_so_are_too_many_in_all_callbacks_of_one_call(self):
+        task = self.step.after(self.step.handle(f"D-00000000-{number:024}-0001") for number in range(1000))
+        self.assertRaisesRegex(ValueError, "enqueue fewer at once", task.enqueue_many, [("report",)] * 101)
+
     def test_a_barrier_waits_only_within_its_queue_whatever_its_process_has_enqueued(self):
         elsewhere = disque.RemoteTask(self.worker._task_producer.blocking(), "other", group="run")
         here = self.worker.task(queue="idle", group="run", delay=600)(lambda: None)

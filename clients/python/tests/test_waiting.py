@@ -57,10 +57,13 @@ class MaxWait(WorkerTest):
         ids = [self.disque.add("plain", "x", key="k", delay=600, replace=True, max_wait=0.05) for _ in range(2)]
         self.assertEqual(self.disque.fetch("plain", timeout=PATIENCE)[0].id, ids[1])
 
-    def test_it_needs_replace(self):
+    def test_it_is_only_for_a_single_job_with_replace(self):
         task = self.task.using(max_wait=60)
-        for call in (task.enqueue, task.successor):
+        for call in (task.enqueue, task.using(replace=True, prepared=60).enqueue):
             self.assertRaisesRegex(ValueError, "max_wait needs replace", call, "edit")
+        replacing = task.using(replace=True)
+        self.assertRaisesRegex(ValueError, "a successor cannot", replacing.successor, "edit")
+        self.assertRaisesRegex(ValueError, "a periodic task cannot", self.worker.schedule, replacing, args=[1], every=9)
         self.assertRaisesRegex(disque.Refused, "REPLACE", self.disque.add, "plain", "x", key="k", max_wait=60)
         with capture() as tasks:
             self.assertRaisesRegex(ValueError, "max_wait needs replace", task.enqueue, "edit")

@@ -1,7 +1,7 @@
 """Checks that Python, Node.js, Rust and Go each run the tasks of the others.
 
 Each language has a program with the same four tasks. `PROGRAM work URL` runs them. `PROGRAM produce URL` enqueues them,
-and prints what it has seen as JSON. Go has no callbacks, so its producer adds none, and its worker dead-letters them.
+and prints what it has seen as JSON.
 """
 
 import itertools
@@ -18,8 +18,9 @@ EXPECTED = {
     "attempts": 2,
     "without arguments": "pong",
     "without result": None,
+    "callback": ["größe ✓", "succeeded", "failed", "0.1"],
+    "after a success": ["all", "succeeded", "0.1"],
 }
-CALLBACKS = {"callback": ["größe ✓", "succeeded", "failed", "0.1"], "after a success": ["all", "succeeded", "0.1"]}
 
 
 @pytest.mark.parametrize(("worker", "producer"), list(itertools.permutations(PROGRAMS, 2)))
@@ -30,10 +31,5 @@ def test_worker_runs_the_tasks_of_producer(worker, producer, cleanup):
     produce = [*PROGRAMS[producer], "produce", node.url]
     seen = json.loads(subprocess.check_output(produce, env=ENVIRONMENT, timeout=PATIENCE))
     assert "the divisor is zero" in seen.pop("error").splitlines()[0]
-    if worker == "go":
-        for name in [*CALLBACKS, "after a failure"]:
-            assert seen.pop(name).startswith("the job is a callback, which only the packages for")
-    elif producer != "go":
-        assert "of divide has not succeeded: dead" in seen.pop("after a failure").splitlines()[0]
-        assert {name: seen.pop(name) for name in CALLBACKS} == CALLBACKS
+    assert "of divide has not succeeded: dead" in seen.pop("after a failure").splitlines()[0]
     assert seen == EXPECTED

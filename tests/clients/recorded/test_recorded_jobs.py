@@ -39,14 +39,12 @@ def outcome(node, id):
     return json.loads(end.result or "null") if end.reason == "acknowledged" else end.reason
 
 
-def expected_outcome(reader, queue, body):
+def expected_outcome(queue, body):
     """In the programs of ../interoperation, job 0 succeeds and job 1 fails."""
     if queue == "divide":
         return 0.1 if json.loads(body)["divisor"] else "dead"
     if queue != "report":
         return {"ping": "pong", "nothing": None}[queue]
-    if reader == "go":
-        return "dead"
     if body.endswith(" only-if-succeeded"):
         return "dead" if "<job 1>" in body else ["all", "succeeded", "0.1"]
     return ["größe ✓", "succeeded", "failed", "0.1"]
@@ -59,7 +57,7 @@ def test_recorded_calls_and_callbacks_run(reader, node, cleanup):
     added = [(*record, recordings.replay(node, record[2])) for record in tasks("interoperation")]
     start(cleanup, *INTEROPERATION[reader], "work", node.url)
     for writer, release, commands, ids in added:
-        expected = [expected_outcome(reader, queue, body) for _, queue, body, *_ in commands]
+        expected = [expected_outcome(queue, body) for _, queue, body, *_ in commands]
         assert [outcome(node, id) for id in ids] == expected, f"{writer} {release}"
 
 

@@ -33,6 +33,8 @@ class Then:
     ) -> None:
         if not isinstance(queue, str) or not isinstance(body, (str, bytes)):
             raise TypeError("a successor needs the name of a queue, and text or bytes as its body")
+        if options.get("max_wait") is not None:
+            raise ValueError("a successor cannot have the option max_wait: set it to None, or enqueue the job instead")
         check_options(timeout=timeout, **options)  # A mistake is raised in the handler, where it has a stack trace.
         self.queue = queue
         self.body = body

@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary
 
 from . import _markers
 from ._client import _rerun
-from ._client._options import JobOptions, checked_cost, refuse_rerun
+from ._client._options import MAX_MEMBERS, JobOptions, checked_cost, refuse_rerun
 from ._client._plan import Plan
 from ._results import Then, arguments_json, check_length, exact_json
 from ._tasks import _batches, _capture, _flask, _partitions, _rules, _successors, _task_options
@@ -240,6 +240,10 @@ class Task(Generic[P, R_co]):  # noqa: UP046
             bodies.append(_batches.wrap(self._batch, self._body(args, kwargs)))
             if self._cost_of:
                 costs.append(self._cost(self._cost_of, args, kwargs))
+        if len(bodies) * len(self._add_options().get("after") or ()) > MAX_MEMBERS:
+            raise ValueError(
+                f"the callbacks of one call may have {MAX_MEMBERS:,} members in all: enqueue fewer at once"
+            )
         return Jobs(bodies, costs or None)
 
     def _parse(self, job: Job) -> dict[str, Any]:

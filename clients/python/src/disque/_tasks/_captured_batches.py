@@ -9,8 +9,11 @@ from .._client._status import BatchCounts, BatchProgress, Snapshot
 from .._work import GiveUp
 from ..errors import Refused
 
-_NEW_MEMBER = "ERR The job with this key does not wait for all of these members; cancel it and use another key"
-_CYCLE = "ERR The successor would wait for a job that waits for its predecessor"
+_NEW_MEMBER = (
+    "ERR The job with this key does not wait for all of these members; use another key, "
+    "and cancel that job if it is not wanted"
+)
+_CYCLE = "ERR The successor would wait for a job that waits for it; add it with ADDJOB instead of THEN"
 _MEMBER_STATES: Mapping[str, MemberState] = {"succeeded": "succeeded", "failed": "failed", "cancelled": "cancelled"}
 
 
@@ -78,8 +81,9 @@ class Batches[E: Entry]:
         rows = self.rows(members_of(callback), callback) if callback.options.get("if_succeeded") else []
         if not (failed := [row for row in rows if row.state != "succeeded"]):
             return None
-        row = min(failed, key=lambda row: row.state == "unknown")
-        reason = self._by_id[row.latest_id]._snapshot.reason if row.state != "unknown" else "unknown"
+        if (row := min(failed, key=lambda row: row.state == "unknown")).state == "unknown":
+            return GiveUp(f"the outcome of the member {row.id} is not known; its KEEP time may have passed")
+        reason = self._by_id[row.latest_id]._snapshot.reason
         return GiveUp(f"the member {row.id} of {row.queue} has not succeeded: {reason}")
 
     def refuse_cycle(self, predecessor: Entry, members: Iterable[str]) -> None:

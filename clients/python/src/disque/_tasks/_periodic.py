@@ -44,8 +44,9 @@ class Periodic:
     def __post_init__(self) -> None:
         if (self.cron is None) == (self.every is None):
             raise ValueError("a schedule needs either cron or every")
-        if self.options.get("at") is not None:
-            raise ValueError("a periodic task cannot have the option at")
+        for name in ("at", "max_wait"):
+            if self.options.get(name) is not None:
+                raise ValueError(f"a periodic task cannot have the option {name}")
         if self.options.get("rerun"):
             refuse_rerun()
         lease = self.options.get("retry")
@@ -63,8 +64,7 @@ class Periodic:
             options["backoff"] = FREQUENT_BACKOFF
         if not self.overlap and self.missed == "all":
             # A key would let only one of the missed ticks through. A group keeps them apart, and in order.
-            options |= {"key": None, "window": None, "replace": False, "max_wait": None}
-            options["group"] = options.get("group") or self.full_name
+            options |= {"key": None, "window": None, "replace": False, "group": options.get("group") or self.full_name}
         elif not self.overlap and options.get("key") is None:
             options["key"] = self.full_name
         return cast(AddOptions, options)

@@ -112,8 +112,8 @@ def for_add(options: JobOptions, age: float = 0.0) -> dict[str, Any]:
 
     `age` is the seconds that the job has waited in an outbox, which count towards its delay.
     """
-    if options.get("max_wait") is not None and not options.get("replace"):
-        raise ValueError("max_wait needs replace=True")
+    if options.get("max_wait") is not None and (not options.get("replace") or options.get("prepared") is not None):
+        raise ValueError("max_wait needs replace=True, and cannot be combined with prepared")
     ttl, delay = options.get("ttl"), seconds(options.get("delay") or 0)
     delay_left = max(0, delay - age) if age else delay
     added = _with_plain_defaults(options) | MARKER
