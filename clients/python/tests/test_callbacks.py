@@ -99,7 +99,7 @@ class Callbacks(WorkerTest):
     def test_a_callback_with_a_group_or_a_commit_is_delivered_once_and_its_worker_asks_nothing(self):
         member = self.member.enqueue()
         task = self.worker.task(queue="costly", cost=7)(lambda: disque.current_job().additional_deliveries)
-        self.disque.set_policy("costly", cost_rate="100/d")
+        self.disque.set_policy("costly", cost_rate="1000/s")
         callbacks = [task.using(**each).after([member]).enqueue() for each in ({"group": "g"}, {"prepared": 600})]
         self.assertEqual(
             self.disque.show(callbacks[0].id)["body"], f'{{"$after":[["member","{member.id}"]],"$body":{{}}}}'
