@@ -61,6 +61,17 @@ class PlainJobs(ServerTest):
         client.cancel(member)
         self.assertEqual(client.wait(id, timeout=PATIENCE)[0].reason, "dead")
 
+    def test_a_fetch_gives_up_a_callback_whose_batch_has_failed(self):
+        client = self.client(self.server())
+        client.command("DECLARE", "q", "FAILUREHOOK")
+        task, member = disque.RemoteTask(client, "q"), disque.RemoteTask(client, "member").enqueue()
+        callback = task.after([member]).enqueue()
+        member.cancel()
+        eventually(lambda: client.length("q") == 1, "the server leaves it to a worker")
+        other = task.enqueue()
+        self.assertEqual([(job.id, job.body) for job in client.fetch("q", timeout=0)], [(other.id, b"{}")])
+        self.assertRaisesRegex(disque.JobFailed, "has not succeeded: cancelled", callback.result, PATIENCE)
+
 
 class Callbacks(WorkerTest):
     """No worker serves the members, so each test ends them itself."""
@@ -136,7 +147,8 @@ class Callbacks(WorkerTest):
     def test_a_batch_of_the_largest_size_is_held(self):
         ids = [id for _ in range(10) for id in self.disque.add_many("member", ["{}"] * 10_000)]
         task = self.report.using(enqueue_timeout=PATIENCE).after(map(self.member.handle, ids))
-        self.assertEqual(task.enqueue().status().batch.open, 100_000)
+        callback = task.enqueue()
+        eventually(lambda: callback.status().batch.open == 100_000, "all are counted")
         self.assertRaisesRegex(ValueError, "at most 100,000 members", task.after, [self.member.handle(FORGOTTEN)])
 
     def test_a_producer_that_may_not_read_the_members_is_refused(self):

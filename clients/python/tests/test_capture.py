@@ -148,10 +148,11 @@ SCENARIOS = {
         [(0, FAILED), (1, OK)],
     ),
     "a hook suppresses the error": (lambda app, run: app.raises(FileExistsError()), ["a in session"], [(0, OK)]),
+    # The server knows of the hook once a worker has run.
     "a callback of a cancelled job": (
-        lambda app, run: [app.add("b", after=[app.add("a")]), app.handles[0].cancel()],
-        ["b failed: GiveUp"],
-        [(0, CANCELLED), (1, FAILED)],
+        lambda app, run: [app.add("x"), run(), app.add("b", after=[app.add("a")]), app.handles[1].cancel()],
+        [*ran("x"), "stop", "start", "b failed: GiveUp"],
+        [(0, OK), (1, CANCELLED), (2, FAILED)],
     ),
 }
 

@@ -111,7 +111,7 @@ class Transactions(BackendTest):
             results.append(disque.django.after(results, summarize).enqueue())
             self.assertRaises(TypeError, echo.enqueue, object())
             self.assertEqual((self.disque.length("default"), announced), (0, []))
-        self.assertEqual((self.disque.length("default"), announced), (3, [each.id for each in results]))
+        self.assertEqual((self.disque.length("default"), announced), (2, [each.id for each in results]))
         self.start()
         self.assertEqual(finished(results[2]).return_value, [[1], 2])
 

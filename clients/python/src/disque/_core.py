@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any, Literal
 
@@ -20,7 +20,7 @@ from ._client._options import ADD_TIMEOUT, AddOptions, Duration, add_timeout, du
 from ._connection._pool import Pool, Wire
 from ._connection._protocol import SENDINGS, Call, ConnectionFailed, Request, Word, to_text as _text
 from ._results import Then
-from .errors import JobFailed, NotEnoughCopies, Refused, ReplyLost, is_unavailable
+from .errors import DisqueError, JobFailed, NotEnoughCopies, Refused, ReplyLost, is_unavailable
 from .jobs import End, Job
 
 #: The default of `rounds`. A client with more is to wait for a node, so that its `add` has no deadline.
@@ -161,8 +161,10 @@ class Core:
         return _text((yield from self.command(["ADDJOB", queue, body, milliseconds(timeout), *options], patience=timeout, repeatable=has_key)))
 
     def fetch(
-        self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None, keyword: Sequence[str] = ("FROM",)
+        self, queues: Sequence[str], count: int, timeout: float | None, lease: float | None, keyword: Sequence[str] = ("FROM",),
+        *, is_worker: bool = False,
     ) -> Call[list[Job]]:
+        """A worker gives up the callbacks of failed batches itself, and calls their hooks. Other callers never get them."""
         if not queues:
             raise ValueError("name at least one queue")
         until = None if timeout is None else time.monotonic() + timeout
@@ -172,12 +174,17 @@ class Core:
             wait = LONGEST_WAIT if until is None else min(LONGEST_WAIT, until - time.monotonic())
             words: list[Word] = ["GETJOB"]
             words += ["TIMEOUT", milliseconds(wait)] if wait > 0 else ["NOHANG"]
-            words += ["COUNT", count, "WITHCOUNTERS", "WITHTOKEN", "WITHATTRS", "WITHATTEMPT"]
+            words += ["COUNT", count, "WITHCOUNTERS", "WITHTOKEN", "WITHATTRS", "WITHATTEMPT", "WITHTASKFORMAT"]
             words += ["LEASE", duration(lease)] if lease is not None else []
             rows = yield from self.command([*words, *keyword, *queues], patience=max(wait, 0), repeatable=True, exclusive=wait > 0)
+            jobs = [to_job(row) for row in rows or []]
+            for job in [] if is_worker else [each for each in jobs if each._batch_failure is not None]:
+                jobs.remove(job)
+                with suppress(DisqueError):  # It is delivered again, and the other jobs must not be lost.
+                    yield from self.nack([job.id], None, job._batch_failure, True, job.token)
             # A last GETJOB NOHANG would ask every other node.
-            if rows or (until is not None and until - time.monotonic() < TIMER_SLACK):
-                return [to_job(row) for row in rows or []]
+            if jobs or (not rows and until is not None and until - time.monotonic() < TIMER_SLACK):
+                return jobs
 
     def ack(self, ids: Sequence[str], token: int, result: str | bytes | None = None) -> Call[int]:
         if not ids:

@@ -26,5 +26,5 @@ def fetch(core: Core, entries: Sequence[Entry], count: int, wait: float) -> Call
     # FROM costs the server less, but takes only names, and reads the name `pattern` as a keyword.
     if any(entry.chunk or entry.kind == "PATTERN" or str(entry.name).lower() == "pattern" for entry in entries):
         words = [word for entry in entries for word in entry.words()]
-        return core.fetch(words, count, wait, None, ["WITHTASKFORMAT"])
-    return core.fetch([entry.name for entry in entries], count, wait, None, ["WITHTASKFORMAT", "FROM"])
+        return core.fetch(words, count, wait, None, [], is_worker=True)
+    return core.fetch([entry.name for entry in entries], count, wait, None, is_worker=True)
