@@ -83,7 +83,7 @@ pub fn needs<'a>(request: &'a Request<'a>, see: &mut dyn FnMut(Need<'a>)) {
     }
 }
 
-/// Calls `see` with each permission that adding a job needs. Waiting for another job needs what WAITJOB needs.
+/// Calls `see` with each permission that adding a job needs. For a member, the right to write is enough too.
 pub(crate) fn needs_of_job<'a>(job: &AddJob<'a>, see: &mut dyn FnMut(Need<'a>)) {
     see(Need::Queue(job.queue, Right::Write));
     after::members(&job.extras, 0).for_each(|id| see(Need::Job(id, Right::Read)));

@@ -8,7 +8,6 @@
 //! requires, each a `Need` for a queue, a job or all queues. A job whose queue is unknown passes these
 //! checks, and is then removed from the request. The queue name `*` stands for all queues.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Security, filter};
@@ -16,13 +15,12 @@ use crate::acl::{self, Denied, LogEntry, Need, Right, User};
 use crate::command::{CommandError, CommandSpec, Runs};
 use crate::config::Configuration;
 use crate::engine::{
-    AddJob, Binder, ClientId, Engine, Permissions, PolicyField, Query, QueueRequest, Reply, Request,
-    TopicRequest, WorkerRequest,
+    AddJob, Binder, ClientId, Engine, OnceAdded, Permissions, PolicyField, Query, QueueRequest, Reply,
+    Request, TopicRequest, WorkerRequest,
 };
 use crate::net::connections::{Client, Connections};
 use crate::net::log_limit::LogTopic;
-use crate::types::extras::IF_SUCCEEDED;
-use crate::types::extras::{MAX_ENDED_IN, PREPARED};
+use crate::types::extras::{IF_SUCCEEDED, MAX_ENDED_IN, PREPARED};
 use crate::types::{ArgList, Args, JobId, Span, UnixMillis, after};
 
 const SHARE_IS_FULL: &str = "ERR This user's share of the space for policies, bindings and schedules is full";
@@ -157,21 +155,10 @@ impl Security {
         let listing = filter::listing(&request);
         let user =
             self.user_of(client).map(Arc::clone).ok_or_else(|| CommandError::NoAuth.text().to_vec())?;
-        // Treat forbidden jobs of other nodes as unknown, since a denial would reveal that they exist. That does not
-        // apply to a member that the user may have added: its holders refuse the request, and to ignore the member would
-        // start the new job early.
-        let may_write = |id: &JobId| {
-            self.lookups.queue_of(id, engine).is_some_and(|queue| user.has_right(queue, Right::Write))
-        };
-        let own_members: BTreeSet<JobId> = added_job(&request)
-            .into_iter()
-            .flat_map(|job| after::members(&job.extras, 0))
-            .filter(may_write)
-            .collect();
+        // Treat forbidden jobs of other nodes as unknown, since a denial would reveal that they exist.
         acl::needs(&request, &mut |need| {
             if let Need::Job(id, _) = need
                 && engine.queue_of(&id).is_none()
-                && !own_members.contains(&id)
                 && self.check_need(&user, &request, need, engine).is_err()
             {
                 self.lookups.forget(&id);
@@ -407,6 +394,13 @@ impl Security {
                 self.lookups.queue_of(&id, engine).is_some_and(may_write)
                     && engine.job(&id).is_none_or(|job| job.extras.get(PREPARED).is_some())
             }
+            // A producer may wait for the jobs that it may add, but not end one of them with THEN.
+            (Request::AddUnique(add), Need::Job(id, _)) if matches!(add.unique.once_added, Some(OnceAdded::EndJob { id: ended, .. }) if ended == id) => {
+                false
+            }
+            (Request::AddJob(_) | Request::AddJobs(_) | Request::AddUnique(_), Need::Job(id, _)) => {
+                self.lookups.queue_of(&id, engine).is_some_and(may_write)
+            }
             // Dead letters return to the queues that use `from` as their dead-letter queue, so write access to
             // those is enough. The engine also checks each dead letter, since policies change and dead letters can
             // be moved.
@@ -547,14 +541,4 @@ fn with_permissions<T>(user: &User, check: impl FnOnce(Permissions<'_>) -> T) ->
         may_manage: &|name| user.has_right(name, Right::Both),
         may_draw_on: &|name| user.has_right(name, Right::Write),
     })
-}
-
-/// Returns the job that a request adds, or the model of its jobs.
-fn added_job<'r, 'a>(request: &'r Request<'a>) -> Option<&'r AddJob<'a>> {
-    match request {
-        Request::AddJob(job) => Some(job),
-        Request::AddJobs(jobs) => Some(&jobs.model),
-        Request::AddUnique(unique) => Some(&unique.job),
-        _ => None,
-    }
 }

@@ -245,17 +245,20 @@ fn pair_with_tenant(dirs: &[Scratch; 2], permission: &str) -> [Server; 2] {
 }
 
 #[test]
-fn every_node_refuses_a_member_that_its_user_may_only_write() {
+fn at_every_node_a_job_waits_for_a_member_that_its_user_may_only_write() {
     let dirs = [Scratch::new(), Scratch::new()];
     let nodes = pair_with_tenant(&dirs, "%W~mine.*");
     let mut clients = nodes.each_ref().map(|node| log_in(node, "tenant"));
     let member = text(&clients[0].run("ADDJOB mine.a x 0 REPLICATE 1"));
     for client in &mut clients {
         for add in ["ADDJOB mine.b x 0 $", "ADDJOB mine.b x 0 DEDUP k $", "ADDJOBS mine.b 0 $ BODIES x"] {
-            assert!(is_denied(&client.run(&add.replace('$', &format!("AFTER 1 {member}")))), "{add}");
+            assert!(!is_denied(&client.run(&add.replace('$', &format!("AFTER 1 {member}")))), "{add}");
         }
-        assert!(!is_denied(&client.run(&format!("ADDJOBS mine.b 0 BODIES AFTER 1 {member}"))));
+        client.run(&format!("ACKJOB {member} THEN ADDJOB mine.c x 0 AFTER 1 {member}"));
     }
+    let mut operator = nodes[0].connect();
+    assert!(all_text(&operator.run("QSTAT mine.b GLOBAL")).contains("delayed Int(5)"));
+    assert_eq!(operator.run(&format!("ACKJOB {member}")), Value::Int(1));
 }
 
 #[test]
