@@ -53,11 +53,13 @@ pub(crate) struct Why {
     pub(crate) amount: u64,
     /// Which of a limit's values is used up, if that is known.
     pub(crate) meter: Option<Meter>,
+    /// Whether workers are assumed only because jobs are leased. They may have died.
+    pub(crate) assumes_workers: bool,
 }
 
 impl Why {
     pub(crate) fn new(reason: WaitReason) -> Why {
-        Why { reason, on: Box::default(), until: None, amount: 0, meter: None }
+        Why { reason, on: Box::default(), until: None, amount: 0, meter: None, assumes_workers: false }
     }
 
     pub(crate) fn naming(reason: WaitReason, name: &[u8]) -> Why {
@@ -69,6 +71,19 @@ impl Why {
         if self.reason == WaitReason::NoWorker {
             self.reason = if self.amount > 0 { WaitReason::JobsAhead } else { WaitReason::BusyWorkers };
         }
+    }
+
+    /// Returns another answer if that follows from whether a worker of the queue is connected to this node.
+    pub(crate) fn corrected(&self, has_worker: impl FnOnce() -> bool) -> Option<Why> {
+        let says_none = self.reason == WaitReason::NoWorker;
+        if !says_none && !self.assumes_workers || says_none != has_worker() {
+            return None;
+        }
+        let mut why = Why { amount: self.amount, ..Why::new(WaitReason::NoWorker) };
+        if says_none {
+            why.note_worker();
+        }
+        Some(why)
     }
 
     /// Returns the answer as a sentence. `silent` nodes may have known better.

@@ -129,6 +129,7 @@ fn of_line(store: &Store, queue: &QueueFigures, ahead: u64, has_group: bool) -> 
         // A worker does not ask for a task of which it runs as many jobs as it may.
         if queue.workers > 0 || queue.in_flight > 0 {
             why.note_worker();
+            why.assumes_workers = queue.workers == 0;
         }
         return why;
     }

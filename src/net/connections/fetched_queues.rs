@@ -2,7 +2,6 @@
 
 use super::Connections;
 use crate::engine::{Request, is_derived_queue_hidden_from};
-use crate::types::why::{WaitReason, Why};
 
 /// The limit for the names of one connection, with their lengths. It holds about 2,000 names of tasks.
 const MAX_BYTES: usize = 64 * 1024;
@@ -74,11 +73,5 @@ impl Connections {
         };
         let matches = |source: &[u8]| source == queue || is_below(source, queue) || is_below(queue, source);
         self.iter().filter(|(_, client)| client.fetched_queues().iter().any(matches)).count() as u64
-    }
-
-    /// Whether the engine has found no worker for a queue, although a busy one is connected to this node.
-    pub(in crate::net) fn has_overlooked_worker(&self, why: Option<&Why>, queue: Option<&[u8]>) -> bool {
-        why.is_some_and(|why| why.reason == WaitReason::NoWorker)
-            && queue.is_some_and(|queue| self.workers_of(queue) > 0)
     }
 }

@@ -51,23 +51,20 @@ impl Connections {
         }
     }
 
-    /// Returns a corrected reply if the engine has found no worker for a queue, although a busy one is connected to this node.
+    /// Returns a corrected reply if the engine, which does not know this node's busy workers, has given the wrong reason for a wait.
     #[cold]
-    pub(in crate::net) fn with_busy_workers(&self, reply: &Reply) -> Option<Reply> {
+    fn with_busy_workers(&self, reply: &Reply) -> Option<Reply> {
+        let correct =
+            |why: &Option<Why>, queue: &[u8]| why.as_ref()?.corrected(|| self.workers_of(queue) > 0);
         match reply {
-            Reply::Status(report)
-                if self.has_overlooked_worker(report.why.as_ref(), report.job.queue.as_deref()) =>
-            {
-                let mut report = report.clone();
-                report.why.iter_mut().for_each(Why::note_worker);
-                Some(Reply::Status(report))
+            Reply::Status(report) => {
+                let why = Some(correct(&report.why, report.job.queue.as_deref()?)?);
+                Some(Reply::Status(Box::new(StatusReport { why, ..(**report).clone() })))
             }
-            Reply::Global(found)
-                if self
-                    .has_overlooked_worker(found.why.as_ref(), found.queues.first().map(|it| &*it.name)) =>
-            {
+            Reply::Global(found) => {
+                let why = correct(&found.why, &found.queues.first()?.name)?;
                 let mut found = found.clone();
-                found.why.iter_mut().for_each(Why::note_worker);
+                found.why = Some(why);
                 Some(Reply::Global(found))
             }
             _ => None,

@@ -6,7 +6,7 @@ use crate::clusters::{join, start_cluster};
 use crate::limits::memory_relief::ids_of;
 use crate::security::acl::{all_text, log_in};
 use crate::storage::spill::{self, body, field, push_out};
-use crate::support::Scratch;
+use crate::support::{Scratch, Server};
 use crate::tools::{addr_of, info_number, text, wait_until};
 
 #[test]
@@ -95,4 +95,16 @@ fn the_spilled_body_of_a_job_or_a_dead_letter_reaches_every_node() {
         assert_eq!(field(&waiting, "body"), Value::bulk(body(1)));
     }
     assert!(info_number(&mut client, "spill_reads") >= reads + 4, "they came from the disk");
+}
+
+#[test]
+fn a_worker_is_busy_while_it_is_connected_and_none_once_it_has_gone() {
+    let server = Server::start(&[]);
+    let (mut client, mut worker) = (server.connect(), server.connect());
+    client.run("ADDJOBS q 0 BODIES a b");
+    worker.run("GETJOB FROM q");
+    let mut has_reason = |reason: &str| all_text(&client.run("QSTAT q GLOBAL")).contains(reason);
+    assert!(has_reason("busy-workers"));
+    drop(worker);
+    wait_until("no worker is left", || has_reason("no-worker"));
 }
