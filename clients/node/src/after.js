@@ -2,7 +2,7 @@
 
 'use strict';
 
-const { GiveUp, Refused } = require('./errors.js');
+const { GiveUp } = require('./errors.js');
 const { CALL, STATE } = require('./internal.js');
 
 /** @typedef {{ ids: string[], onlyIfSucceeded?: boolean }} After What a job waits for. */
@@ -44,22 +44,6 @@ const afterWords = ({ ids, onlyIfSucceeded }) =>
   ids.length === 0 ? [] : ['AFTER', ids.length, ...ids, ...(onlyIfSucceeded ? ['IFSUCCEEDED'] : [])];
 
 /**
- * Adds the remedy to the refusal of a job with members, since the server does not name the queue.
- *
- * @template T
- * @param {After} after
- * @param {Promise<T>} adding
- */
-function withRemedy({ ids }, adding) {
-  if (ids.length === 0) return adding;
-  return adding.catch((error) => {
-    if (error instanceof Refused && error.code === 'NOPERM')
-      error.message += "; for a job with after, the ACL user must also be able to read its members' queues: %R~QUEUE";
-    throw error;
-  });
-}
-
-/**
  * Throws for a callback that the server delivers only so that a hook can see its failure.
  *
  * @param {import('./client.js').Job} job
@@ -68,4 +52,4 @@ function refuseFailedBatch({ [STATE]: { batchFailure } }) {
   if (batchFailure !== undefined) throw new GiveUp(batchFailure);
 }
 
-module.exports = { MAX_MEMBERS, afterOf, afterWords, memberIds, refuseFailedBatch, withRemedy };
+module.exports = { MAX_MEMBERS, afterOf, afterWords, memberIds, refuseFailedBatch };

@@ -5,7 +5,7 @@
 const { StringDecoder } = require('node:string_decoder');
 
 const { addJob, costWords, keysFor } = require('./adding.js');
-const { afterOf, afterWords, withRemedy } = require('./after.js');
+const { afterOf, afterWords } = require('./after.js');
 const { deliveryNumber } = require('./attempts.js');
 const { Cluster } = require('./cluster.js');
 const { commit } = require('./commit.js');
@@ -183,7 +183,7 @@ class Disque {
     const { window, withState, isSentOnce } = call ?? {};
     const after = afterOf(options);
     const adding = { job, timeout, options: after.ids.length > 0 || attributes ? [...words, ...afterWords(after), ...attributeOptions({ attributes })] : words, key, window, withState, isSentOnce, deadline };
-    return withRemedy(after, this.#addInOrder(queue, options, deadline, () => addJob(this.#cluster, adding)));
+    return this.#addInOrder(queue, options, deadline, () => addJob(this.#cluster, adding));
   }
 
   /** A task has waited for its turn already. */
@@ -215,7 +215,7 @@ class Disque {
       return (await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable, deadline })).map(String);
     };
     const count = encoded.length;
-    return tracing.tracer.send({ queue, attributes, count }, (attributes) => withRemedy(after, this.#addInOrder(queue, options, deadline, () => send(attributes))));
+    return tracing.tracer.send({ queue, attributes, count }, (attributes) => this.#addInOrder(queue, options, deadline, () => send(attributes)));
   }
 
   task(queue, options) {
@@ -314,7 +314,7 @@ class Disque {
       // The server adds one successor however often this is sent.
       return String(await this.#send(words, { lane: 'pipeline', patience: timeout, repeatable: true, ...route }));
     };
-    return tracing.tracer.send({ queue, attributes, parent }, (attributes) => withRemedy(after, send(attributes)));
+    return tracing.tracer.send({ queue, attributes, parent }, send);
   }
 
   async wait(ids, options) {

@@ -125,14 +125,12 @@ describe('callbacks', { concurrency: 4, timeout: 120_000 }, () => {
     assert.deepEqual(await callback.result(), Array(5).fill(7));
   });
 
-  test("a producer that may not read the members' queue is told the remedy", async (t) => {
+  test('a producer that may only add jobs can add a callback over them', async (t) => {
     const { address, disque } = await single(t);
     await disque.command('ACL', 'SETUSER', 'web', 'on', '>secret', '%W~*', '+@all');
     const producer = client(t, `disque://web:secret@${address}`);
-    const enqueue = async () => producer.task('report').enqueue(null, { after: [await producer.task('q').enqueue()] });
-    await assert.rejects(enqueue(), { code: 'NOPERM', message: /read its members' queues: %R~QUEUE$/ });
-    await disque.command('ACL', 'SETUSER', 'web', '%R~q');
-    await enqueue();
+    const callback = await producer.task('report').enqueue(null, { after: [await producer.task('q').enqueue()] });
+    assert.equal((await disque.task('report').handle(callback.id).status()).batch.open, 1);
   });
 
   test('whoever gets a callback whose batch has failed gives it up', async (t) => {

@@ -151,11 +151,11 @@ class Callbacks(WorkerTest):
         eventually(lambda: callback.status().batch.open == 100_000, "all are counted")
         self.assertRaisesRegex(ValueError, "at most 100,000 members", task.after, [self.member.handle(FORGOTTEN)])
 
-    def test_a_producer_that_may_not_read_the_members_is_refused(self):
+    def test_a_producer_that_may_only_add_jobs_can_add_a_callback_over_them(self):
         self.disque.command("ACL", "SETUSER", "web", "on", ">secret", "%W~*", "+@all")
         task = disque.Worker(f"disque://web:secret@{self.node.address}").task(report)
-        self.assertRaises(disque.AccessDenied, task.after([self.member.enqueue()]).enqueue)
-        self.assertEqual(self.disque.length("report"), 0)
+        callback = task.after([self.member.enqueue()]).enqueue()
+        self.assertEqual(self.member.handle(callback.id).status().batch.open, 1)
 
     def test_every_kind_of_function_gives_up_a_callback_whose_batch_has_failed(self):
         calls, hooks = [], []
@@ -200,7 +200,7 @@ class Callbacks(WorkerTest):
 class AsyncioCallbacks(Callbacks):
     package = aio
     # These add nothing for a second kind of worker.
-    test_a_batch_of_the_largest_size_is_held = test_a_producer_that_may_not_read_the_members_is_refused = None
+    test_a_batch_of_the_largest_size_is_held = test_a_producer_that_may_only_add_jobs_can_add_a_callback_over_them = None
     test_a_callback_gets_results_that_a_busy_node_would_have_evicted = None
 
 

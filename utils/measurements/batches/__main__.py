@@ -9,7 +9,6 @@ import argparse
 import itertools
 import subprocess
 import time
-from collections.abc import Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -92,8 +91,8 @@ class Import:
         print(f"| {event} | {len(self.done):,} | {seconds:.2f} | {iteration:.0f} |", flush=True)
 
 
-def after(members: list[bytes]) -> Iterator[bytes | str | int]:
-    yield from ("AFTER", len(members), *members, "IFSUCCEEDED")
+def after(members: list[bytes]) -> list[bytes | str | int]:
+    return ["AFTER", len(members), *members, "IFSUCCEEDED"]
 
 
 def finish_through_faults(nodes: list[servers.Node], programs: Path, width: int) -> None:
