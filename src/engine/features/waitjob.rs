@@ -11,7 +11,7 @@ use crate::engine::runtime::WaitsFor;
 use crate::engine::store::outcomes::SHORT_KEEP;
 use crate::engine::store::{Charge, Cost, Reservation, Store};
 use crate::types::batch::Curiosity;
-use crate::types::extras::{ENDED, ENDED_IN};
+use crate::types::extras::{ENDED, ENDED_IN, HELD, RESULT_DROPPED};
 use crate::types::{Extras, JobId, UnixMillis};
 
 /// What a job that a client waits for counts against the memory limit.
@@ -147,7 +147,17 @@ impl EndWaits {
         let held = jobs.find(&id).filter(|index| store.queues.name_of(&jobs[*index]).is_some());
         let implied =
             held.and_then(|index| jobs.implied_outcome(index)).filter(|_| store.outcomes.get(&id).is_none());
-        match implied.map_or_else(|| watch.fate(store, id, Curiosity::End), Fate::Ended) {
+        // A full node drops a result that a batch needs, and others may have it.
+        let lacks_result = store
+            .outcomes
+            .get(&id)
+            .is_some_and(|it| it.extras.get(HELD).and(it.extras.get(RESULT_DROPPED)).is_some());
+        let fate = match implied {
+            Some(end) => Fate::Ended(end),
+            None if lacks_result => watch.best_end(store, id),
+            None => watch.fate(store, id, Curiosity::End),
+        };
+        match fate {
             Fate::Pending | Fate::Open(_) => return,
             // The job may have had a result that has expired, so a tombstone does not count.
             Fate::Ended(outcome) if !fate::is_tombstone(&outcome) => {

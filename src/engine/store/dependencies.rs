@@ -40,6 +40,8 @@ pub(crate) struct Dependencies {
     watched: BTreeMap<JobId, Watchers>,
     /// The jobs whose outcomes the batches of this node need, and how many do (`outcomes/holds.rs`).
     pub(super) pins: BTreeMap<JobId, u32>,
+    /// The latest job whose needed result was stored beyond the memory limit (`outcomes/eviction.rs`).
+    pub(super) last_in_excess: Option<JobId>,
     /// Whether batches have yet to pin some of their members.
     pub(crate) lacks_pins: bool,
     /// Whether the AOF is being loaded. Its records change jobs without events, so no job may be watched yet.

@@ -112,3 +112,25 @@ fn a_job_waits_for_successors_whose_predecessors_ended_long_ago() {
         assert_eq!(net.bodies("q"), ["x"]);
     });
 }
+
+#[test]
+fn a_full_node_leaves_needed_results_to_the_others_and_a_lone_one_refuses_them() {
+    each([1, 3], |nodes| {
+        let mut net = cluster(nodes);
+        let members = values(&net.call_ok(nodes - 1, &format!("ADDJOBS m 1000 BODIES{}", " x".repeat(200))));
+        net.add_job(nodes - 1, &format!("ADDJOB q x 1000 {}", after(&members)));
+        net.nodes[0].settings.maxmemory = 8 << 20;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        net.run(Millis(100));
+        let result = "r".repeat(60_000);
+        let is_accepted = |id: &String| net.call(0, &format!("ACKJOB {id} RESULT {result}")) == ":1";
+        let accepted = Vec::from_iter(members.into_iter().filter(is_accepted));
+        assert_eq!(accepted.len() == 200, nodes > 1);
+        net.run(Millis(100));
+        net.nodes[0].settings.maxmemory = 0;
+        net.control(0, Control::Settings(net.nodes[0].settings.clone()));
+        for id in accepted {
+            assert!(net.call_within(0, &format!("WAITJOB {id}"), Millis(100)).ends_with(&result));
+        }
+    });
+}

@@ -115,31 +115,38 @@ impl Store {
         outcome.set(RESULT_DROPPED, limit);
     }
 
-    /// Whether a client's results of `bytes` bytes are refused, which happens only under `noeviction`.
+    /// Whether a client's results of `bytes` bytes are refused. That happens under `noeviction`, and on a lone node whose
+    /// headroom is full while a batch needs results.
     ///
     /// Results may always fill the headroom, so that request-reply keeps working while a backlog drains.
     pub(crate) fn refuses_results(&self, bytes: usize) -> bool {
         let (max, more) = (self.memory.limit, bytes as u64);
-        !self.memory.evicts
+        let has_only_copies = self.membership.is_alone && !self.outcomes.dependencies.pins.is_empty();
+        (!self.memory.evicts || has_only_copies && self.is_beyond_headroom())
             && max > 0
             && self.outcomes.bytes_with_results as u64 + more > self.memory.headroom()
             && self.used_memory() + more > max
     }
 
+    fn is_beyond_headroom(&self) -> bool {
+        self.memory.limit > 0 && self.used_memory() > self.memory.limit + self.memory.headroom()
+    }
+
     /// Reclaims memory for a new outcome, and drops its result if [`Store::refuses_results`] applies. Such an outcome
     /// cannot be refused, because it comes from a peer that has already accepted the acknowledgement.
     ///
-    /// The results that batches need cannot be evicted, so they are dropped once they have filled the headroom too.
+    /// Beyond the headroom, a node of a cluster keeps a result that a batch needs only until the next one comes. By then it has
+    /// sent it to the other nodes.
     pub(super) fn reclaim_for_outcome(&mut self, id: &JobId, outcome: &mut Extras<'static>) {
         self.reclaim_memory(outcome.bytes().len());
-        let max = self.memory.limit;
-        let exceeds_headroom = || {
-            max > 0
-                && self.used_memory() > max + self.memory.headroom()
-                && self.outcomes.dependencies.is_needed(id)
-        };
-        if outcome.get(RESULT).is_some_and(|result| self.refuses_results(result.len()) || exceeds_headroom())
+        let Some(result) = outcome.get(RESULT) else { return };
+        if self.outcomes.dependencies.is_needed(id) && !self.membership.is_alone && self.is_beyond_headroom()
         {
+            let last = self.outcomes.dependencies.last_in_excess.replace(*id).filter(|last| last != id);
+            let has_result =
+                |last: &JobId| self.outcomes.get(last).is_some_and(|it| it.extras.get(RESULT).is_some());
+            last.filter(has_result).into_iter().for_each(|last| self.evict_result(last, EvictedFor::Node));
+        } else if !self.memory.evicts && self.refuses_results(result.len()) {
             self.mark_evicted(outcome, EvictedFor::Node);
         }
     }
