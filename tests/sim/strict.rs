@@ -65,7 +65,7 @@ fn guarantees_hold_under_bounded_faults_and_the_model_catches_planted_defects() 
             history.timeline.entries.iter().any(|entry| !entry.kind.is_routine()),
             "seed {seed} has no fault"
         );
-        scores.add(&history, seed, &Defect::ALL, 3);
+        scores.add(&history, seed, &Defect::ALL, 8);
     }
     for defect in Defect::ALL {
         // The manual allows many second deliveries and missing replicas during a fault. The samples are small, so these shares

@@ -279,6 +279,7 @@ pub(super) mod tests {
                 match word {
                     "[" => elements.push(Reply::Array(list(words))),
                     "]" => break,
+                    "multiple_token" => elements.push(Reply::Text(word.into())),
                     word => elements.push(Reply::Text(word.replace('_', " ").into_bytes())),
                 }
             }

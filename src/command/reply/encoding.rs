@@ -10,7 +10,7 @@ use crate::types::attempts;
 use crate::types::extras::{
     BATCH_FAILURE, COST, ENDED, GROUP, MORE_ATTEMPTS, NO_RESULT, RESULT, SUCCESSOR, TASK_FORMAT, TOKEN, Tag,
 };
-use crate::types::{Body, JobId, NodeId, PendingBody};
+use crate::types::{Body, Extras, JobId, NodeId, PendingBody};
 
 /// Appends a reply to the output. `effects` must be those that contain the reply, because they hold its job
 /// rows.
@@ -164,13 +164,18 @@ fn jobs(effects: &Effects, rows: Rows, with: With, protocol: Protocol, out: &mut
             write::int(out.bytes_mut(), effects.extras(row).integer(COST).unwrap_or(1));
         }
         if with.task_format {
-            write::bulk(out.bytes_mut(), b"task-format");
-            write::int(out.bytes_mut(), effects.extras(row).integer(TASK_FORMAT).unwrap_or(0));
-            if let Some(failure) = effects.extras(row).get(BATCH_FAILURE) {
-                write::bulk(out.bytes_mut(), b"batch-failure");
-                write::bulk(out.bytes_mut(), failure);
-            }
+            task_fields(&effects.extras(row), out.bytes_mut());
         }
+    }
+}
+
+/// Writes the fields of GETJOB … WITHTASKFORMAT.
+fn task_fields(extras: &Extras<'_>, bytes: &mut Vec<u8>) {
+    write::bulk(bytes, b"task-format");
+    write::int(bytes, extras.integer(TASK_FORMAT).unwrap_or(0));
+    if let Some(failure) = extras.get(BATCH_FAILURE) {
+        write::bulk(bytes, b"batch-failure");
+        write::bulk(bytes, failure);
     }
 }
 

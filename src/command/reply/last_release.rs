@@ -65,6 +65,6 @@ fn write_loaded(body: &[u8], failure: &[u8], out: &mut Output) {
     // A callback's data ends within its envelope.
     let data = callback::data_of(body);
     let data_end = data.map_or(body.len(), |_| body.iter().rposition(|byte| *byte == b'}').unwrap_or(0));
-    let sign = sign_for(data.unwrap_or(body).len());
+    let sign = if failure.is_empty() { sign_for(data.unwrap_or(body).len()) } else { b"" };
     write::bulk(out.bytes_mut(), &[&body[..data_end], sign, &body[data_end..], failure].concat());
 }

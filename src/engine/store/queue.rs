@@ -16,6 +16,7 @@ pub(crate) mod chunks;
 mod deadlines;
 pub(crate) mod discipline;
 pub(crate) mod groups;
+mod holdups;
 pub(crate) mod lanes;
 mod leases;
 pub(crate) mod ledger;
@@ -45,7 +46,7 @@ use crate::engine::api::policy::values::Overflow;
 use crate::engine::api::reply::Moved;
 use crate::engine::runtime::{JobIndex, QueueId};
 use crate::types::extras::{PLACE, PRIORITY};
-use crate::types::{Comings, Ctime, EndReason, Ended, HeldBy, Holdups, Millis, UnixMillis};
+use crate::types::{Comings, Ctime, EndReason, Ended, HeldBy, Millis, UnixMillis};
 use discipline::{Discipline, Taker};
 use groups::{Head, Stage};
 use lanes::Lanes;
@@ -326,29 +327,6 @@ impl Queue {
     /// Returns the name of the budget that [`Queue::holdups`] has found.
     pub(crate) fn budget_name(&self, limit: HeldBy) -> Option<Box<[u8]>> {
         Some(self.requester()?.draws.list.get(usize::from(limit.draw))?.name.clone())
-    }
-
-    /// Counts the waiting jobs that groups and limits hold back. `blocked` clients wait for the queue.
-    pub(crate) fn holdups(&self, blocked: u32, now: UnixMillis) -> Holdups {
-        let is_over_limits = self.is_over_limits(blocked);
-        self.discipline.as_ref().map_or(Holdups::default(), |discipline| Holdups {
-            groups: discipline.groups.count() as u64,
-            behind_groups: discipline.behind_groups() as u64,
-            over_limits: if is_over_limits { self.transferable_count() as u64 } else { 0 },
-            limit: self.limiter().filter(|_| is_over_limits).and_then(|limiter| limiter.held_by(now)),
-        })
-    }
-
-    /// Returns the limit for which the queue is parked on this node, or waits in line at it. The jobs may be on another node.
-    pub(crate) fn stopping_limit(&self, now: UnixMillis) -> Option<HeldBy> {
-        let limiter = self.limiter()?;
-        limiter.held_by(now).filter(|_| {
-            limiter.requester.is_parked() || limiter.ledger.is_waiting() && limiter.ledger.is_held()
-        })
-    }
-
-    fn is_over_limits(&self, blocked: u32) -> bool {
-        self.lacks_permit() && (blocked > 0 || self.is_parked())
     }
 
     /// Whether jobs of groups wait.

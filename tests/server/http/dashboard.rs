@@ -142,8 +142,10 @@ fn a_worker_is_listed_for_each_of_its_queues() {
 fn a_list_of_workers_says_when_it_may_lack_some() {
     let [node, other] = Http::cluster(&["--http-page", "yes"]);
     let (mut operator, mut worker) = (other.server.connect(), other.server.connect());
-    operator.run("CONFIG SET http-page no");
-    worker.send(&["GETJOB", "FROM", "mail"]);
+    let names = Vec::from_iter((0..400).map(|number| format!("{number:0200}")));
+    worker.send(
+        &[&["GETJOB", "FROM"][..], &Vec::from_iter(names.iter().map(String::as_str)), &["mail"]].concat(),
+    );
     wait_blocked(&mut operator, 1);
     assert_eq!(node.get_from_all("/api/workers?queue=mail", "")["has_unknown"], true);
 }

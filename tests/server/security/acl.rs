@@ -72,7 +72,6 @@ pub const WAYS: &[&str] = &[
     "QCONF DEL $queue declared",
     "JSCAN QUEUE $queue",
     "SHOW $job",
-    "MEMBERS $job 0",
     "SHOW KEY $queue k",
     "CANCEL KEY $queue k",
     "ENQUEUE $job",
@@ -109,8 +108,8 @@ pub const WAYS: &[&str] = &[
 
 #[test]
 fn the_access_tests_cover_every_job_and_queue_command() {
-    // The first needs all queues, the second shows a user its own, and clients cannot run the third.
-    let apart = ["cron", "qscan", "loadjob"];
+    // The first needs all queues, the next two show a user only its own, and clients cannot run the last.
+    let apart = ["cron", "qscan", "members", "loadjob"];
     for spec in COMMANDS.iter().filter(|spec| matches!(spec.group, Group::Jobs | Group::Queues)) {
         let is_tried = WAYS.iter().any(|way| way.starts_with(&(spec.name.to_uppercase() + " ")));
         assert!(is_tried || apart.contains(&spec.name), "no test tries {} on a queue of others", spec.name);
@@ -129,6 +128,7 @@ fn users_see_only_their_own_queues_jobs_and_outcomes() {
     operator.run(&format!("ACKJOB {over} RESULT hidden"));
     tenant.run(&format!("ACKJOB {own} RESULT shown"));
     assert_eq!(all_text(&tenant.run("JSCAN BUSYLOOP STATE done")), format!("0 {own}"));
+    assert_eq!(tenant.run(&format!("MEMBERS {over} 0")), Value::NullBulk);
     for command in ["SHOW", "WAITJOB"] {
         assert!(is_denied(&tenant.run(&format!("{command} {over}"))), "{command}");
         assert!(all_text(&tenant.run(&format!("{command} {own}"))).contains("shown"), "{command}");

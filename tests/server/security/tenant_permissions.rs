@@ -201,7 +201,7 @@ fn a_tenant_cannot_touch_the_jobs_of_others_at_a_node_without_a_replica() {
 /// Every command and subcommand that concerns the server, or a queue or job of another user. `ID` is such a job.
 const CLOSED_TO_TENANTS: &str = "ADDJOB other x 0, ADDJOBS other 0 BODIES x, CANCEL ID, GETJOB NOHANG FROM other, \
     ACKJOB ID, FASTACK ID, NACK ID, WORKING ID, SHOW ID, QLEN other, QPEEK other 1, QSTAT other, JSCAN 0 QUEUE other, \
-    WAITJOB TIMEOUT 1 ID, MEMBERS ID 0, QBINDINGS other, QREAD other, PAUSE other state, PAUSE other in, QCONF GET other, \
+    WAITJOB TIMEOUT 1 ID, QBINDINGS other, QREAD other, PAUSE other state, PAUSE other in, QCONF GET other, \
     QCONF SET other retry 1, QCONF DEL other, CRON GET other, CRON SET other @daily QUEUE other BODY x, CRON DEL other, \
     CRON PAUSE other, CRON RESUME other, CRON RUN other, MOVE other STATE, MOVE other shop.a, REPLAY other STATE, \
     REPLAY other, DELJOB ID, ENQUEUE ID, DEQUEUE ID, QPURGE other, QBIND other shop.a, QUNBIND other shop.a, \
@@ -219,7 +219,8 @@ const OPEN_TO_TENANTS: &str = "AUTH shop pw, PING, ECHO x, SELECT 0, RESET, QUIT
     MULTI, EXEC, DISCARD, WATCH x, UNWATCH, COMMAND COUNT, COMMAND DOCS, COMMAND INFO, COMMAND LIST, COMMAND HELP, \
     CLIENT ID, CLIENT INFO, CLIENT GETNAME, CLIENT SETNAME x, CLIENT SETINFO LIB-NAME x, CLIENT REPLY ON, \
     CLIENT NO-EVICT on, CLIENT NO-TOUCH on, CLIENT TRACKING off, CLIENT MAINT_NOTIFICATIONS off, ACL WHOAMI, ACL CAT, \
-    ACL GENPASS, ACL HELP, CLUSTER HELP, QSCAN 0, QCONF LIST, CRON LIST, LOADJOB x, SENTINEL MASTERS, ROLE, \
+    ACL GENPASS, ACL HELP, CLUSTER HELP, MEMBERS D-00000000-AAAAAAAAAAAAAAAAAAAAAAAA-05a1 0, \
+    QSCAN 0, QCONF LIST, CRON LIST, LOADJOB x, SENTINEL MASTERS, ROLE, \
     SUBSCRIBE +switch-master, PSUBSCRIBE *, UNSUBSCRIBE, PUNSUBSCRIBE";
 
 /// Returns the words of each command and subcommand that the server lists in its command table, categories and help texts.

@@ -29,6 +29,7 @@
 //! `backpressure.rs` delays the job while the other nodes are full. `following.rs` handles REPLACE during a run,
 //! and `rerun.rs` RERUN.
 
+mod add_request;
 pub(crate) mod asking;
 mod backpressure;
 mod callbacks;
@@ -45,7 +46,7 @@ pub(crate) mod show;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::{admit, defaults, targets};
+use super::{defaults, targets};
 use crate::bus::KeyStage;
 use crate::engine::api::request::ShowGlobal;
 use crate::engine::api::request::repeats::Repeat;
@@ -56,7 +57,6 @@ use crate::engine::replication::adding::replica_wait;
 use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{JobIndex, Lifecycle, WaitsFor};
 use crate::engine::store::Reservation;
-use crate::engine::store::derived::RESEND_KEY_PREFIX;
 use crate::engine::timeouts::KEY_TIMEOUT;
 use crate::types::extras::{KEY, PREPARED, REPEATABLE, REPLACES, TOKEN, WINDOW};
 use crate::types::{JobId, KeyMark, Millis, NodeSet, UnixMillis, limits};
@@ -98,53 +98,6 @@ pub(super) struct AddRequest {
     deadline: UnixMillis,
     /// For THEN: the fencing token of the worker that acknowledges the predecessor.
     token: Option<u64>,
-}
-
-impl AddRequest {
-    /// For THEN: the job that ends when this one exists.
-    fn predecessor(&self) -> Option<JobId> {
-        match self.unique.once_added {
-            Some(OnceAdded::EndJob { id, .. }) => Some(id),
-            _ => None,
-        }
-    }
-
-    /// Returns the deterministic ID of a job from THEN or REPLAY, and `None` for a job that gets a random
-    /// one. If the client chose the key, the predecessor's ID is hashed too.
-    fn derived_id(&self, local: &Local, queue: &[u8]) -> Option<JobId> {
-        let cause = match self.unique.once_added {
-            Some(OnceAdded::ScheduleRan { .. }) => return None,
-            _ if self.unique.is_cause => self.unique.key.to_vec(),
-            _ => [&self.unique.key, &self.predecessor()?.text()[..]].concat(),
-        };
-        Some(JobId::with_key(queue, &cause, 0, !admit::is_at_most_once_in(local, queue, &self.job)))
-    }
-
-    /// Whether a package sends this request for the first time, with a key that it has made up.
-    fn has_new_key(&self) -> bool {
-        self.unique.key.starts_with(RESEND_KEY_PREFIX) && !self.unique.with_state && !self.unique.replace
-    }
-
-    /// Whether a package sends this request again, with a key that it has made up.
-    fn is_resend(&self) -> bool {
-        self.unique.key.starts_with(RESEND_KEY_PREFIX) && self.unique.with_state
-    }
-
-    /// Whether the job can be withdrawn if its key turns out to be taken, and so begins as a tentative one.
-    fn may_be_withdrawn(&self) -> bool {
-        is_plain_add(&self.job, &self.unique) && !self.unique.is_cause
-    }
-
-    fn is_prepared(&self) -> bool {
-        self.job.extras.get(PREPARED).is_some()
-    }
-
-    /// Whether `known` satisfies this request, so that no job is added. A prepared job may be rolled back, so
-    /// it satisfies only a repetition of the same cause, and not another producer's transaction.
-    fn is_met_by(&self, known: Known) -> bool {
-        Some(known.id) != self.predecessor()
-            && (!known.is_prepared || (self.is_prepared() && self.unique.is_cause))
-    }
 }
 
 /// A request that waits for a key search. `client` is `None` if no client expects a reply from the search.

@@ -13,7 +13,7 @@
 use super::replies::{answer_key, key_reply, note_successor, once_added, refuse};
 use super::{
     AddRequest, KeyLookups, KeyOperation, Known, Search, SearchStage, Waiter, callbacks, conflicts, find_key,
-    following, repeats, show,
+    following, show,
 };
 use crate::bus::KeyStage;
 use crate::engine::admission::admit::{self, Spec};
@@ -32,8 +32,8 @@ use crate::engine::runtime::event::Suspension;
 use crate::engine::runtime::{Event, JobIndex};
 use crate::engine::store::derived::mark_of;
 use crate::engine::store::{JobFlags, Phase, Store};
-use crate::types::extras::{DUE_BY, MAX_WAIT, PREPARED, REPEATABLE, REPLACES, TOKEN};
-use crate::types::{BodyArg, Extras, JobId, JobImage, KeyMark, Millis, Span32, UnixMillis};
+use crate::types::extras::{PREPARED, REPEATABLE, REPLACES, TOKEN};
+use crate::types::{BodyArg, Extras, JobId, JobImage, KeyMark, Millis, UnixMillis};
 
 impl KeyLookups {
     /// Whether `known` resolves the first waiting request. If not, the search continues as if the key were
@@ -110,13 +110,13 @@ impl KeyLookups {
                 {
                     answer_key(client, Reply::Refused(why), out)
                 }
-                KeyOperation::Add(addition)
+                KeyOperation::Add(it)
                     if !is_own
                         && callbacks::refuse_or_defer(
                             local,
                             client,
                             id,
-                            (&addition.unique, &addition.job.extras),
+                            (&it.unique, &it.job.extras),
                             out,
                         ) => {}
                 KeyOperation::Add(addition) => {
@@ -486,40 +486,6 @@ impl KeyLookups {
         self.totals.found += 1;
         once_added(local, replicator, unique, id, out);
         answer_key(client, key_reply(unique, id, false), out);
-    }
-}
-
-impl AddRequest {
-    /// Records that `known` stands for this request's job, and returns the ID for the reply. `is_own` says that an earlier attempt of
-    /// the same request has added it.
-    fn stand_for(
-        &self,
-        local: &mut Local,
-        key: KeyMark,
-        known: Known,
-        is_own: bool,
-        out: &mut Effects,
-    ) -> JobId {
-        // A rollback must not cancel a job that was committed before, so the producer gets an ID that no job has.
-        let may_roll_back = self.is_prepared() && !known.is_prepared && !is_own;
-        let id = if may_roll_back { known.id.stand_in() } else { known.id };
-        // The work of a chain goes on in the unfinished job that has its successor's key.
-        if is_own || known.stage != KeyStage::Over {
-            note_successor(local, self, known.id);
-        }
-        if !is_own {
-            repeats::remember_reply(local, key, &self.unique, id, out);
-        }
-        id
-    }
-
-    /// Shortens the delay of a job with MAXWAIT, so that it is due no later than the job that it replaces had to be.
-    fn apply_max_wait(&mut self, due_by: Option<UnixMillis>, wall_now: UnixMillis) {
-        let Some(max_wait) = self.job.extras.number(MAX_WAIT).map(Millis) else { return };
-        let due_by = due_by.unwrap_or(UnixMillis::NEVER).min(wall_now + max_wait);
-        self.job.extras.set(DUE_BY, &due_by.0.to_le_bytes());
-        self.job.at = self.job.at.map(|at| at.min(due_by));
-        self.job.delay = Span32::new(self.job.delay.millis().min(due_by.since(wall_now)));
     }
 }
 

@@ -7,7 +7,7 @@ use super::record::{Purpose, Record};
 use super::serving::{Asker, Request, Served};
 use super::{Batches, Context, REQUEST_LIFETIME, walk};
 use crate::bus::Message;
-use crate::engine::api::request::Restriction;
+use crate::engine::api::request::{Restriction, ShowPurpose};
 use crate::engine::api::{ClientId, Reply};
 use crate::engine::runtime::event::Lookup;
 use crate::types::batch::{BatchAct, BatchAnswer};
@@ -17,10 +17,12 @@ use crate::types::{JobId, NodeIndex, NodeSet, UnixMillis, after};
 impl Batches {
     /// Continues a client's SHOW … GLOBAL, MEMBERS or CANCEL BATCH, whose job was found.
     pub(in crate::engine::features) fn job_found(&mut self, cx: &mut Context<'_>, lookup: Box<Lookup>) {
-        let client = lookup.client;
+        let (client, has_body) = (lookup.client, lookup.request.purpose != ShowPurpose::Brief);
         let (job, act, mut lookup) = match need_of(lookup) {
             Need::Reply(reply) => {
-                cx.local.store.jobs.request_bodies_for_reply(&reply, cx.out);
+                if has_body {
+                    cx.local.store.jobs.request_bodies_for_reply(&reply, cx.out);
+                }
                 return cx.local.rt.blocked.answer(client, reply, cx.out);
             }
             Need::Cancel(job) => {

@@ -18,6 +18,9 @@ use crate::types::{EndReason, Extras, JobId, NodeIndex, NodeSet};
 /// The round of an ASKJOBS that only extends the life of outcomes, which the holders of a callback now do by themselves.
 const RENEWAL: u64 = 1;
 
+/// Jobs with their encoded fates.
+type Reports = Vec<(JobId, Vec<u8>)>;
+
 /// Sends the request of a round.
 pub(super) fn ask(
     local: &mut Local,
@@ -55,7 +58,7 @@ pub(super) fn on_message(
     sender: NodeIndex,
     message: Message<'_>,
     out: &mut Effects,
-) -> Option<(u64, Vec<(JobId, Vec<u8>)>)> {
+) -> Option<(u64, Reports)> {
     let to_ask_again =
         |jobs: Vec<JobId>| Some((UNASKED, jobs.into_iter().map(|job| (job, Vec::new())).collect()));
     match message {

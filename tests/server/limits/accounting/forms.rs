@@ -37,7 +37,7 @@ pub struct Values {
 }
 
 /// Options without which others are refused, or the command would block.
-const COMPANIONS: [&[&str]; 9] = [
+const COMPANIONS: [&[&str]; 12] = [
     &["TIMEOUT"],
     &["TIMEOUT", "FROM"],
     &["TIMEOUT", "QUEUE", "CHUNK"],
@@ -47,6 +47,9 @@ const COMPANIONS: [&[&str]; 9] = [
     &["QUEUE", "BODY"],
     &["TOKEN"],
     &["GLOBAL"],
+    &["AFTER"],
+    &["AFTER", "BODIES"],
+    &["DEDUP", "REPLACE"],
 ];
 
 /// The values of an argument. `;` separates words, `#` stands for a new name within the tenant, and `$` for a job's ID.
@@ -67,6 +70,8 @@ fn choices(spec: &CommandSpec, subcommand: &str, arg: &ArgDoc, is_in_focus: bool
         ("client", "SETINFO", "argument") => &["LIB-NAME;#"],
         ("client", "REPLY" | "NO-EVICT" | "NO-TOUCH", "argument") => &["ON"],
         ("client", "TRACKING", "argument") => &["OFF"],
+        ("members", _, "state") => &["open", "failed"],
+        ("jscan", _, "state") => &["queued", "active", "done", "running"],
         ("sentinel", _, "name") => &["disque"],
         ("acl", "CAT", "argument") => &["read"],
         ("acl", "GENPASS", "argument") => &["4096"],
