@@ -36,12 +36,12 @@ class Rules:
         self.ran.append(name)
         return self.actions.get(name, lambda: name)()
 
-    def add(self, *names):
-        self.handles |= zip(names, self.step.enqueue_many([(name,) for name in names]), strict=True)
+    def add(self, *names, **options):
+        self.handles |= zip(names, self.step.using(**options).enqueue_many([(name,) for name in names]), strict=True)
         return [self.handles[name] for name in names]
 
-    def split(self, name):
-        pages = self.add(*(f"{name}{number}" for number in range(PAGES)))
+    def split(self, name, **options):
+        pages = self.add(*(f"{name}{number}" for number in range(PAGES)), **options)
         return self.step.after(pages).successor(f"merge {name}")
 
     def start_import(self, documents="abc", **options):
@@ -95,7 +95,8 @@ class Rules:
             report.cancel(batch=True)
             disque.current_job().cancellation.wait(PATIENCE)
             reasons.append(disque.current_job().cancellation.reason)
-            return self.split("a")
+            # The worker might otherwise fetch a page before it has sent the callback.
+            return self.split("a", delay=3600)
 
         report, reasons = self.start_import("a"), []
         self.actions["a"] = split

@@ -155,7 +155,7 @@ class Callbacks(WorkerTest):
         self.disque.command("ACL", "SETUSER", "web", "on", ">secret", "%W~*", "+@all")
         task = disque.Worker(f"disque://web:secret@{self.node.address}").task(report)
         callback = task.after([self.member.enqueue()]).enqueue()
-        self.assertEqual(self.member.handle(callback.id).status().batch.open, 1)
+        self.assertEqual(self.report.handle(callback.id).status().batch.open, 1)
 
     def test_every_kind_of_function_gives_up_a_callback_whose_batch_has_failed(self):
         calls, hooks = [], []

@@ -278,7 +278,6 @@ class Processes(WorkerTest):
         self.assertEqual(set(re.findall(r'queue="(.*?)"', metrics())), {"fails", "runs"})
 
     def test_producer_and_worker_keep_nothing_for_each_key(self):
-        self.enter(mock.patch("disque._tasks._producer.GROUPS", 10))
         self.worker, done = disque.Worker(self.node.address), threading.Semaphore(0)
         sync = self.worker.task(
             queue="sync", partitioned=True, max_attempts=1, on_final_failure=lambda *_: done.release()
