@@ -8,7 +8,6 @@ import time
 import tracemalloc
 import unittest
 import urllib.request
-from unittest import mock
 
 import disque
 from disque import asyncio as aio
