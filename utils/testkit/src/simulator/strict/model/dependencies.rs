@@ -225,7 +225,10 @@ impl<'a> Model<'a> {
     pub(super) fn is_cancelled_as_part(&self, job: &Tracked<'a>, at: u64) -> bool {
         let is_cancelled = |id: &str| {
             let mut batches = self.effective("CANCEL").filter(|call| call.sent <= at);
-            batches.any(|call| self.jobs.iter().any(|it| it.id == id && self.cancels_as_member(call, it)))
+            batches.any(|call| {
+                (call.word(1), call.word(2)) == ("BATCH", id)
+                    || self.jobs.iter().any(|it| it.id == id && self.cancels_as_member(call, it))
+            })
         };
         let is_late =
             |chain: &&Family<'a>| chain.source == Source::Chain && chain.has("AFTER") && chain.sent <= at;
