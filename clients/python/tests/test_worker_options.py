@@ -78,11 +78,11 @@ class Threads(WorkerTest):
 
         # After the first job, this holds back the fetch that includes the limited task. It asks for one job at a time
         # and competes with the batches, so thread scheduling would decide the number of fetches.
-        def fetch_batches_first(core, queues, *arguments):
+        def fetch_batches_first(core, queues, *arguments, **options):
             while sent and "video" in queues and not resume.is_set():
                 yield "sleep", 0.01
             sent.append(queues)
-            return (yield from fetch(core, queues, *arguments))
+            return (yield from fetch(core, queues, *arguments, **options))
 
         self.enter(mock.patch.object(Core, "fetch", fetch_batches_first))
         self.worker.threads = self.worker.tasks = 64

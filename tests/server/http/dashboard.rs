@@ -143,9 +143,7 @@ fn a_list_of_workers_says_when_it_may_lack_some() {
     let [node, other] = Http::cluster(&["--http-page", "yes"]);
     let (mut operator, mut worker) = (other.server.connect(), other.server.connect());
     let names = Vec::from_iter((0..400).map(|number| format!("{number:0200}")));
-    worker.send(
-        &[&["GETJOB", "FROM"][..], &Vec::from_iter(names.iter().map(String::as_str)), &["mail"]].concat(),
-    );
+    worker.send(&Vec::from_iter(["GETJOB", "FROM"].into_iter().chain(names.iter().map(String::as_str))));
     wait_blocked(&mut operator, 1);
-    assert_eq!(node.get_from_all("/api/workers?queue=mail", "")["has_unknown"], true);
+    assert_eq!(node.get_from_all(&format!("/api/workers?queue={}", names[399]), "")["has_unknown"], true);
 }
