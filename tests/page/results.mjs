@@ -134,7 +134,7 @@ test('a resumed step that fails again at once keeps its later steps', async ({ p
   await open(page, `${node.url}#failures`);
   await shows(page, '#failures :is(.later, button)', '1 failed, and 1 later step waits for it shop.mail 1 | Redrive 1');
   await click(page, '#failures .chip');
-  await shows(page, '#jobs .when', /^snoozed/);
+  await shows(page, '#jobs .when', 'waits for other jobs');
 });
 
 test('rows that match the same job count what they redrive', async ({ page }) => {
