@@ -16,7 +16,7 @@ use crate::simulator::strict::scenario::Action;
 use crate::simulator::strict::{Outcome, Scenario, Selection, generate, model, run, shrink};
 
 /// How many seeds run with faults, and with routine operations only.
-const SEEDS: u32 = 100;
+const SEEDS: u32 = 240;
 const ROUTINE_SEEDS: u32 = 50;
 const SPILL_SEEDS: u32 = 25;
 const BROKEN_LINK_SEEDS: u32 = 100;
@@ -65,7 +65,7 @@ fn guarantees_hold_under_bounded_faults_and_the_model_catches_planted_defects() 
             history.timeline.entries.iter().any(|entry| !entry.kind.is_routine()),
             "seed {seed} has no fault"
         );
-        scores.add(&history, seed, &Defect::ALL, 8);
+        scores.add(&history, seed, &Defect::ALL, 3);
     }
     for defect in Defect::ALL {
         // The manual allows many second deliveries and missing replicas during a fault. The samples are small, so these shares
