@@ -200,7 +200,8 @@ class Callbacks(WorkerTest):
 class AsyncioCallbacks(Callbacks):
     package = aio
     # These add nothing for a second kind of worker.
-    test_a_batch_of_the_largest_size_is_held = test_a_producer_that_may_only_add_jobs_can_add_a_callback_over_them = None
+    test_a_batch_of_the_largest_size_is_held = None
+    test_a_producer_that_may_only_add_jobs_can_add_a_callback_over_them = None
     test_a_callback_gets_results_that_a_busy_node_would_have_evicted = None
 
 
