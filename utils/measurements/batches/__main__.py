@@ -138,8 +138,6 @@ def time_polls(nodes: list[servers.Node], members: int) -> None:
     for _ in range(POLLS):
         progress(nodes[-1], callback)
     cost = (servers.cpu(nodes) - cpu) / POLLS
-    nodes[0].call("CANCEL", "BATCH", callback)
-    servers.wait_for_jobs(nodes, 0)
     print(f"| {members:,} | {1e6 * cost:.0f} | {longest_iteration_ms(nodes):.0f} |", flush=True)
 
 

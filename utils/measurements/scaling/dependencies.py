@@ -4,7 +4,7 @@ import statistics
 import time
 
 from . import pauses
-from .frame import Client, Run, scenario, wait_until
+from .frame import Client, Run, ScenarioError, scenario, wait_until
 
 DIAMONDS = 20
 POLLS = 1000
@@ -80,6 +80,17 @@ def many_for_one(run: Run) -> None:
         _wait_for_length(run, "waiting", run.n)
 
 
+def _cancel_batch(client: Client, callback: bytes) -> tuple[int, bool]:
+    """Returns how many jobs were cancelled, and whether the reply was PARTIAL."""
+    try:
+        return client.call("CANCEL", "BATCH", callback), False
+    except ScenarioError as error:
+        code, count, *_ = str(error).split()
+        if code != "PARTIAL":
+            raise
+        return int(count), True
+
+
 @scenario(n=1000, cluster=True)
 def progress(run: Run) -> None:
     """One job waits for N members: the first count, further polls, and cancelling all."""
@@ -90,7 +101,8 @@ def progress(run: Run) -> None:
     with run.measure(POLLS, "poll"):
         for _ in range(POLLS):
             run.client.call("SHOW", callback, "GLOBAL", "BRIEF")
-    with run.measure(run.n, "cancel", pause_ms=pauses.LONG_MS):
-        cancelled = run.client.call("CANCEL", "BATCH", callback)
+    with run.measure(run.n, "cancel", pause_ms=run.n * pauses.MS_PER_REMOVED_JOB):
+        cancelled, is_partial = _cancel_batch(run.client, callback)
         run.wait_for_jobs(0)
     run.expect(cancelled == run.n + 1, f"{cancelled} jobs were cancelled")
+    run.expect_cost(not is_partial, "the other nodes have answered too late")
