@@ -4,11 +4,11 @@ use super::replies::note_successor;
 use super::{AddRequest, Known, is_plain_add, repeats};
 use crate::bus::KeyStage;
 use crate::engine::admission::admit;
-use crate::engine::api::{Effects, OnceAdded};
+use crate::engine::api::{Effects, OnceAdded, Unique};
 use crate::engine::local::Local;
 use crate::engine::store::derived::RESEND_KEY_PREFIX;
 use crate::types::extras::{DUE_BY, MAX_WAIT, PREPARED};
-use crate::types::{JobId, KeyMark, Millis, Span32, UnixMillis};
+use crate::types::{Extras, JobId, KeyMark, Millis, Span32, UnixMillis};
 
 impl AddRequest {
     /// For THEN: the job that ends when this one exists.
@@ -43,6 +43,11 @@ impl AddRequest {
     /// Whether the job can be withdrawn if its key turns out to be taken, and so begins as a tentative one.
     pub(super) fn may_be_withdrawn(&self) -> bool {
         is_plain_add(&self.job, &self.unique) && !self.unique.is_cause
+    }
+
+    /// The options of the key, and the job's extras.
+    pub(super) fn terms(&self) -> (&Unique, &Extras<'static>) {
+        (&self.unique, &self.job.extras)
     }
 
     pub(super) fn is_prepared(&self) -> bool {

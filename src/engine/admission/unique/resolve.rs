@@ -111,14 +111,7 @@ impl KeyLookups {
                     answer_key(client, Reply::Refused(why), out)
                 }
                 KeyOperation::Add(it)
-                    if !is_own
-                        && callbacks::refuse_or_defer(
-                            local,
-                            client,
-                            id,
-                            (&it.unique, &it.job.extras),
-                            out,
-                        ) => {}
+                    if !is_own && callbacks::refuse_or_defer(local, client, id, it.terms(), out) => {}
                 KeyOperation::Add(addition) => {
                     let id = addition.stand_for(local, key, known, is_own, out);
                     self.answer_known(local, replicator, client, id, &addition.unique, out)
